@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import hmac
+from functools import lru_cache
 from typing import NamedTuple
 
 from peer.accounts.keys import AccessKeys
@@ -30,10 +31,13 @@ from peer.accounts.sessions import Sessions
 from peer.accounts.tenants import Tenants
 from peer.accounts.tokens import row_of_token
 from peer.accounts.users import Users
+from peer.caches import remember
 from peer.errors import Denied
 from peer.objects.callers import NOBODY, Caller
 from peer.replication.replica import Replica
 from ring.epoch import Epoch
+
+HOLDERS_KEPT = 10_000
 
 
 class Holder(NamedTuple):
@@ -63,6 +67,9 @@ class Credentials:
         self._passes = passes
         self._epoch: Epoch | None = None
         self._root = b""
+        self._holders: dict[str, tuple[tuple[AccessKey, User, Tenant], Holder]] = {}
+        """By access key: the holder, and the records from which it was made. It is used only while the records are
+        trusted and unchanged, and spares each request the decryption of the secret."""
 
     # --- the Authorization header of the HTTP API
 
@@ -99,21 +106,28 @@ class Credentials:
         """As `of_key`, but only from cached records; None also if a record has to be read."""
         epoch = self._replica.epoch
         if access_key == epoch.root_access_key:
-            return Holder(ROOT, epoch.root_secret_key)
-        parts = key_in(access_key)
-        key = None if parts is None else self._keys.fresh.known(b"".join(parts))
+            return _root_holder(epoch.root_secret_key)
+        if access_key not in self._holders:
+            return None
+        (before, _, _), _ = self._holders[access_key]
+        key = self._keys.fresh.known(before.user + before.number)
         user = None if key is None else self._users.fresh.known(key.user)
         tenant = None if user is None else self._tenants.fresh.known(user.tenant)
         if key is None or user is None or tenant is None:
             return None
-        return self._holder(key, user, tenant)
+        return self._holder(access_key, key, user, tenant)
 
-    def _holder(self, key: AccessKey, user: User, tenant: Tenant) -> Holder | None:
+    def _holder(self, access_key: str, key: AccessKey, user: User, tenant: Tenant) -> Holder | None:
         """The holder of an access key; None if the key has expired, or its user or tenant is disabled."""
         over = bool(key.until_us) and self._replica.env.wall_us() >= key.until_us
         if over or user.state != ACTIVE or tenant.state != ACTIVE:
             return None
-        return Holder(_principal(user, tenant, key=key), self._keys.secret_of(key))
+        records, kept = (key, user, tenant), self._holders.get(access_key)
+        if kept is not None and kept[0] == records:
+            return kept[1]
+        holder = Holder(_principal(user, tenant, key=key), self._keys.secret_of(key))
+        remember(self._holders, access_key, (records, holder), HOLDERS_KEPT)
+        return holder
 
     async def of_key(self, access_key: str) -> Holder | None:
         """Return the holder of an access key; None if there is no such key, or it cannot be used now. Raises Unavailable."""
@@ -124,7 +138,7 @@ class Credentials:
         if key is None:
             return None
         user, tenant = await self._user(key.user)
-        return None if user is None or tenant is None else self._holder(key, user, tenant)
+        return None if user is None or tenant is None else self._holder(access_key, key, user, tenant)
 
     # --- sessions
 
@@ -202,6 +216,11 @@ class Credentials:
             return None, None
         tenant = await self._tenants.fresh.get(user.tenant)
         return (None, None) if tenant is None or tenant.state != ACTIVE else (user, tenant)
+
+
+@lru_cache(1)
+def _root_holder(secret: str) -> Holder:
+    return Holder(ROOT, secret)
 
 
 def _principal(
