@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -75,7 +76,7 @@ class AttemptStates:
         self._elsewhere = naming.elsewhere if "heads_alone" not in unsafe else lambda back, attempt: ()
         self._first_row = naming.first_row
         self.names_in = naming.names_in
-        self._dead: dict[bytes, None] = {}
+        self._dead: OrderedDict[bytes, None] = OrderedDict()
         self.silent: tuple[str, ...] = ()
         """Names of the coordinators that did not answer during the last `are_dead`. The chunks that they stored are
         kept until they answer."""
@@ -87,7 +88,7 @@ class AttemptStates:
         """Note that this attempt is dead, which never changes. The latest DEAD_KEPT are remembered."""
         self._dead[attempt] = None
         if len(self._dead) > DEAD_KEPT:
-            del self._dead[next(iter(self._dead))]
+            self._dead.popitem(last=False)
 
     def known_dead(self, attempt: bytes) -> bool:
         """True if the attempt is known to be dead; False proves nothing."""

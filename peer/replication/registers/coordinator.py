@@ -19,6 +19,7 @@ Read `Registers.change` first, then `_Change.run`.
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -261,7 +262,7 @@ class _Shared:
         self.missed = missed
         self.clock = BallotClock(env, me, boot)
         self.full_disks = FullDisks(env)
-        self.last_chosen: dict[bytes, bytes] = {}
+        self.last_chosen: OrderedDict[bytes, bytes] = OrderedDict()
         """Row key -> the newest operation known to be chosen, for the CHOSEN_KEPT keys changed last."""
         self.refuse_unchosen = "failed_condition_unchosen" in unsafe
         self.counts = {
@@ -308,7 +309,7 @@ class _Shared:
         self.last_chosen.pop(key, None)
         self.last_chosen[key] = op_id
         if len(self.last_chosen) > CHOSEN_KEPT:
-            del self.last_chosen[next(iter(self.last_chosen))]
+            self.last_chosen.popitem(last=False)
 
 
 class _Change:

@@ -7,6 +7,7 @@ majority of the owners has closed the gate, no later write to the shard can succ
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any
 
@@ -67,7 +68,7 @@ class Gates:
         self._may_lack = may_lack
         self._rows = rows
         self._pending = pending
-        self._known: dict[bytes, tuple[int, int] | None] = {}
+        self._known: OrderedDict[bytes, tuple[int, int] | None] = OrderedDict()
 
     def refusal(self, row_key: bytes, generation: int) -> tuple[Any, ...] | None:
         """None if a request with this configuration generation may read or change the row, else the reply that refuses
@@ -135,7 +136,7 @@ class Gates:
     def _keep(self, gate_key: bytes, gate: tuple[int, int] | None) -> tuple[int, int] | None:
         """Put a gate into the cache, and return it unchanged. If the cache is full, remove its oldest entry."""
         if len(self._known) >= GATES_KEPT:
-            self._known.pop(next(iter(self._known)))
+            self._known.popitem(last=False)
         self._known[gate_key] = gate
         return gate
 

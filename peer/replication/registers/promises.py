@@ -14,6 +14,7 @@ H runs about two seconds ahead of the clock and is extended in the background, s
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -47,7 +48,7 @@ class Promises:
 
     def __init__(self, rows: RowStore, unsafe: frozenset[str] = frozenset()) -> None:
         self._rows = rows
-        self._entries: dict[bytes, Entry] = {}
+        self._entries: OrderedDict[bytes, Entry] = OrderedDict()
         stored = meta.load(rows, _BOUND_KEY)
         self._durable = self._requested = int.from_bytes(stored, "big") if stored else 0
         self.floor = ceiling(self._durable) if stored and "h_not_durable" not in unsafe else NONE
@@ -64,8 +65,7 @@ class Promises:
         entries = self._entries
         entries[key] = entry
         if len(entries) > ENTRIES_KEPT:
-            oldest = next(iter(entries))
-            evicted = entries.pop(oldest)
+            _, evicted = entries.popitem(last=False)
             if evicted.promised > self.floor:
                 self.floor = evicted.promised
 
