@@ -37,6 +37,8 @@ def etag_of_digests(digests: Iterable[bytes]) -> str:
 
 def etag_of(data: bytes | bytearray | memoryview, chunk_bytes: int = DEFAULT_CHUNK_BYTES) -> str:
     """The ETag, without quotes, of a whole body."""
+    if isinstance(data, bytes) and 0 < len(data) <= chunk_bytes:  # as in every put and get of a small object
+        return f"{blake3(blake3(data).digest()).hexdigest(16)}-1"
     hasher = EtagHasher(chunk_bytes)
     hasher.update(data)
     return hasher.etag()

@@ -9,6 +9,7 @@ SECOND_US = 1_000_000
 DAY_US = 86_400 * SECOND_US
 LAST_SECOND = 253_402_300_799
 """The last second of the year 9999, as Unix time. Later times cannot be formatted and are shown as this one."""
+_MILLISECONDS = tuple(f".{number:03d}Z" for number in range(1000))
 
 
 def iso_time(us: int) -> str:
@@ -18,7 +19,7 @@ def iso_time(us: int) -> str:
 
 def iso_millisecond(us: int) -> str:
     """Microseconds since 1970 as 2026-11-21T01:02:03.456Z."""
-    return f"{_iso_second(us // 1_000_000)}.{us % 1_000_000 // 1000:03d}Z"
+    return _iso_second(us // 1_000_000) + _MILLISECONDS[us // 1000 % 1000]
 
 
 @lru_cache(4096)

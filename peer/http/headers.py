@@ -42,6 +42,8 @@ def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
     rest of the name is stored in lower case. Lines of one name are joined. Raises Invalid if either part takes more than
     2 KiB, or if a name or value could not be sent as a header.
     """
+    if prefix not in " ".join(headers).lower() and not any(map(headers.__contains__, HEADERS.values())):
+        return None
     found: dict[str, str] = {}
     for name, value in headers.items():
         lower = name.lower()
@@ -96,10 +98,15 @@ UNTRUSTED = {"Content-Security-Policy": "sandbox", "X-Content-Type-Options": "no
 """Headers for users' objects at an address where browsers hold credentials: no script in an object may run there."""
 
 
-@lru_cache(4096)
 def http_time(us: int) -> str:
     """Format microseconds since 1970 as in Last-Modified (RFC 9110)."""
-    return email.utils.formatdate(min(us // 1_000_000, LAST_SECOND), usegmt=True)
+    return _http_second(us // 1_000_000)
+
+
+@lru_cache(4096)
+def _http_second(second: int) -> str:
+    """Cached, because objects that are read together were often stored within the same few seconds."""
+    return email.utils.formatdate(min(second, LAST_SECOND), usegmt=True)
 
 
 def sendable(value: str) -> str:

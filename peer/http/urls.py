@@ -17,7 +17,7 @@ _BAD_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 def decode_segment(raw: str) -> bytes:
     """Decode the percent-encoding of a path segment or key, once. Raises Invalid for a % without two hex digits."""
     encoded = raw.encode("utf-8", "surrogateescape")
-    if b"%" not in encoded:
+    if "%" not in raw:
         return encoded
     bad = _BAD_PERCENT.search(encoded)
     if bad is not None:
@@ -29,6 +29,8 @@ def decode_segment(raw: str) -> bytes:
 def decode_name(raw: str) -> str:
     """Decode the name of a bucket or a peer in a path. Bytes that are not UTF-8 yield a name that does not exist. Raises
     Invalid as `decode_segment` does."""
+    if "%" not in raw and raw.isascii():
+        return raw
     return decode_segment(raw).decode("utf-8", "replace")
 
 

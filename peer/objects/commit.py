@@ -34,6 +34,7 @@ from peer.objects.heads import (
     MOVED,
     NEVER,
     NULL_VERSION,
+    PLAIN_HEAD,
     Bucket,
     Head,
     Unsettled,
@@ -50,8 +51,6 @@ from peer.replication.replica import Replica
 RENEWALS_MOST = 3
 """How often the chunks of one object get new references because other requests change the key meanwhile."""
 SETTLE, RENEW, KEEP, ANNOUNCE = "settle", "renew", "keep", "announce"
-PLAIN_HEAD = bytes((0x99, 1))
-"""The beginning of a head of format 1. Such a head is a null version, and can be replaced without being decoded."""
 
 Refer = Callable[[Head, bytes, bytes], Awaitable[None]]
 """refer(head, attempt, back pointer) adds references to all chunks of a head."""
@@ -206,7 +205,7 @@ class Commit:
         if self._head_change.unless and current.names(self._head_change.unless):
             return Cancelled()
         if not keeps and conditions is None and (current.payload or b"").startswith(PLAIN_HEAD):
-            return wanted
+            return wanted  # a head of format 1 is a null version, so it need not be decoded
         try:
             old = decoded(current)
         except Corrupt as error:
@@ -239,7 +238,8 @@ class Commit:
         None in a bucket that never kept versions."""
         null = 0 if known.versioning == ENABLED else NULL_VERSION
         if self._head is not None:
-            return locked_as_due(known, self._head)._replace(flags=null)
+            head = locked_as_due(known, self._head)
+            return head if head.flags == null else head._replace(flags=null)
         if known.versioning == NEVER:
             return None
         attempt = attempts.enter_context(self._replica.attempts.one())

@@ -25,6 +25,7 @@ from __future__ import annotations
 import base64
 import binascii
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 import msgpack
@@ -59,8 +60,11 @@ CHUNKS_IN_HEAD = 64
 ACTIVE, DELETING = 1, 2
 _BUCKETS_ID = b"\0" * 7 + b"\1"
 _BUCKET_SHARDS = 16
+PLAIN_HEAD, _FULL_HEAD = b"\x99\1", b"\x9f\2"
+"""How heads of formats 1 and 2 begin: a msgpack array of 9 or 15 fields, and the number of the format."""
 
 _pack = msgpack.Packer().pack
+_space = lru_cache(4096)(Space)  # every request needs one, and finding it is faster than making it
 
 
 class Head(NamedTuple):
@@ -92,6 +96,14 @@ class Head(NamedTuple):
     @staticmethod
     def decode(payload: bytes) -> Head:
         """Raises Corrupt for anything but a head of a known format."""
+        try:  # a listing decodes thousands, so the first bytes stand in for the checks of `fields_in`
+            start = payload[:2]
+            if start == PLAIN_HEAD:
+                return tuple.__new__(Head, (*msgpack.unpackb(payload)[1:], *_PLAIN))
+            if start == _FULL_HEAD:
+                return tuple.__new__(Head, msgpack.unpackb(payload)[1:])
+        except ValueError:
+            pass  # `fields_in` says what is wrong
         return Head(*fields_in(payload, (9, 15), "an object's head"))
 
     @property
@@ -238,7 +250,7 @@ class Bucket:
 
     def objects(self, partition_power: int) -> Space:
         """The key space of its objects."""
-        return Space(OBJECT, self.id, self.shards, partition_power)
+        return _space(OBJECT, self.id, self.shards, partition_power)
 
     def history(self, partition_power: int) -> Space:
         """The key space of the versions that are not current."""

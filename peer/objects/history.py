@@ -112,11 +112,9 @@ class History:
         self, replica: Replica, known: Bucket, key: bytes, garbage: GarbageCan | None = None
     ) -> None:
         self._registers = replica.registers
-        self._scans = replica.scans
-        self._clock = replica.registers.clock
+        self._replica = replica
         self._garbage = garbage
         self._unsafe = replica.unsafe
-        self._env = replica.env
         self._known = known
         self._key = key
         self._power = replica.epoch.partition_power
@@ -177,7 +175,7 @@ class History:
         start: bytes | None = prefix
         found: list[Head] = []  # the null version, and the newest other one
         while start is not None and len(found) < 2:
-            page = await self._scans.page(
+            page = await self._replica.scans.page(
                 self._space, start, prefix_end(prefix), 2, self._known.generation, shard=shard
             )
             found += [Head.decode(payload) for _, payload in page.entries]
@@ -327,7 +325,7 @@ class History:
         row = row_named(version)
         if row is None:
             return None
-        now_us = self._env.wall_us()  # one time for all judgements, as a lock could end in between
+        now_us = self._replica.env.wall_us()  # one time for all judgements, as a lock could end in between
 
         def locked(head: Head) -> Denied | None:
             return None if head.more is None else Lock.of(head.more).refusal(now_us, bypass=bypass)
@@ -369,7 +367,7 @@ class History:
     async def _remove_current(self, there: bytes | None, gone: Head, since: bytes | None = None) -> bool:
         """Write the removal into the head and finish it. Return False, with nothing changed, if the head no longer
         holds `there`, or no longer has the ballot `since`."""
-        mark = Unsettled(self._clock.next(), gone.place, gone.is_null)
+        mark = Unsettled(self._registers.clock.next(), gone.place, gone.is_null)
         if not await self._replace(there, Assign(mark.encode()), since):
             return False
         with contextlib.suppress(AtollError):  # the version is gone: the next request finishes the rest

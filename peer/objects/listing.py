@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from peer.objects.heads import Bucket, Head
+from peer.objects.heads import DELETE_MARKER, Bucket, Head
 from peer.objects.pages import PageBuilder, settle_heads
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
@@ -49,10 +49,12 @@ async def list_objects(
             settled = await settle_heads(replica.env, found.entries, known, objects.current)
             if not delimiter:
                 heads = [
-                    (key, settled[key] if key in settled else Head.decode(payload))
+                    (key, head)
                     for key, payload in found.entries
+                    if (head := settled[key] if key in settled else Head.decode(payload))
+                    and not head.flags & DELETE_MARKER
                 ]
-                filling.add_all([(key, (key, head)) for key, head in heads if head and not head.is_marker])
+                filling.add_all([(entry[0], entry) for entry in heads])
             else:
                 for key, payload in found.entries:
                     if key < filling.behind:  # not decoded: there may be many

@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from functools import partial
 from hashlib import md5
+from typing import Any
 
 from peer.buffers import Buffer, BufferPool
 from peer.errors import AtollError, Corrupt, NotFound, Unavailable
@@ -26,7 +27,7 @@ from peer.objects.ciphers import BucketCipher, Work, here
 from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
-from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, Bucket, Found, Head, stored_by
+from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
 from peer.objects.history import GarbageCan, History, Version
 from peer.objects.layout import Piece, Pieces, too_large
 from peer.objects.levels import need
@@ -51,6 +52,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.replica import Replica
 
 INLINE_MAX = 24 * 1024
+_NOT_SEALED = Sealed()
 COPIED_MOST = 32 * 1024
 """The longest lifecycle rules, in characters of JSON, that are also copied into the bucket's rights."""
 
@@ -148,15 +150,12 @@ class Objects:
                 )
                 if size is not None and stored.size != size:
                     raise incomplete(stored.size, size)
+                sealed = _NOT_SEALED if seal is None else seal()
                 head = Head(
-                    stored.size, stored.etag, self._env.wall_us(), content_type, metadata or None, attempt, stored.kind,
-                    stored.names, tags=tags or None, key_number=known.key_number, salt=stored.salt,
-                    more=lock.into({ACL: acl} if acl else None),
+                    stored.size, sealed.etag or stored.etag, self._env.wall_us(), content_type, metadata or None, attempt,
+                    stored.kind, stored.names, tags=tags or None, key_number=known.key_number, salt=stored.salt,
+                    more=self._more(acl, lock, sealed, user),
                 )  # fmt: skip
-                if seal is not None:
-                    head = self._sealed(head, seal())
-                if user:
-                    head = head._replace(more=stored_by(user, head.more))
                 change = HeadChange(self._writes.allowed(head), stored.inline, conditions, operation, how=how)
                 done = await self._writes.commit(bucket, key, change, attempts, known)
                 accepted = done.head if done.accepted else None
@@ -165,12 +164,14 @@ class Objects:
                 if upload is not None and (accepted is None or accepted.attempt != attempt):
                     self._writes.abandon(attempt, upload.back, upload.names())
 
-    def _sealed(self, head: Head, sealed: Sealed) -> Head:
-        """Return the head with the ETag and the checksums that `seal` gave."""
-        sums = {SUMS: sealed.sums} if sealed.sums and self._replica.epoch.format_level >= 2 else None
-        return head._replace(
-            etag=sealed.etag or head.etag, more={**(head.more or {}), **(sums or {})} or None
-        )
+    def _more(self, acl: str, lock: Lock, sealed: Sealed, user: bytes) -> dict[str, Any] | None:
+        """Return the optional fields of a new head; None if it has none."""
+        more: dict[str, Any] = {ACL: acl} if acl else {}
+        if sealed.sums and self._replica.epoch.format_level >= 2:
+            more[SUMS] = sealed.sums
+        if user:
+            more[USER] = user
+        return (more or None) if lock == UNLOCKED else lock.into(more)
 
     async def delete(
         self, bucket: str, key: bytes, conditions: Conditions | None = None, operation: bytes = b"",
@@ -301,11 +302,18 @@ class Objects:
         check_key(key)
 
         async def read(known: Bucket) -> tuple[bytes, Version | None]:
-            return known.id, await self._version(self.history(known, key), known, version, inline)
+            versions = History(self._replica, known, key, self._writes.garbage)
+            if version is not None:
+                return known.id, await versions.find(version, want_side=inline)
+            there = await versions.current(want_side=inline)
+            if there is None and known.versioning != NEVER:
+                newest = await versions.newest()  # if it is a delete marker, the answer names it
+                if newest is not None and newest.is_marker:
+                    there = Version(newest, None)
+            return known.id, there
 
         bucket_id, there = await self.in_bucket(bucket, read)
-        found = self._present(there, bucket, key, version)
-        head, side = found.head, found.side
+        head, side = self._present(there, bucket, key, version)
         if head.kind == INLINE and inline:
             side = side or b""
             if head.key_number and (cipher := await self.keys.cipher(KeyId(bucket_id, head.key_number))):
@@ -336,19 +344,6 @@ class Objects:
             return await lister.run(after_key, after_version)
 
         return await self.in_bucket(bucket, page)
-
-    async def _version(
-        self, versions: History, known: Bucket, version: str | None, inline: bool
-    ) -> Version | None:
-        """Return a version, or the current one. If a delete marker hides the object, return that. With `inline`, it
-        comes with its inline bytes."""
-        if version is not None:
-            return await versions.find(version, want_side=inline)
-        current = await versions.current(want_side=inline)
-        if current is None and known.versioning != NEVER:
-            newest = await versions.newest()  # if it is a delete marker, the answer names it
-            return None if newest is None or not newest.is_marker else Version(newest, None)
-        return current
 
     @staticmethod
     def _present(found: Version | None, bucket: str, key: bytes, version: str | None) -> Version:

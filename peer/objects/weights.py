@@ -12,8 +12,7 @@ from typing import Any, Final
 
 import msgpack
 
-from peer.objects.commit import PLAIN_HEAD
-from peer.objects.heads import DELETE_MARKER, KEPT, USER
+from peer.objects.heads import DELETE_MARKER, KEPT, PLAIN_HEAD, USER
 from peer.replication.keys import HISTORY, OBJECT, PART
 from peer.replication.registers.sums import Weight
 from peer.replication.value import REMOVING, payload_of

@@ -51,9 +51,11 @@ class Space(NamedTuple):
 
     def row_key(self, key: bytes, rest: bytes | None = None) -> bytes:
         """The row key of a key. In a table where a key has several rows, `rest` says which one."""
-        return self.prefix(self.shard_of(key)) + (key if rest is None else escaped(key) + rest)
+        prefix = shard_prefix(self.table, self.bucket, self.shard_of(key), self.partition_power)
+        return prefix + (key if rest is None else escaped(key) + rest)
 
 
+@lru_cache(maxsize=16_384)
 def shard_prefix(table: int, bucket: bytes, shard: int, partition_power: int) -> bytes:
     """The 13 bytes with which the row keys of a shard begin."""
     placement = bucket + shard.to_bytes(2, "big")

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -116,7 +117,7 @@ class Round(Answers):
         """Send the message to a member, which has until the end of the round to answer."""
         self.sent.add(member)
         left_s = max(0.01, self._until_s - self.env.now())
-        self._send(member, self._message, left_s, lambda reply: self._got(member, reply))
+        self._send(member, self._message, left_s, partial(self._got, member))
 
     def _got(self, member: str, reply: Any) -> None:
         """Note a member's answer. End the round if it is decided; ask a spare if the member failed."""
@@ -375,7 +376,7 @@ class ReadRound(Answers):
         """Send a member the message of this kind. It has until the end of the round to answer."""
         self._outstanding.add(member)
         left_s = max(0.01, self._until_s - self._env.now())
-        self._send(member, self._messages[kind], left_s, lambda reply: self._got(member, kind, reply))
+        self._send(member, self._messages[kind], left_s, partial(self._got, member, kind))
 
     def _got(self, member: str, kind: int, reply: Any) -> None:
         """Note a member's answer. `kind` is 0 if it was asked for the value, 1 if for its ballot."""

@@ -136,7 +136,7 @@ def decode_row(key: bytes, row: bytes | None) -> Accepted:
 def payload_in(key: bytes, row: bytes) -> bytes | None:
     """The payload in a stored row; None for a tombstone. Raises Corrupt. It is faster than `decode_row`, for loops over
     many rows."""
-    sum = zlib.crc32(memoryview(row)[_CRC_BYTES:], zlib.crc32(key)).to_bytes(_CRC_BYTES, "big")
+    sum = zlib.crc32(row[_CRC_BYTES:], zlib.crc32(key)).to_bytes(_CRC_BYTES, "big")
     if len(row) <= ROW_HEADER_BYTES or row[:_CRC_BYTES] != sum or row[_CRC_BYTES] != _VERSION:
         return payload_of(decode_row(key, row).value)  # says what is wrong
     kind = row[ROW_HEADER_BYTES]
