@@ -49,6 +49,10 @@ class Server(ABC, Generic[ContextT]):
     port_name: ClassVar[str]
     """The port's name in messages. `port_option` is the option that sets the port."""
     port_option: ClassVar[str]
+    call_type: ClassVar[type[Call[Any]]] = Call
+    """The class of the calls that `answer` gets."""
+    id_headers: ClassVar[tuple[istr, ...]] = (REQUEST_ID,)
+    """The headers of an answer that carry the request's id."""
 
     def __init__(self, context: ContextT, request_prefix: str) -> None:
         """`request_prefix` begins the ids that this server gives to requests; no other server may use the same one."""
@@ -132,7 +136,7 @@ class Server(ABC, Generic[ContextT]):
         # Both hold for the task of this connection until its next request, and for every task that it starts.
         CURRENT.set(request_id)
         CALLER.set(NOBODY)
-        call = Call(request, self.context, request_id, request.method, {})
+        call = self.call_type(request, self.context, request_id, request.method, {})
         code, ended = GONE, OK
         try:
             if hdrs.TRANSFER_ENCODING in request.headers:
@@ -159,10 +163,12 @@ class Server(ABC, Generic[ContextT]):
         if call.audited is not None:
             await self._audit(call, call.audited, ended)
         if not response.prepared:
-            response.headers[REQUEST_ID] = request_id
+            headers = response.headers
+            for name in self.id_headers:
+                headers[name] = request_id
             if call.extra_headers:
-                response.headers.update(call.extra_headers)
-            if isinstance(response, web.Response) and (body := response.body) and call.method != "HEAD":
+                headers.update(call.extra_headers)
+            if call.method != "HEAD" and isinstance(response, web.Response) and (body := response.body):
                 requests.body_bytes_out += len(body)  # type: ignore[arg-type]
             if not request.content.is_eof() or request.content.exception() is not None:
                 # The request's body was not read to its end. Its rest would be taken for the next request.

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import base64
+import re
+from collections.abc import Sequence
 from urllib.parse import quote
 
 from aiohttp import web
 
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.xml import XML_TYPE, Xml, document, element
+from peer.s3.xml import XML_TYPE, Xml, document, element, escaped
 from peer.times import iso_millisecond
 
 NO_CONTENT = 204
+_PLAIN = re.compile(rb"[A-Za-z0-9_.~/*-]*")
+"""Names that neither percent-encoding nor XML changes."""
 
 
 def xml_answer(name: str, *content: str | int | bool | None) -> web.Response:
@@ -49,6 +53,12 @@ class NameEncoder:
         if self.encoding is not None:
             return quote(name, safe="/*")
         return name if isinstance(name, str) else name.decode("utf-8", "replace")
+
+    def as_xml(self, keys: Sequence[bytes]) -> list[str]:
+        """The keys of a page, escaped for XML."""
+        if _PLAIN.fullmatch(b"".join(keys)):
+            return list(map(bytes.decode, keys))
+        return [escaped(self(key)) for key in keys]
 
 
 def token_of(position: bytes) -> str:

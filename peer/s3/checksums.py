@@ -162,5 +162,8 @@ def algorithm(name: str) -> Algorithm:
 
 def named_by(headers: Iterable[str]) -> list[Algorithm]:
     """Return the algorithms whose headers are among these names. Raises S3Error for an algorithm that S3 does not have."""
-    given = [lower for name in headers if (lower := name.lower())[: len(HEADER_PREFIX)] == HEADER_PREFIX]
-    return [algorithm(name[len(HEADER_PREFIX) :]) for name in given if name not in NO_CHECKSUMS]
+    return [
+        algorithm(name[len(HEADER_PREFIX) :])
+        for name in map(str.lower, headers)
+        if name.startswith(HEADER_PREFIX) and name not in NO_CHECKSUMS
+    ]

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import NamedTuple
 
 from multidict import CIMultiDict
 
@@ -48,7 +47,8 @@ def owner_of(cluster_id: str, tenant: bytes) -> str:
     return hashlib.sha256(f"{tenant.hex() or 'root'} of {cluster_id}".encode()).hexdigest()
 
 
-class Where(NamedTuple):
+@dataclass(slots=True)
+class Where:
     """A bucket and its rights at the time of a request."""
 
     bucket: Bucket
@@ -58,13 +58,16 @@ class Where(NamedTuple):
     """Whether it belongs to the tenant that has signed the request."""
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(slots=True)
 class S3Call(context.Call[S3Context]):
-    """One request whose sender is known. `bucket` and `key` are empty if it names none."""
+    """One request. The server sets the fields below before it calls a handler. `bucket` and `key` are empty if the
+    request names none."""
 
-    signed: Signed
-    bucket: str
-    key: bytes
+    signed: Signed = field(init=False)
+    headers: Headers = field(init=False)
+    """The headers of the request, and those in the query of a presigned URL (`Signed.headers`)."""
+    bucket: str = field(init=False)
+    key: bytes = field(init=False)
     where: Where | None = None
     """The bucket, once the sender may use it."""
 
@@ -74,11 +77,6 @@ class S3Call(context.Call[S3Context]):
         tenant."""
         tenant = self.principal.caller.tenant if self.where is None else self.where.bucket.tenant
         return owner_of(self.context.replica.epoch.cluster_id, tenant)
-
-    @property
-    def headers(self) -> Headers:
-        """The headers of the request, and those in the query of a presigned URL."""
-        return self.signed.headers
 
     async def read_xml(self, root: str, *, checked: bool = True) -> Node:
         """Return the body as XML whose root has this name. Without `checked`, ignore the checksums in the headers,
@@ -100,7 +98,7 @@ class S3Call(context.Call[S3Context]):
         signed = self.signed
         if not checked:
             others = [one for one in self.headers.items() if not one[0].lower().startswith(HEADER_PREFIX)]
-            signed = signed._replace(headers=CIMultiDict(others))
+            signed = replace(signed, headers=CIMultiDict(others))
         body = S3Body(self, signed)
         try:
             return await body.whole(most)

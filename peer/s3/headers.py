@@ -9,14 +9,13 @@ from typing import Any
 from peer.etag import shown_etag
 from peer.http.conditions import read_status
 from peer.http.conditions import write_conditions as plain_conditions
-from peer.http.headers import content_type_of, metadata_of, object_headers
+from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
 from peer.objects.heads import SUMS, Head
 from peer.objects.parts import Part
 from peer.s3.checksums import COMPOSITE, FULL_OBJECT, HEADER_PREFIX
-from peer.s3.context import S3Call
-from peer.s3.errors import REQUEST_ID, S3Error
-from peer.s3.signature import HEADERS_IN_QUERY, Headers
+from peer.s3.errors import S3Error
+from peer.s3.signature import HEADERS_IN_QUERY, USUAL_HEADERS, Headers
 from peer.s3.xml import Xml, element
 
 METADATA = "x-amz-meta-"
@@ -41,6 +40,8 @@ HARMLESS = {
 """Headers that are accepted with these values only, because these change nothing."""
 PREFIXES = (METADATA, "x-amz-checksum-")
 """Headers that are ignored where they have no meaning: metadata, and the checksum of an empty body."""
+_FREQUENT = ANYWHERE | USUAL_HEADERS | {"host", "x-amz-checksum-mode", "x-amz-checksum-crc32"}
+"""Headers that every operation accepts. Most requests have no others."""
 
 
 def is_argument(parameter: str, presigned: bool) -> bool:
@@ -54,6 +55,8 @@ def is_argument(parameter: str, presigned: bool) -> bool:
 def check_headers(headers: Headers, taken: Iterable[str]) -> None:
     """Raise S3Error (NotImplemented) for an `x-amz-` header that would change the request, but that the operation does
     not take."""
+    if _FREQUENT.issuperset(map(str.lower, headers)):
+        return
     for name, value in headers.items():
         lower = name.lower()
         if lower[:6] != "x-amz-" or lower in ANYWHERE or lower in taken or lower.startswith(PREFIXES):
@@ -89,22 +92,14 @@ def read_conditions(headers: Any, head: Head) -> int:
 
 def described(headers: Any) -> tuple[str, dict[str, str] | None]:
     """The content type and the metadata in the headers of a write. Raises Invalid."""
-    metadata = metadata_of(headers, METADATA) or {}
-    encoding = metadata.pop("atoll-http-content-encoding", "")
-    kept = ", ".join(word for part in encoding.split(",") if (word := part.strip()) and word != "aws-chunked")
-    if kept:
-        metadata["atoll-http-content-encoding"] = kept
+    metadata = metadata_of(headers, METADATA)
+    if metadata and (encoding := metadata.pop("atoll-http-content-encoding", "")):
+        kept = ", ".join(
+            word for part in encoding.split(",") if (word := part.strip()) and word != "aws-chunked"
+        )
+        if kept:
+            metadata["atoll-http-content-encoding"] = kept
     return content_type_of(headers, DEFAULT_TYPE), metadata or None
-
-
-def describing(call: S3Call, head: Head) -> dict[str, str]:
-    """The headers of an answer that describe an object."""
-    headers = object_headers(head, METADATA)
-    headers["ETag"] = f'"{shown_etag(head.etag)}"'
-    headers[REQUEST_ID] = call.id
-    if head.tags:
-        headers["x-amz-tagging-count"] = str(len(head.tags))
-    return headers
 
 
 def sums_of(head: Head) -> dict[str, str]:
@@ -137,7 +132,8 @@ def sum_headers(sums: Mapping[str, str] | None) -> dict[str, str]:
 
 def checksums(head: Head) -> dict[str, str]:
     """The headers with the checksums of an object, and their type."""
-    found = sum_headers(sums_of(head))
-    if found:
-        found[f"{HEADER_PREFIX}type"] = sum_type(next(iter(found.values())))
+    found: dict[str, str] = {}
+    for name, value in sums_of(head).items():
+        found[HEADER_PREFIX + name] = value
+        found.setdefault(f"{HEADER_PREFIX}type", sum_type(value))
     return found

@@ -15,7 +15,7 @@ from peer.s3.answers import NameEncoder, owner, position_of, time_of, token_of, 
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.headers import sum_type, sums_of
-from peer.s3.xml import Xml, element, escaped
+from peer.s3.xml import Xml, element
 
 MOST = 2**31 - 1
 """The largest number of keys that clients may ask for. A page has at most MAX_LIMIT."""
@@ -88,9 +88,10 @@ async def _page(call: S3Call, after: bytes, limit: int) -> Listing:
 
 def _entries(call: S3Call, names: NameEncoder, page: Listing, *, with_owner: bool) -> list[Xml]:
     owned = owner(call) if with_owner else ""
+    keys = names.as_xml([key for key, _ in page.objects])
     found = [
-        f"<Contents><Key>{escaped(names(key))}</Key>{object_elements(head)}{owned}</Contents>"
-        for key, head in page.objects
+        f"<Contents><Key>{key}</Key>{object_elements(head)}{owned}</Contents>"
+        for key, (_, head) in zip(keys, page.objects, strict=True)
     ]
     return [Xml("".join(found)), *prefixes(names, page.prefixes)]
 

@@ -150,7 +150,10 @@ async def may_bypass(call: S3Call, key: bytes | None = None) -> bool:
 
 def lock_in(call: S3Call) -> Lock:
     """Return the lock in the headers of a write. Raises S3Error."""
-    mode, until, hold = (call.headers.get(name) for name in (MODE, UNTIL, HOLD))
+    headers = call.headers
+    mode, until, hold = headers.get(MODE), headers.get(UNTIL), headers.get(HOLD)
+    if mode is None and until is None and hold is None:
+        return UNLOCKED
     if (mode is None) != (until is None):
         raise S3Error(
             "InvalidArgument",

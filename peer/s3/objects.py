@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
+
 from aiohttp import hdrs, web
 
 from peer.errors import Invalid
 from peer.etag import shown_etag
+from peer.http.conditions import read_status
 from peer.http.errors import RangeNotSatisfiable
-from peer.http.headers import header_of, http_time, sendable
+from peer.http.headers import header_of, http_time, object_headers, sendable
 from peer.http.ranges import Span, parse_range
 from peer.http.sending import send_object
-from peer.objects.heads import Head
+from peer.objects.heads import NEVER, Head
 from peer.objects.notifications import POST, PUT
 from peer.objects.parts import PARTS_MOST
 from peer.objects.store import DeleteMarker
@@ -21,10 +24,9 @@ from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.context import S3Call
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
 from peer.s3.headers import (
+    METADATA,
     checksums,
     described,
-    describing,
-    read_conditions,
     sum_headers,
     write_conditions,
 )
@@ -33,7 +35,7 @@ from peer.s3.locks import headers_of, lock_in, may_bypass
 from peer.s3.payload import S3Body
 from peer.s3.retries import operation_id
 from peer.s3.tagging import tags_of
-from peer.s3.versions import DELETE_MARKER, VERSION_ID, new_version, version_in, version_of
+from peer.s3.versions import DELETE_MARKER, VERSION_ID, new_version, version_of
 
 LARGEST_PUT = 5 << 30
 """The most bytes that one request may store. Larger objects are uploaded in parts."""
@@ -46,12 +48,12 @@ OVERRIDES = {
     "response-content-encoding": "Content-Encoding",
 }
 """Query parameter of a GET -> the header of its answer that it replaces."""
-OF_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires", REQUEST_ID)
+OF_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 
 
-async def put(call: S3Call) -> web.StreamResponse:
+def put(call: S3Call) -> Awaitable[web.StreamResponse]:
     """PutObject."""
-    return await store(call, body_of(call))
+    return store(call, body_of(call))
 
 
 async def store(call: S3Call, body: S3Body) -> web.Response:
@@ -96,50 +98,62 @@ def body_of(call: S3Call) -> S3Body:
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetObject and HeadObject."""
-    headers = call.headers
+    headers, query = call.headers, call.query
     reads = call.method == "GET"
     if encryption.HEADER in headers:
         raise S3Error("InvalidRequest", f"{encryption.HEADER} is only for writes.")
+    version = version_of(call) if query else None
     try:
-        found = await call.context.objects.find(call.bucket, call.key, inline=reads, version=version_of(call))
+        found = await call.context.objects.find(call.bucket, call.key, inline=reads, version=version)
     except DeleteMarker as marker:
         return _deleted(call, marker)
     head = found.head
-    assert call.where is not None, "the operation has a bucket"
-    # The record in `call.where` may be outdated. If it is, `find` has read a newer one.
-    bucket = call.context.objects.buckets.known(call.bucket) or call.where.bucket
-    told = describing(call, head)
-    for about in (
-        encryption.header_for(head),
-        expiration(call, head),
-        headers_of(head),
-        version_in(bucket, head.version),
-    ):
-        if about:
-            told |= about
-    status = read_conditions(headers, head)
+    etag = shown_etag(head.etag)
+    told = _describing(call, head, etag)
+    status = read_status(headers, etag, head.modified_us)
     if status == 304:
         return web.Response(status=304, headers={name: told[name] for name in OF_304 if name in told})
     if status == 412:
         raise S3Error("PreconditionFailed")
-    if "partNumber" in call.query:
-        span, of_part = await _part(call, head)
+    start, stop, partial = 0, head.size, False
+    if "partNumber" in query:
+        (start, stop, partial), of_part = await _part(call, head)
         told |= of_part
-    else:
-        span = _span(call, head.size, told["ETag"])
-    if call.query:
-        told |= {header: _override(call, name) for name, header in OVERRIDES.items() if name in call.query}
-    if span.partial:
-        told["Content-Range"] = f"bytes {span.start}-{span.stop - 1}/{head.size}"
-    elif headers.get("x-amz-checksum-mode", "").upper() == "ENABLED":
+    elif hdrs.RANGE in headers:
+        start, stop, partial = _span(call, head.size, told["ETag"])
+    if query:
+        told |= {header: _override(call, name) for name, header in OVERRIDES.items() if name in query}
+    if partial:
+        status, told["Content-Range"] = 206, f"bytes {start}-{stop - 1}/{head.size}"
+    elif head.more and headers.get("x-amz-checksum-mode", "").upper() == "ENABLED":
         told |= checksums(head)
-    status = 206 if span.partial else 200
     if not reads:
-        told["Content-Length"] = str(span.stop - span.start)
+        told["Content-Length"] = str(stop - start)
         return web.Response(status=status, headers=told)
     if found.inline is not None:
-        return web.Response(status=status, body=found.inline[span.start : span.stop], headers=told)
-    return await send_object(call, found, span.start, span.stop, status, told)
+        return web.Response(status=status, body=found.inline[start:stop], headers=told)
+    told[REQUEST_ID] = call.id  # the server cannot add it to an answer that has begun
+    return await send_object(call, found, start, stop, status, told)
+
+
+def _describing(call: S3Call, head: Head, etag: str) -> dict[str, str]:
+    """The headers of an answer that describe an object. `etag`: as S3 shows it."""
+    where = call.where
+    assert where is not None, "the operation has a bucket"
+    told = object_headers(head, METADATA)
+    told["ETag"] = f'"{etag}"'
+    if head.tags:
+        told["x-amz-tagging-count"] = str(len(head.tags))
+    if head.key_number:
+        told |= encryption.header_for(head)
+    if head.more:
+        told |= headers_of(head)
+    if where.rights:
+        told |= expiration(call, head)
+    # The record in `where` may be outdated. If it is, reading the head has cached a newer one.
+    if (call.context.objects.buckets.known(call.bucket) or where.bucket).versioning != NEVER:
+        told[VERSION_ID] = head.version
+    return told
 
 
 def _override(call: S3Call, name: str) -> str:
@@ -169,8 +183,6 @@ def _deleted(call: S3Call, marker: DeleteMarker) -> web.StreamResponse:
 
 def _span(call: S3Call, size: int, etag: str) -> Span:
     """The requested bytes. Raises RangeNotSatisfiable. A malformed range is ignored, as in S3."""
-    if hdrs.RANGE not in call.headers:
-        return Span(0, size, False)
     header = header_of(call.headers, "Range")
     if header is None or call.headers.get("If-Range", etag) != etag:
         return Span(0, size, False)

@@ -17,7 +17,7 @@ from typing import Final
 from peer.errors import NotFound
 from peer.objects.buckets import rights_id
 from peer.objects.callers import CALLER, JUDGED, Caller, acting_for, unrestricted
-from peer.objects.heads import ACL, Head
+from peer.objects.heads import ACL, Bucket, Head
 from peer.s3.context import S3Call, Where, owner_of
 from peer.s3.errors import S3Error
 from peer.s3.policy import DENY, OBJECT_TAG, REQUEST_TAG, Facts, Policy, RequestedAction
@@ -87,6 +87,20 @@ async def enter(call: S3Call, *actions: str) -> None:
     act_there(call, call.where)
 
 
+def enter_own(call: S3Call) -> bool:
+    """As `enter`, without waiting, for the usual request: its bucket is cached and allows the sender everything, and its
+    access key has no limits. For any other request, return False and change nothing."""
+    known = call.context.objects.rights.known(call.bucket)
+    if known is None or call.principal.grants is not None:
+        return False
+    where = _where(call, *known)
+    if not _all_allowed(where):
+        return False
+    call.where = where
+    JUDGED.set({call.bucket: rights_id(where.bucket)})
+    return True
+
+
 async def find_where(call: S3Call, name: str, *, fresh: bool) -> Where:
     """As `need`, but without a check of what the sender may do. With `fresh`, ask the owners of the bucket's record."""
     judged = JUDGED.get()
@@ -99,6 +113,10 @@ async def find_where(call: S3Call, name: str, *, fresh: bool) -> Where:
     bucket, rights = known
     if judged is not None:
         judged[name] = rights_id(bucket)
+    return _where(call, bucket, rights)
+
+
+def _where(call: S3Call, bucket: Bucket, rights: Mapping[str, str]) -> Where:
     own = call.signed.access_key is not None and bucket.tenant == call.principal.caller.tenant
     return Where(bucket, rights, own)
 
@@ -110,8 +128,8 @@ def act_there(call: S3Call, where: Where) -> None:
 
 
 def _all_allowed(where: Where) -> bool:
-    """Whether there is nothing to check: the bucket is the sender's own, and has no policy or other settings of rights."""
-    return where.own and not where.rights
+    """Whether there is nothing to check: the bucket is the sender's own, and has no policy."""
+    return where.own and POLICY not in where.rights
 
 
 async def may(
@@ -119,7 +137,7 @@ async def may(
 ) -> bool:
     """Whether the sender may do this in a bucket. `part_of`: the operation to which the action belongs; an ACL that
     allows it is enough. `name`: the key that would be listed, if the request itself lists nothing."""
-    bucket, rights, own = where
+    bucket, rights, own = where.bucket, where.rights, where.own
     if own and action in OF_POLICY:
         return True
     said = None

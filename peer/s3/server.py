@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from aiohttp import web
+from aiohttp import hdrs, web
+from multidict import istr
 
 from peer.errors import AtollError, NotFound
 from peer.http.context import Call
@@ -16,13 +17,13 @@ from peer.s3.access import check_access
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
 from peer.s3.headers import check_headers
-from peer.s3.rights import hides
+from peer.s3.rights import enter_own, hides
 from peer.s3.routes import Operation, operation_of
 from peer.s3.senders import known_sender
 from peer.s3.signature import authenticate
 from peer.times import SECOND_US
 
-EXPECTED_OWNER = "x-amz-expected-bucket-owner"
+EXPECTED_OWNER = istr("x-amz-expected-bucket-owner")
 
 
 class S3Server(Server[S3Context]):
@@ -30,68 +31,64 @@ class S3Server(Server[S3Context]):
 
     port_name = "S3"
     port_option = "--s3-port"
+    call_type = S3Call
+    id_headers = (*Server.id_headers, istr(REQUEST_ID))
 
     def __init__(self, context: S3Context) -> None:
         super().__init__(context, f"{context.replica.me[:8]}-s3")
 
     async def answer(self, call: Call[S3Context]) -> web.StreamResponse:
         """Answer one request: check its signature, find its operation, and call the handler."""
-        request = call.request
-        host_bucket = self.context.bucket_at(request.headers.get("Host", "")) if self.context.domain else ""
-        path, _, query = request.raw_path.partition("?")
-        path = path[1:]
+        assert isinstance(call, S3Call), "see call_type"
+        request, context = call.request, self.context
+        host_bucket = context.bucket_at(request.headers.get("Host", "")) if context.domain else ""
+        path, _, query = request.raw_path[1:].partition("?")
         name, _, key = (host_bucket, "", path) if host_bucket else path.partition("/")
-        bucket = decode_name(name)
+        call.bucket = decode_name(name)
         if call.method == "OPTIONS":
-            return await cors.preflight(self.context, bucket, request.headers)
-        if "Origin" in request.headers:
+            return await cors.preflight(context, call.bucket, request.headers)
+        if hdrs.ORIGIN in request.headers:
             with suppress(NotFound):  # the request may be about to create the bucket
                 call.extra_headers = await cors.headers_for(
-                    self.context, bucket, request.headers, call.method
+                    context, call.bucket, request.headers, call.method
                 )
-        now_s = self.context.replica.env.wall_us() / SECOND_US
-        signed = await known_sender(call, lambda secret_of: authenticate(call, secret_of, now_s, host_bucket))
-        asked = S3Call(
-            request=request,
-            context=self.context,
-            id=call.id,
-            method=call.method,
-            query=parse_query(query) if query else {},
-            signed=signed,
-            principal=call.principal,
-            bucket=bucket,
-            key=decode_segment(key),
-            extra_headers=call.extra_headers,
+        now_s = context.replica.env.wall_us() / SECOND_US
+        call.signed = await known_sender(
+            call, lambda secret_of: authenticate(call, secret_of, now_s, host_bucket)
         )
-        operation = operation_of(asked)
+        call.headers = headers = call.signed.headers
+        if query:
+            call.query = parse_query(query)
+        call.key = decode_segment(key)
+        operation = operation_of(call)
         call.operation = operation.counted
-        try:
-            response = await self._allowed(asked, operation)
-        except BucketChanged:
-            if request.body_exists:
-                raise  # a part of the body may have been read
-            response = await self._allowed(asked, operation)
-        if not response.prepared:
-            response.headers[REQUEST_ID] = call.id
-        return response
-
-    async def _allowed(self, call: S3Call, operation: Operation) -> web.StreamResponse:
-        """Check the sender's rights in the bucket as they are now, and answer the request."""
-        await check_access(call, operation)
-        headers = call.headers
-        check_headers(headers, operation.takes)
-        expected = headers.get(EXPECTED_OWNER)
-        if expected is not None and expected != call.owner:
-            raise S3Error("AccessDenied")
-        try:
-            response = await operation.handler(call)
-        except NotFound:
-            if await hides(call):
-                raise S3Error("AccessDenied") from None
-            raise
-        if response.status == 404 and await hides(call):
-            raise S3Error("AccessDenied")
-        return response
+        repeated = False
+        while True:
+            try:
+                own = operation.in_bucket and enter_own(call)
+                if not own:
+                    await check_access(call, operation)
+                check_headers(headers, operation.takes)
+                if EXPECTED_OWNER in headers and headers[EXPECTED_OWNER] != call.owner:
+                    raise S3Error("AccessDenied")
+                return await (operation.handler(call) if own else _hiding_keys(call, operation))
+            except BucketChanged:  # judge the request once more, by the new rights
+                if repeated or request.body_exists:  # a part of the body may have been read
+                    raise
+                repeated = True
 
     def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
         return error_response(error, request_id, method)
+
+
+async def _hiding_keys(call: S3Call, operation: Operation) -> web.StreamResponse:
+    """Call the handler. If the key is missing and the sender must not learn that, raise AccessDenied (ACCESS-1)."""
+    try:
+        response = await operation.handler(call)
+    except NotFound:
+        if await hides(call):
+            raise S3Error("AccessDenied") from None
+        raise
+    if response.status == 404 and await hides(call):
+        raise S3Error("AccessDenied")
+    return response

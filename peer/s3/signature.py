@@ -12,14 +12,16 @@ import base64
 import hashlib
 import hmac
 import re
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from functools import lru_cache
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote, unquote_to_bytes
 
-from multidict import CIMultiDict, CIMultiDictProxy
+from aiohttp import hdrs
+from multidict import CIMultiDict, CIMultiDictProxy, istr
 
 from peer.http.context import Call
 from peer.s3.errors import S3Error
@@ -33,6 +35,20 @@ V4 = "AWS4-HMAC-SHA256"
 MAX_SKEW_S = 15 * 60
 MAX_EXPIRES_S = 7 * 24 * 3600
 EMPTY_SHA256 = hashlib.sha256().hexdigest()
+UNSIGNED = "UNSIGNED-PAYLOAD"
+SIGNED_CHUNKS = ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER")
+USUAL_HEADERS = frozenset(
+    (
+        *("accept", "accept-encoding", "amz-sdk-invocation-id", "amz-sdk-request", "authorization", "connection"),
+        *("content-encoding", "content-length", "content-md5", "content-type", "expect", "if-match", "if-none-match"),
+        *("range", "transfer-encoding", "user-agent"),
+    )
+)  # fmt: skip
+"""Headers that clients often send, and that need no signature. The set only saves time: a request with other headers is
+checked name by name."""
+# multidict finds names of this type without converting them to lower case.
+_AMZ_DATE, _CONTENT_SHA256 = istr("x-amz-date"), istr("x-amz-content-sha256")
+_DECODED_LENGTH = istr("x-amz-decoded-content-length")
 
 
 # --- what a signature says
@@ -41,7 +57,7 @@ EMPTY_SHA256 = hashlib.sha256().hexdigest()
 def _signature(key: hmac.HMAC, text: str) -> str:
     """Return the signature of a text in hex. `key` holds what depends on the key alone, which is computed once."""
     digest = key.copy()
-    digest.update(_bytes(text))
+    digest.update(text.encode("utf-8", "surrogateescape"))
     return digest.hexdigest()
 
 
@@ -79,10 +95,12 @@ class Payload(NamedTuple):
     """For signed chunks and trailers: what their signatures are computed from."""
 
 
-_NO_BODY = Payload(EMPTY_SHA256)
+_PLAIN_PAYLOADS = {"": Payload(), UNSIGNED: Payload(), EMPTY_SHA256: Payload(EMPTY_SHA256)}
+"""The most frequent values of x-amz-content-sha256 -> what they say about a body that is not in chunks."""
 
 
-class Signed(NamedTuple):
+@dataclass(slots=True)
+class Signed:
     """The sender of a request, and how its body has to be checked."""
 
     access_key: str | None
@@ -101,12 +119,10 @@ def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: 
     """
     request = call.request
     headers = request.headers
-    authorization = headers.get("Authorization", "")
+    authorization = headers.get(hdrs.AUTHORIZATION, "")
     path, _, query = request.raw_path.partition("?")
-    arguments = _arguments(query) if query else []
-    signed = _SignedRequest(call.method, path, arguments, headers)
-    given = dict(arguments) if "Signature=" in query or "X-Amz-" in query else {}
-    if "X-Amz-Algorithm" in given or "Signature" in given:
+    signed = _SignedRequest(call.method, path, _arguments(query) if query else [], headers)
+    if query and ("X-Amz-Algorithm" in (given := dict(signed.arguments)) or "Signature" in given):
         if authorization:
             raise S3Error(
                 "InvalidArgument",
@@ -120,13 +136,14 @@ def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: 
         return _by_old_url(signed, given, secret_of, now, host_bucket)
     if authorization.strip():
         return _by_header(signed, authorization, secret_of, now)
-    return Signed(None, _payload(headers, headers.get("x-amz-content-sha256", "")), False, headers)
+    return Signed(None, _payload(headers, headers.get(_CONTENT_SHA256, "")), False, headers)
 
 
 # --- version 4
 
 
-class _Claim(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class _Claim:
     """What a signature of version 4 says about itself."""
 
     access_key: str
@@ -136,6 +153,8 @@ class _Claim(NamedTuple):
     names: tuple[str, ...]
     """The signed headers one by one."""
     scope: str
+    harmless: frozenset[str]
+    """The signed headers and USUAL_HEADERS."""
 
     @staticmethod
     def of(credential: str, signed_headers: str) -> _Claim:
@@ -155,10 +174,12 @@ class _Claim(NamedTuple):
         if end != "aws4_request":
             raise ValueError(f'incorrect terminal "{end}". This endpoint uses "aws4_request".')
         names = tuple(signed_headers.split(";"))
-        return _Claim(access_key, day, region, signed_headers, names, f"{day}/{region}/s3/aws4_request")
+        scope = f"{day}/{region}/s3/aws4_request"
+        return _Claim(access_key, day, region, signed_headers, names, scope, USUAL_HEADERS.union(names))
 
 
-class _SignedRequest(NamedTuple):
+@dataclass(slots=True)
+class _SignedRequest:
     """The parts of a request that its signature covers."""
 
     method: str
@@ -166,46 +187,43 @@ class _SignedRequest(NamedTuple):
     arguments: Arguments
     headers: Headers
 
-    def canonical(self, path: str, claim: _Claim, payload: str) -> str:
-        """The canonical request, whose hash is signed."""
-        query = ""
+    def check(self, claim: _Claim, signature: str, secret_of: SecretOf, date: str, payload: str) -> Payload:
+        """Compare the signature with the expected one. `payload`: the value of x-amz-content-sha256. Return how the body
+        has to be checked. Raises S3Error."""
+        if not claim.harmless.issuperset(map(str.lower, self.headers)):
+            self._all_signed(claim.names)
+        secret = secret_of(claim.access_key)
+        if secret is None:
+            raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=claim.access_key)
+        key = _signing_key(secret, claim.day, claim.region)
+        text, canonical = self._texts(self.path, claim, date, payload)
+        if not is_same_signature(_signature(key, text), signature):
+            # Some clients, such as curl, sign a path that is encoded further than the one they send.
+            other, _ = self._texts(quote(unquote_to_bytes(_bytes(self.path)), safe="/"), claim, date, payload)
+            if not is_same_signature(_signature(key, other), signature):
+                raise _mismatch(claim.access_key, signature, text, canonical)
+        seed = Seed(key, date, claim.scope, signature) if payload in SIGNED_CHUNKS else None
+        return _payload(self.headers, payload, seed)
+
+    def _texts(self, path: str, claim: _Claim, date: str, payload: str) -> tuple[str, str]:
+        """Return the string to sign, and the canonical request whose hash it contains."""
+        query = lines = ""
         if self.arguments:
             encoded = sorted(
                 (_quoted(name), _quoted(value)) for name, value in self.arguments if name != "X-Amz-Signature"
             )
             query = "&".join([f"{name}={value}" for name, value in encoded])
-        headers = self.headers
-        lines = [f"{name}:{_canonical_value(headers.getall(name, ()))}\n" for name in claim.names]
-        return f"{self.method}\n{path}\n{query}\n{''.join(lines)}\n{claim.signed_headers}\n{payload}"
+        values_of = self.headers.getall
+        for name in claim.names:
+            value = ",".join(values_of(name, ()))
+            if " " in value or "\t" in value:
+                value = _canonical_value(values_of(name))
+            lines += f"{name}:{value}\n"
+        canonical = f"{self.method}\n{path}\n{query}\n{lines}\n{claim.signed_headers}\n{payload}"
+        digest = hashlib.sha256(canonical.encode("utf-8", "surrogateescape")).hexdigest()
+        return f"{V4}\n{date}\n{claim.scope}\n{digest}", canonical
 
-    def check(self, claim: _Claim, signature: str, secret_of: SecretOf, date: str, payload: str) -> Seed:
-        """Compare the signature with the expected one. Return what the signatures of chunks are computed from. Raises
-        S3Error."""
-        self._all_signed(claim.names)
-        secret = secret_of(claim.access_key)
-        if secret is None:
-            raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=claim.access_key)
-        key = _signing_key(secret, claim.day, claim.region)
-        texts = []
-        for path in self._paths():
-            canonical = self.canonical(path, claim, payload)
-            digest = hashlib.sha256(canonical.encode("utf-8", "surrogateescape")).hexdigest()
-            text = f"{V4}\n{date}\n{claim.scope}\n{digest}"
-            expected = _signature(key, text)
-            if is_same_signature(expected, signature):
-                return Seed(key, date, claim.scope, expected)
-            texts.append((text, canonical))
-        raise _mismatch(claim.access_key, signature, *texts[0])
-
-    def _paths(self) -> Iterator[str]:
-        """Paths that the client may have signed. Some clients, such as curl, sign a path that is encoded further than the
-        one they send."""
-        yield self.path
-        encoded = quote(unquote_to_bytes(_bytes(self.path)), safe="/")
-        if encoded != self.path:
-            yield encoded
-
-    def _all_signed(self, names: Container[str]) -> None:
+    def _all_signed(self, names: Sequence[str]) -> None:
         """Raise S3Error if the signature does not cover the Host header and all `x-amz-` headers."""
         missing = [
             name
@@ -228,20 +246,21 @@ def _by_header(signed: _SignedRequest, authorization: str, secret_of: SecretOf, 
     if not signature:
         raise _incomplete("Signature")
     headers = signed.headers
-    date, sent_s = _date_of(headers.get("x-amz-date") or headers.get("Date") or "")
-    if not -MAX_SKEW_S <= now - sent_s <= MAX_SKEW_S:
+    date, sent_s = _date_of(headers.get(_AMZ_DATE) or headers.get("Date") or "")
+    if abs(now - sent_s) > MAX_SKEW_S:
         raise S3Error(
             "RequestTimeTooSkewed",
             RequestTime=date,
             ServerTime=_iso(now),
             MaxAllowedSkewMilliseconds=MAX_SKEW_S * 1000,
         )
-    _check_day(claim, date, "AuthorizationHeaderMalformed")
-    payload = headers.get("x-amz-content-sha256")
+    if date[:8] != claim.day:
+        raise _other_day(claim, date, "AuthorizationHeaderMalformed")
+    payload = headers.get(_CONTENT_SHA256)
     if payload is None:
         raise S3Error("InvalidRequest", "Missing required header for this request: x-amz-content-sha256")
-    seed = signed.check(claim, signature.strip(), secret_of, date, payload)
-    return Signed(claim.access_key, _payload(headers, payload, seed), False, headers)
+    body = signed.check(claim, signature.strip(), secret_of, date, payload)
+    return Signed(claim.access_key, body, False, headers)
 
 
 @lru_cache(256)
@@ -311,43 +330,39 @@ def _by_url(signed: _SignedRequest, given: Mapping[str, str], secret_of: SecretO
             "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be less than"
             f" {MAX_EXPIRES_S} seconds",
         )
-    _check_day(claim, date, wrong)
+    if date[:8] != claim.day:
+        raise _other_day(claim, date, wrong)
     sent_s = _seconds(date)
     if now < sent_s - MAX_SKEW_S:
         raise S3Error("AccessDenied", "Request is not yet valid", ServerTime=_iso(now))
     if now > sent_s + int(expires):
         raise _expired(sent_s + int(expires), now)
     headers = signed.headers
-    payload = given.get("X-Amz-Content-Sha256") or headers.get("x-amz-content-sha256") or "UNSIGNED-PAYLOAD"
-    seed = signed.check(claim, given["X-Amz-Signature"], secret_of, date, payload)
-    return Signed(
-        claim.access_key, _payload(headers, payload, seed), True, _with_query(headers, signed.arguments)
+    payload = given.get("X-Amz-Content-Sha256") or headers.get(_CONTENT_SHA256) or UNSIGNED
+    body = signed.check(claim, given["X-Amz-Signature"], secret_of, date, payload)
+    return Signed(claim.access_key, body, True, _with_query(headers, signed.arguments))
+
+
+def _other_day(claim: _Claim, date: str, code: str) -> S3Error:
+    """The error for a credential that is not for the day of the request's date."""
+    return S3Error(
+        code, f'Invalid credential date "{claim.day}". This date is not the same as X-Amz-Date: "{date[:8]}".'
     )
-
-
-def _check_day(claim: _Claim, date: str, code: str) -> None:
-    """Raise S3Error unless the credential is for the day of the request's date."""
-    if not date.startswith(claim.day):
-        raise S3Error(
-            code,
-            f'Invalid credential date "{claim.day}". This date is not the same as X-Amz-Date: "{date[:8]}".',
-        )
 
 
 def _payload(headers: Headers, said: str, seed: Seed | None = None) -> Payload:
     """Read x-amz-content-sha256. `said` is "" if there is no such header."""
-    if said in ("", "UNSIGNED-PAYLOAD"):
-        return Payload(chunked="x-amz-decoded-content-length" in headers)
+    chunked = _DECODED_LENGTH in headers
+    if said in _PLAIN_PAYLOADS:
+        return _PLAIN_PAYLOADS[said]._replace(chunked=True) if chunked else _PLAIN_PAYLOADS[said]
     if said == "STREAMING-UNSIGNED-PAYLOAD-TRAILER":
         return Payload(chunked=True, trailer=True)
-    if said in ("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"):
+    if said in SIGNED_CHUNKS:
         if seed is None:
             raise S3Error("AccessDenied", "Signed chunks need a request that is signed by the same key.")
         return Payload(chunked=True, trailer=said.endswith("-TRAILER"), seed=seed)
-    if said == EMPTY_SHA256 and "x-amz-decoded-content-length" not in headers:
-        return _NO_BODY
     if _SHA256.fullmatch(said):
-        return Payload(sha256=said.lower(), chunked="x-amz-decoded-content-length" in headers)
+        return Payload(said.lower(), chunked)
     raise S3Error(
         "InvalidArgument",
         "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER,"
@@ -433,7 +448,7 @@ def _by_old_url(
         text = f"{signed.method}\n{described}\n{lines}{resource}{_subresources(signed.arguments)}"
         expected = _old_signature(secret, text)
         if is_same_signature(expected, given["Signature"].replace(" ", "+")):
-            payload = _payload(headers, headers.get("x-amz-content-sha256", ""))
+            payload = _payload(headers, headers.get(_CONTENT_SHA256, ""))
             return Signed(access_key, payload, True, headers)
         texts.append(text)
     raise _mismatch(access_key, given["Signature"], texts[0])
@@ -524,8 +539,6 @@ def _with_query(headers: Headers, arguments: Arguments) -> Headers:
 
 def _arguments(query: str) -> Arguments:
     """The parameters of a query, decoded, in their order. Bytes that are not UTF-8 become surrogates."""
-    if not query:
-        return []
     pairs = (part.partition("=") for part in query.split("&") if part)
     return [(_unquoted(name), _unquoted(value)) for name, _, value in pairs]
 
@@ -543,8 +556,7 @@ def _quoted(text: str) -> str:
 
 def _canonical_value(lines: Sequence[str]) -> str:
     """A header's value as it is signed: lines joined by commas, and each run of spaces replaced by one."""
-    value = lines[0] if len(lines) == 1 else ",".join([line.strip(" \t") for line in lines])
-    return _SPACES.sub(" ", value.strip(" \t")) if " " in value or "\t" in value else value
+    return _SPACES.sub(" ", ",".join([line.strip(" \t") for line in lines]))
 
 
 _SPACES = re.compile(r"[ \t]+")
@@ -589,7 +601,7 @@ def _expired(since: float, now: float) -> S3Error:
 
 def is_same_signature(expected: str, given: str) -> bool:
     """Compare two signatures. The time does not reveal how much of a guess is right."""
-    return hmac.compare_digest(expected.encode(), _bytes(given))
+    return given.isascii() and hmac.compare_digest(expected, given)
 
 
 def _bytes(text: str) -> bytes:
