@@ -66,7 +66,7 @@ class Body:
 
 
 def upload(
-    content: bytes, pieces: list[int], error: AtollError | None, fail_at: int = -1
+    content: bytes, pieces: list[int], error: AtollError | None, fail_at: int = -1, **options: Any
 ) -> tuple[Any, Chunks, BufferPool]:
     """Upload a body that arrives in these pieces. It ends with `error` if there is one, and chunk `fail_at` cannot be
     stored. Returns the result or the error, the stored chunks and the pool."""
@@ -78,11 +78,12 @@ def upload(
         ring: Any = SimpleNamespace(epoch=SimpleNamespace(chunk_bytes=CHUNK))
         uploads = Uploads(env, ring, cast("Any", chunks), pool, inline_max=1024)
         try:
-            return await Upload(uploads, Body(content, pieces, error), b"attempt", b"back").run()
+            return await Upload(uploads, Body(content, pieces, error), b"attempt", b"back", **options).run()
         except AtollError as failure:
             return failure
         finally:
             await env.close()
+            await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})  # hashes that are under way
 
     return asyncio.run(run()), chunks, pool
 
@@ -109,6 +110,39 @@ def test_buffers_come_back(size: int, pieces: list[int], broken: bool, fail_at: 
         assert stored.kind == CHUNKS
         names = [stored.names[i : i + 32] for i in range(0, len(stored.names), 32)]
         assert b"".join(chunks.kept[name] for name in names) == content
+
+
+class Overwriting:
+    """A cipher that overwrites the bytes in their buffer."""
+
+    def seal(self, view: memoryview) -> tuple[bytes, bytes]:
+        view[:] = bytes(len(view))
+        return bytes(32), bytes(16)
+
+
+@settings(max_examples=60, deadline=None)
+@given(
+    size=st.integers(CHUNK, 12 * CHUNK), turns=st.integers(0, 30), encrypted=st.booleans(), broken=st.booleans(),
+    fail_at=st.integers(-1, 8),
+)  # fmt: skip
+def test_a_buffer_stays_unchanged_while_it_is_hashed(
+    size: int, turns: int, encrypted: bool, broken: bool, fail_at: int
+) -> None:
+    """Goal: however slowly a surface hashes, it sees the plain bytes in order. Buffers come back after failures, too."""
+    content = random.Random(size).randbytes(size)
+    seen = bytearray()
+
+    async def slowly(view: memoryview) -> None:
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        seen.extend(view)
+
+    stored, _, pool = upload(
+        content, [], Invalid("cut") if broken else None, fail_at or -1,
+        cipher=Overwriting() if encrypted else None, hash_chunk=lambda view: asyncio.create_task(slowly(view)),
+    )  # fmt: skip
+    assert pool.stats.lent == 0
+    assert content.startswith(seen) if isinstance(stored, AtollError) else seen == content
 
 
 @pytest.mark.parametrize("count", [64, 65, 128, 129, 300])

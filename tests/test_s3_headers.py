@@ -6,7 +6,8 @@ import pytest
 from multidict import CIMultiDict
 
 from peer.s3.errors import S3Error
-from peer.s3.headers import check_headers
+from peer.s3.headers import _FREQUENT, check_headers
+from peer.s3.signature import USUAL_HEADERS
 
 
 @pytest.mark.parametrize(
@@ -34,3 +35,9 @@ def test_headers_that_change_nothing(name: str, value: str, obeyed: bool) -> Non
     with pytest.raises(S3Error) as refused:
         check_headers(headers, ())
     assert refused.value.code == "NotImplemented"
+
+
+def test_frequent_headers_would_pass_the_checks_that_they_skip() -> None:
+    """Goal: no header that needs a signature, or that an operation may refuse, is in the sets that are accepted unseen."""
+    assert not [name for name in USUAL_HEADERS if name == "host" or name.startswith("x-amz-")]
+    check_headers(CIMultiDict(dict.fromkeys([*_FREQUENT, "a-rare-header"], "anything")), ())

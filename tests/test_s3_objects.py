@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import itertools
+import random
+import zlib
 from datetime import UTC, datetime
 from typing import Any
 
@@ -357,3 +360,26 @@ def test_parts_from_other_objects(s3: Any, box: str) -> None:
     parts = [{"PartNumber": number, "ETag": tag} for number, tag in enumerate(tags, 1)]
     s3.complete_multipart_upload(**whose, MultipartUpload={"Parts": parts})
     assert s3.get_object(Bucket=box, Key="k")["Body"].read() == data[7:5500007] + b"end"
+
+
+@pytest.mark.parametrize("as_part", [False, True], ids=["object", "part"])
+def test_hashes_of_a_body_of_several_chunks(cluster: ClusterWorld, box: str, as_part: bool) -> None:
+    """Goal: a large body gets its MD5 as ETag. With a wrong MD5 or checksum it is refused, and replaces nothing."""
+    s3 = boto(cluster, retries={"total_max_attempts": 1})
+    data = random.Random(1).randbytes(9 * 2**20 + 1)
+    md5, crc = hashlib.md5(data), base64.b64encode(zlib.crc32(data).to_bytes(4, "big")).decode()
+    where = {"Bucket": box, "Key": "large"}
+    if as_part:
+        where["UploadId"] = s3.create_multipart_upload(**where)["UploadId"]
+
+    def put(**more: Any) -> Any:
+        return s3.upload_part(PartNumber=1, **where, **more) if as_part else s3.put_object(**where, **more)
+
+    stored = put(Body=data)
+    assert (stored["ETag"], stored["ChecksumCRC32"]) == (f'"{md5.hexdigest()}"', crc)
+    for promise in ({"ContentMD5": base64.b64encode(md5.digest()).decode()}, {"ChecksumCRC32": crc}):
+        with pytest.raises(ClientError) as refused:
+            put(Body=data[::-1], **promise)
+        assert code_of(refused) == (400, "BadDigest")
+    now = s3.list_parts(**where)["Parts"][0] if as_part else s3.head_object(**where)
+    assert now["ETag"] == stored["ETag"]

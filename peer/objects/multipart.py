@@ -44,7 +44,7 @@ from peer.objects.parts import (
     no_such_upload,
     upload_in,
 )
-from peer.objects.upload import Body, Seal, Sealed, Stored, Upload, Uploads, incomplete
+from peer.objects.upload import Body, HashChunk, Seal, Sealed, Stored, Upload, Uploads, incomplete
 from peer.objects.writes import Writes
 from peer.replication.ballot import counter_of
 from peer.replication.chunks.rows import split_names
@@ -145,7 +145,8 @@ class Multipart:
         return version_at(upload)
 
     async def put_part(
-        self, bucket: str, key: bytes, upload: str, number: int, body: Body, *, size: int | None, seal: Seal | None = None
+        self, bucket: str, key: bytes, upload: str, number: int, body: Body, *, size: int | None, seal: Seal | None = None,
+        hash_chunk: HashChunk | None = None,
     ) -> Part:  # fmt: skip
         """Store a part. It is durable on a majority when this returns. `size` and `seal`: as in `Objects.put`. Raises
         as that, and NotFound (NoSuchUpload), Conflict while the upload is being completed."""
@@ -154,7 +155,15 @@ class Multipart:
 
         def begin(place: PartPlace) -> Upload:
             source = metered(body, size, place.allowance)
-            return Upload(self._uploads, source, place.attempt, place.back, inline=False, cipher=place.cipher)
+            return Upload(
+                self._uploads,
+                source,
+                place.attempt,
+                place.back,
+                inline=False,
+                cipher=place.cipher,
+                hash_chunk=hash_chunk,
+            )
 
         def check(stored: Stored) -> Sealed:
             if size is not None and stored.size != size:

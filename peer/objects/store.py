@@ -45,7 +45,17 @@ from peer.objects.rewriting import Rewriting
 from peer.objects.rights import LEVEL as RIGHTS_LEVEL
 from peer.objects.rights import Rights
 from peer.objects.settings import Settings
-from peer.objects.upload import Body, Seal, Sealed, Upload, Uploads, incomplete, read_all, stored_inline
+from peer.objects.upload import (
+    Body,
+    HashChunk,
+    Seal,
+    Sealed,
+    Upload,
+    Uploads,
+    incomplete,
+    read_all,
+    stored_inline,
+)
 from peer.objects.versionlist import VersionLister, VersionsPage
 from peer.objects.writes import Writes
 from peer.replication.chunks.coordinator import Chunks
@@ -117,7 +127,7 @@ class Objects:
         self, bucket: str, key: bytes, body: Body, *, size: int | None, content_type: str,
         metadata: dict[str, str] | None = None, conditions: Conditions | None = None, operation: bytes = b"",
         tags: dict[str, str] | None = None, seal: Seal | None = None, acl: str = "", lock: Lock = UNLOCKED,
-        how: str = PUT,
+        how: str = PUT, hash_chunk: HashChunk | None = None,
     ) -> Head:  # fmt: skip
         """Store an object. It is durable on a majority when this returns. `size`: the body's length, None if it is unknown.
 
@@ -140,7 +150,7 @@ class Objects:
             upload = None
             if size is None or size > self.uploads.inline_max:
                 back = known.objects(self._writes.power).row_key(key)
-                upload = Upload(self.uploads, body, attempt, back, cipher=cipher)
+                upload = Upload(self.uploads, body, attempt, back, cipher=cipher, hash_chunk=hash_chunk)
             accepted: Head | None = None
             try:
                 stored = (

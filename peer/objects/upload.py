@@ -58,6 +58,10 @@ class Sealed:
 
 Seal = Callable[[], Sealed]
 """Called between the end of a body and the commit of its head. If it raises, nothing is stored."""
+HashChunk = Callable[[memoryview], asyncio.Future[None]]
+"""Lets a surface hash a body in the buffers of its upload. It is called with the plain bytes of each chunk, in their order.
+The bytes stay unchanged until the future is done, and all futures are done before the `Seal` is called. It is not called
+for a body that is stored beside its head."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +165,7 @@ class Upload:
 
     def __init__(
         self, uploads: Uploads, body: Body, attempt: bytes, back: bytes, *, inline: bool = True,
-        cipher: BucketCipher | None = None,
+        cipher: BucketCipher | None = None, hash_chunk: HashChunk | None = None,
     ) -> None:  # fmt: skip
         """The chunks get `attempt` and `back` as references. `inline`: whether a small body may be stored beside the head.
         `cipher` encrypts the bytes; None leaves them plain."""
@@ -173,6 +177,7 @@ class Upload:
         self._chunk_bytes = uploads.chunk_bytes
         self._inline_max = uploads.inline_max if inline else -1
         self._cipher = cipher
+        self._hash_chunk = hash_chunk
         self._size = 0
         self._tasks: list[asyncio.Task[tuple[StoredChunk, int]]] = []
         self._lists = Lists(
@@ -268,21 +273,35 @@ class Upload:
         return more
 
     def _start_put(self, buffer: Buffer, length: int) -> None:
-        """Put a chunk in a task of its own. The task owns the buffer from its first step on."""
-        started = False
+        """Put a chunk in a task of its own. The buffer is given back when it is neither stored nor hashed any more."""
+        hashing = None if self._hash_chunk is None else self._hash_chunk(buffer.payload(length))
+        handed_over = False
+
+        def release(_: Buffer) -> None:
+            if hashing is None or hashing.done():
+                self._pool.give(buffer)
+            else:
+                hashing.add_done_callback(lambda _: self._pool.give(buffer))
+
+        async def hashed() -> None:
+            if hashing is not None:
+                await asyncio.shield(hashing)  # cancelling it would not stop the thread that reads the buffer
 
         async def put() -> tuple[StoredChunk, int]:
-            nonlocal started
-            started = True
+            nonlocal handed_over
             uploads, attempt, back = self._uploads, self._attempt, self.back
             if self._cipher is not None:
+                await hashed()  # encryption overwrites the plain bytes
+                handed_over = True
                 return await uploads.store_encrypted(buffer, length, self._cipher, attempt, back), length
-            name = await uploads.chunks.put(buffer, length, attempt, back, self._pool.give)
+            handed_over = True
+            name = await uploads.chunks.put(buffer, length, attempt, back, release)
+            await hashed()
             return StoredChunk(name, name, NO_SALT), length
 
         def ended(_: asyncio.Task[tuple[StoredChunk, int]]) -> None:
-            if not started:  # cancelled before the first step
-                self._pool.give(buffer)
+            if not handed_over:
+                release(buffer)
 
         task = self._uploads.env.spawn(put(), "chunk put")
         task.add_done_callback(ended)

@@ -20,6 +20,7 @@ NO_CHECKSUMS = frozenset(HEADER_PREFIX + name for name in ("algorithm", "mode", 
 """Headers that begin like that of a checksum, but contain none."""
 FULL_OBJECT = "FULL_OBJECT"
 COMPOSITE = "COMPOSITE"
+_COPIED_BYTES = 256 * 1024
 
 
 class Hasher(Protocol):
@@ -52,7 +53,8 @@ class XXHash:
         self._hash = new()
 
     def update(self, data: bytes | memoryview, /) -> None:
-        self._hash.update(bytes(data))  # it accepts no views
+        for at in range(0, len(data), _COPIED_BYTES):  # it accepts no views, so they are copied in pieces
+            self._hash.update(bytes(data[at : at + _COPIED_BYTES]))
 
     def digest(self) -> bytes:
         digest: bytes = self._hash.finalize()

@@ -119,7 +119,14 @@ async def put_part(call: S3Call) -> web.StreamResponse:
     body = body_of(call)
     try:
         part = await call.context.objects.multipart.put_part(
-            call.bucket, call.key, call.query["uploadId"], number, body, size=body.size, seal=body.seal
+            call.bucket,
+            call.key,
+            call.query["uploadId"],
+            number,
+            body,
+            size=body.size,
+            seal=body.seal,
+            hash_chunk=body.hash_by_chunks(call.context.objects.chunk_bytes),
         )
     finally:
         body.done()

@@ -73,6 +73,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
             operation=operation_id(call),
             tags=tags_of(headers),
             seal=body.seal,
+            hash_chunk=body.hash_by_chunks(call.context.objects.chunk_bytes),
             acl=canned(call),
             lock=lock_in(call),
             how=POST if call.method == "POST" else PUT,

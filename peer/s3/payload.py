@@ -8,7 +8,8 @@ A client sends a body as it is, or in chunks (`aws-chunked`). Chunks may be sign
     x-amz-trailer-signature:<64 hex digits>\\r\\n\\r\\n
 
 What the client says about the body, in headers before or after it, is compared before `read` returns the last bytes. So a
-body that differs is never stored.
+body that differs is never stored. A body larger than one of Atoll's own chunks can be hashed where it is stored
+(`hash_by_chunks`). Then `seal` compares, which is still before the object exists.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from typing import Any, NamedTuple, Protocol
 from peer.http.bodies import Body
 from peer.http.context import Call
 from peer.http.headers import header_of
-from peer.objects.upload import Sealed
+from peer.objects.upload import HashChunk, Sealed
 from peer.s3.checksums import HEADER_PREFIX, USUAL, Algorithm, Hasher, algorithm, encoded, named_by
 from peer.s3.errors import S3Error
 from peer.s3.signature import Headers, Seed, Signed, is_same_signature
@@ -161,7 +162,7 @@ class _Digests:
     """Hashes a body in the order of its bytes, large pieces in threads, and checks the signatures of its chunks."""
 
     def __init__(self, hashers: Sequence[Hasher], seed: Seed | None) -> None:
-        self._hashers = hashers
+        self.hashers = hashers
         self._seed = seed
         self._signature = seed.signature if seed is not None else ""
         self._chunk = hashlib.sha256() if seed is not None else None
@@ -173,6 +174,8 @@ class _Digests:
 
     async def add(self, items: Sequence[bytes | memoryview | str], count: int) -> None:
         """Queue payload of `count` bytes, and the signature of each chunk that ends in it. Wait while too much is queued."""
+        if not self.hashers and self._seed is None:
+            return
         self._queue += items
         self._queued_bytes += count
         if self._queued_bytes >= BATCH_BYTES:
@@ -221,7 +224,7 @@ class _Digests:
                 self._failed = self._failed or not is_same_signature(self._signature, item)
                 self._chunk = hashlib.sha256()
                 continue
-            for hasher in self._hashers:
+            for hasher in self.hashers:
                 hasher.update(item)
             if self._chunk is not None:
                 self._chunk.update(item)
@@ -232,6 +235,28 @@ class _Digests:
             expected = self._seed.of_trailer(self._signature, hashlib.sha256(trailer.signed).hexdigest())
             if not is_same_signature(expected, trailer.signature):
                 raise _wrong_signature()
+
+
+class _BufferDigests:
+    """Hashes the buffers of an upload in threads, one after the other. `count`: the bytes hashed so far."""
+
+    def __init__(self, hashers: Sequence[Hasher]) -> None:
+        self.count = 0
+        self._hashers = hashers
+        self._turn = asyncio.Lock()  # it is fair, so it keeps the order
+
+    def add(self, view: memoryview) -> asyncio.Future[None]:
+        """Begin to hash the next bytes (`HashChunk`)."""
+        return asyncio.create_task(self._in_turn(view))
+
+    async def _in_turn(self, view: memoryview) -> None:
+        async with self._turn:
+            await asyncio.get_running_loop().run_in_executor(_threads, self._hash, view)
+
+    def _hash(self, view: memoryview) -> None:
+        for hasher in self._hashers:
+            hasher.update(view)
+        self.count += len(view)
 
 
 def _wrong_signature() -> S3Error:
@@ -281,10 +306,23 @@ class S3Body:
         if self._sha256 is not None and not chunked:
             hashers.append(self._sha256)
         self._digests = _Digests(hashers, self._payload.seed)
+        self._of_buffers: _BufferDigests | None = None
         self._ended = False
         self._most = most
         self._got = 0
         self._raw: Source = source or Body(call.request, call.context.transfers)
+
+    def hash_by_chunks(self, chunk_bytes: int) -> HashChunk | None:
+        """Have the payload hashed in the upload's buffers of `chunk_bytes`, not as it is read. That keeps no second copy
+        and switches threads less often. Call it before `read`, and pass the result to the upload.
+
+        Returns None and changes nothing if the buffers are small, or if the body may fit into one.
+        """
+        if self.size is None or not BATCH_BYTES <= chunk_bytes < self.size:
+            return None
+        self._of_buffers = _BufferDigests(self._digests.hashers)
+        self._digests.hashers = ()
+        return self._of_buffers.add
 
     def holds_buffer(self, yes: bool) -> None:
         self._raw.holds_buffer(yes)
@@ -297,8 +335,8 @@ class S3Body:
     async def read(self, *, few: bool = False) -> bytes:
         """Return the next bytes of payload, b"" at the end; with `few`, at most 4 KiB.
 
-        Raises S3Error if the body is not what the client said, before it returns the last bytes. Raises Invalid if the
-        client disconnected or stalled.
+        Raises S3Error if the body is not what the client said, before it returns the last bytes; after `hash_by_chunks`,
+        `seal` compares the checksums. Raises Invalid if the client disconnected or stalled.
         """
         while not self._ended:
             piece = await self._raw.read(few=few)
@@ -342,6 +380,9 @@ class S3Body:
                 raise S3Error("IncompleteBody")
             self._ended = True
             self._compare()
+        elif self._of_buffers is not None:
+            assert self._of_buffers.count == self._got, "the upload has waited for all hashes"
+            self._compare()
         return Sealed(self._md5.hexdigest(), {self._algorithm.name: encoded(self._sum)})
 
     async def _decode(self, chunks: Chunks, piece: bytes) -> bytes:
@@ -364,7 +405,8 @@ class S3Body:
         await self._digests.end()
         if self._chunks is not None and (self._chunks.begun or self._left is None):
             self._read_trailer(self._chunks.end())
-        self._compare()
+        if self._of_buffers is None:
+            self._compare()
         self._ended = True
 
     def _read_trailer(self, trailer: Trailer) -> None:
