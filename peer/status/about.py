@@ -90,12 +90,11 @@ def not_alive(sources: Sources) -> dict[str, MemberView | None]:
 def _process(started_s: float) -> dict[str, Any]:
     """CPU seconds, resident bytes, uptime and open files of this process. `started_s` is its start by the monotonic
     clock."""
-    usage = os.times()
     with open("/proc/self/statm") as statm:
         resident = int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     return {
         "pid": os.getpid(),
-        "cpu_s": usage.user + usage.system,
+        "cpu_s": time.process_time(),
         "rss_bytes": resident,
         "uptime_s": round(time.monotonic() - started_s, 3),
         "open_files": len(os.listdir("/proc/self/fd")),

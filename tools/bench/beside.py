@@ -47,7 +47,12 @@ async def measure(
             turns: list[list[float]] = []
             for number in range(plan.rounds + 1):
                 progress(f"{name}: turn {number} of {plan.rounds}")
-                turns.append([work_of(one, await at.turn(one)) for at, one in three])
+                work = [0.0, 0.0, 0.0]
+                # A round leaves work to the next one, such as checkpoints. So the API and S3 go first alternately.
+                for column in (0, 1, 2) if number % 2 else (1, 0, 2):
+                    at, one = three[column]
+                    work[column] = work_of(one, await at.turn(one))
+                turns.append(work)
             found.append(summarise(workload, turns[1:]))  # the first turn only warms up
     return found
 
