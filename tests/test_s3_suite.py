@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+from http.client import HTTPConnection
+
+from tests.cluster_world import ClusterWorld
+from tests.s3_suite.relay import HOST, relay
 from tests.s3_suite.run import FAILED, HERE, PASSED, Lists, problems
 
 
@@ -24,3 +29,18 @@ def test_differences_are_told() -> None:
     lists = Lists({"good", "broken"}, {"done", "missing"}, {})
     found = {"good": PASSED, "broken": FAILED, "done": PASSED, "missing": FAILED, "new": PASSED}
     assert [line.split()[0] for line in problems(found, lists)] == ["broken", "done", "new"]
+
+
+def test_requests_on_one_connection_reach_all_peers(cluster: ClusterWorld) -> None:
+    """Goal: the relay sends each request to the next peer. A request's id begins with the id of the peer that answers."""
+    answered_by = []
+    with (
+        relay([cluster.place(number).port for number in range(3)]) as port,
+        closing(HTTPConnection(HOST, port, timeout=60)) as connection,
+    ):
+        for _ in range(6):
+            connection.request("GET", "/")
+            answer = connection.getresponse()
+            assert b"AccessDenied" in answer.read() and not answer.will_close
+            answered_by.append(answer.headers["x-amz-request-id"].partition("-")[0])
+    assert len(set(answered_by)) == 3 and answered_by[:3] == answered_by[3:]

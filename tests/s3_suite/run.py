@@ -25,6 +25,7 @@ from xml.etree import ElementTree
 import boto3
 
 from tests.cluster_world import ClusterWorld
+from tests.s3_suite.relay import relay
 
 HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
@@ -122,12 +123,12 @@ def make_account(world: ClusterWorld, name: str) -> Account:
     return Account(name, key["access_key"], key["secret_key"], client.list_buckets()["Owner"]["ID"])
 
 
-def write_configuration(path: Path, world: ClusterWorld) -> None:
-    """Create the suite's users, and write the configuration file that it reads."""
+def write_configuration(path: Path, world: ClusterWorld, port: int) -> None:
+    """Create the suite's users, and write the configuration file that it reads. The suite sends its requests to `port`."""
     config = configparser.RawConfigParser()
     config["DEFAULT"] = {
         "host": "127.0.0.1",
-        "port": str(world.place(0).port),
+        "port": str(port),
         "is_secure": "False",
         "ssl_verify": "False",
     }
@@ -202,8 +203,11 @@ def main() -> None:
             "ATOLL_UPKEEP_EVERY": "1s",
             "ATOLL_ENCRYPTION_KEY_FILE": str(master),
         }
-        with ClusterWorld(place / "peers", environment=options) as world:
-            write_configuration(place / "s3tests.conf", world)
+        with (
+            ClusterWorld(place / "peers", environment=options) as world,
+            relay([world.place(number).port for number in range(3)]) as port,
+        ):
+            write_configuration(place / "s3tests.conf", world, port)
             found = run(told.suite.absolute(), place / "s3tests.conf", left_out, told.k)
     if told.record:
         record(found, lists)
