@@ -394,3 +394,19 @@ def test_passwords_that_are_guessed_first_are_refused(password: str) -> None:
         check_password(password)
     assert refused.value.code == "WeakPassword"
     assert check_password("correct horse") == "correct horse"
+
+
+def test_a_key_in_use_follows_the_role_of_its_user() -> None:
+    """Goal: what a peer has cached about a key's holder ends when the user's record changes."""
+
+    async def scenario(world: World, a: Peer, b: Peer, _: Peer) -> None:
+        here, there = accounts_of(a), accounts_of(b)
+        user = await here.users.create(NewUser("ann"))
+        issued = await here.keys.create(user.id)
+        for role in (OPERATOR, user.role):
+            await here.users.change(user.id, lambda now, role=role: now._replace(role=role))
+            await a.env.sleep(TRUSTED_S)
+            holder = await there.credentials.of_key(issued.key.id)
+            assert holder is not None and holder.principal.operator == (role == OPERATOR)
+
+    simulate(scenario)

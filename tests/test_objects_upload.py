@@ -72,6 +72,13 @@ def upload(
     stored. Returns the result or the error, the stored chunks and the pool."""
     pool = BufferPool(4, chunk_bytes=CHUNK)
     chunks = Chunks(fail_at)
+    give = pool.give
+
+    def overwrite_and_give(buffer: Buffer) -> None:
+        buffer.payload(CHUNK)[:] = bytes(CHUNK)  # as another request may do at once
+        give(buffer)
+
+    pool.give = overwrite_and_give  # type: ignore[method-assign]
 
     async def run() -> Any:
         env = LoopEnv(asyncio.get_running_loop())

@@ -7,6 +7,7 @@ import hashlib
 import itertools
 import random
 import zlib
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
 
@@ -362,13 +363,23 @@ def test_parts_from_other_objects(s3: Any, box: str) -> None:
     assert s3.get_object(Bucket=box, Key="k")["Body"].read() == data[7:5500007] + b"end"
 
 
+@pytest.fixture(scope="module")
+def with_usual_chunks(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
+    """A client without retries, for a peer with the bucket `box`. Bodies are hashed differently with the small chunks of
+    `cluster`."""
+    with ClusterWorld(tmp_path_factory.mktemp("peers"), 1, replicas=1) as world:
+        client = boto(world, retries={"total_max_attempts": 1})
+        client.create_bucket(Bucket="box")
+        yield client
+
+
 @pytest.mark.parametrize("as_part", [False, True], ids=["object", "part"])
-def test_hashes_of_a_body_of_several_chunks(cluster: ClusterWorld, box: str, as_part: bool) -> None:
+def test_hashes_of_a_body_of_several_chunks(with_usual_chunks: Any, as_part: bool) -> None:
     """Goal: a large body gets its MD5 as ETag. With a wrong MD5 or checksum it is refused, and replaces nothing."""
-    s3 = boto(cluster, retries={"total_max_attempts": 1})
+    s3 = with_usual_chunks
     data = random.Random(1).randbytes(9 * 2**20 + 1)
     md5, crc = hashlib.md5(data), base64.b64encode(zlib.crc32(data).to_bytes(4, "big")).decode()
-    where = {"Bucket": box, "Key": "large"}
+    where = {"Bucket": "box", "Key": "large"}
     if as_part:
         where["UploadId"] = s3.create_multipart_upload(**where)["UploadId"]
 

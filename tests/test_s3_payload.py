@@ -3,6 +3,7 @@ stored."""
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hashlib
 import hmac
@@ -350,3 +351,26 @@ def test_a_body_whose_length_is_not_given_has_the_same_limit(chunked: bool) -> N
     with pytest.raises(S3Error) as raised:
         run(lambda: read(1199))
     assert raised.value.code == "EntityTooLarge"
+
+
+@pytest.mark.parametrize("checksum", ALGORITHMS)
+@pytest.mark.parametrize("signed", [False, True])
+def test_hashing_in_buffers_checks_as_much_as_hashing_while_reading(signed: bool, checksum: str) -> None:
+    """Goal: `hash_by_chunks` gives the same ETag and checksum, and a changed byte is still found."""
+    case = in_chunks(bytes(range(251)) * 5000 + b"the end", 65536, signed=signed, checksum=checksum)
+
+    async def sealed(sent: bytes) -> Sealed:
+        call = call_of("PUT", "/photos/a", case.headers, [sent])
+        body = S3Body(call, Signed("key", case.said, False, call.request.headers))
+        hash_chunk = body.hash_by_chunks(BATCH_BYTES)
+        assert hash_chunk is not None
+        view = memoryview(await body.read())
+        await asyncio.gather(
+            *(hash_chunk(view[at : at + BATCH_BYTES]) for at in range(0, len(view), BATCH_BYTES))
+        )
+        return body.seal()
+
+    assert run(lambda: sealed(case.sent)) == case.read().sealed
+    with pytest.raises(S3Error) as refused:
+        run(lambda: sealed(case.sent.replace(b"the end", b"the End")))
+    assert refused.value.code == ("SignatureDoesNotMatch" if signed else "BadDigest")

@@ -242,3 +242,15 @@ def test_from_the_command_line(
     rules = b'{"Rules": [{"ID": "a", "Status": "Enabled", "Filter": {"Prefix": "tmp/"}, "Expiration": {"Days": 3}}]}'
     assert atoll("bucket", "lifecycle", box, "--set", "-", stdin=rules).code == 0
     assert atoll("bucket", "lifecycle", box, "-o", "json").json["rules"][0]["expire"] == {"days": 3}
+
+
+def test_a_first_policy_binds_the_owner_on_all_peers_at_once(
+    cluster: ClusterWorld, s3: Any, box: str
+) -> None:
+    """RIGHTS-2: peers that have cached the bucket without a policy refuse the very next request."""
+    reader, writer = boto(cluster, 1), boto(cluster, 2)
+    for client in (reader, writer):
+        client.head_object(Bucket=box, Key="site/a")
+    s3.put_bucket_policy(Bucket=box, Policy=allowing(box, "s3:GetObject", "s3:DeleteObject", Effect="Deny"))
+    assert refused(reader.get_object, Bucket=box, Key="site/a") == DENIED
+    assert refused(writer.delete_object, Bucket=box, Key="site/a") == DENIED
