@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import TypeVar
 
 K = TypeVar("K")
 V = TypeVar("V")
 
 
-def remember(cache: dict[K, V], key: K, value: V, most: int) -> V:
+def remember(cache: OrderedDict[K, V], key: K, value: V, most: int) -> V:
     """Put a value into a cache of at most `most` entries, and return it. The entry that was added first makes room."""
     if len(cache) >= most and key not in cache:
-        del cache[next(iter(cache))]
+        cache.popitem(last=False)  # a plain dict would scan all slots that earlier evictions have emptied
     cache[key] = value
     return value

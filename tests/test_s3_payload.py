@@ -356,13 +356,13 @@ def test_a_body_whose_length_is_not_given_has_the_same_limit(chunked: bool) -> N
 @pytest.mark.parametrize("checksum", ALGORITHMS)
 @pytest.mark.parametrize("signed", [False, True])
 def test_hashing_in_buffers_checks_as_much_as_hashing_while_reading(signed: bool, checksum: str) -> None:
-    """Goal: `hash_by_chunks` gives the same ETag and checksum, and a changed byte is still found."""
+    """Goal: `hash_in_buffers` gives the same ETag and checksum, and a changed byte is still found."""
     case = in_chunks(bytes(range(251)) * 5000 + b"the end", 65536, signed=signed, checksum=checksum)
 
     async def sealed(sent: bytes) -> Sealed:
         call = call_of("PUT", "/photos/a", case.headers, [sent])
         body = S3Body(call, Signed("key", case.said, False, call.request.headers))
-        hash_chunk = body.hash_by_chunks(BATCH_BYTES)
+        hash_chunk = body.hash_in_buffers(BATCH_BYTES)
         assert hash_chunk is not None
         view = memoryview(await body.read())
         await asyncio.gather(

@@ -9,6 +9,7 @@ AUDIT-2  Failures cannot fill the log. For each network, a peer writes at most F
 from __future__ import annotations
 
 import logging
+from collections import OrderedDict
 from typing import Final
 
 from peer.accounts.names import folded
@@ -42,7 +43,7 @@ class Audit:
         self._table = tables.audit
         self._me = me.encode()[:MEMBER_BYTES].ljust(MEMBER_BYTES, b"\0")
         self._number = 0
-        self._failures: dict[str, tuple[int, float]] = {}
+        self._failures: OrderedDict[str, tuple[int, float]] = OrderedDict()
         """By network: how many failures were written, and when the count ends."""
 
     async def note(

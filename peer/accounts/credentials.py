@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import hmac
-from functools import lru_cache
+from collections import OrderedDict
 from typing import NamedTuple
 
 from peer.accounts.keys import AccessKeys
@@ -47,6 +47,15 @@ class Holder(NamedTuple):
     secret: str
 
 
+class _KeptHolder(NamedTuple):
+    """A holder, and the records from which it was made."""
+
+    holder: Holder
+    key: AccessKey
+    user: User
+    tenant: Tenant
+
+
 class Credentials:
     """Finds the senders of the requests to one peer."""
 
@@ -67,9 +76,9 @@ class Credentials:
         self._passes = passes
         self._epoch: Epoch | None = None
         self._root = b""
-        self._holders: dict[str, tuple[tuple[AccessKey, User, Tenant], Holder]] = {}
-        """By access key: the holder, and the records from which it was made. It is used only while the records are
-        trusted and unchanged, and spares each request the decryption of the secret."""
+        self._holders: OrderedDict[str, _KeptHolder] = OrderedDict()
+        """By access key. An entry spares each request the decryption of the secret. It is used only while its records are
+        trusted and unchanged."""
 
     # --- the Authorization header of the HTTP API
 
@@ -103,14 +112,12 @@ class Credentials:
     # --- access keys, also for signatures of S3
 
     def known(self, access_key: str) -> Holder | None:
-        """As `of_key`, but only from cached records; None also if a record has to be read."""
+        """As `of_key`, but only from caches; None also at the first use of a key, and if a record has to be read."""
         epoch = self._replica.epoch
         if access_key == epoch.root_access_key:
-            return _root_holder(epoch.root_secret_key)
-        if access_key not in self._holders:
-            return None
-        (before, _, _), _ = self._holders[access_key]
-        key = self._keys.fresh.known(before.user + before.number)
+            return Holder(ROOT, epoch.root_secret_key)
+        kept = self._holders.get(access_key)
+        key = None if kept is None else self._keys.fresh.known(kept.key.user + kept.key.number)
         user = None if key is None else self._users.fresh.known(key.user)
         tenant = None if user is None else self._tenants.fresh.known(user.tenant)
         if key is None or user is None or tenant is None:
@@ -122,17 +129,18 @@ class Credentials:
         over = bool(key.until_us) and self._replica.env.wall_us() >= key.until_us
         if over or user.state != ACTIVE or tenant.state != ACTIVE:
             return None
-        records, kept = (key, user, tenant), self._holders.get(access_key)
-        if kept is not None and kept[0] == records:
-            return kept[1]
+        kept = self._holders.get(access_key)
+        if kept is not None and (kept.key, kept.user, kept.tenant) == (key, user, tenant):
+            return kept.holder
         holder = Holder(_principal(user, tenant, key=key), self._keys.secret_of(key))
-        remember(self._holders, access_key, (records, holder), HOLDERS_KEPT)
+        remember(self._holders, access_key, _KeptHolder(holder, key, user, tenant), HOLDERS_KEPT)
         return holder
 
     async def of_key(self, access_key: str) -> Holder | None:
         """Return the holder of an access key; None if there is no such key, or it cannot be used now. Raises Unavailable."""
         if (known := self.known(access_key)) is not None:
             return known
+        self._holders.pop(access_key, None)
         parts = key_in(access_key)
         key = None if parts is None else await self._keys.fresh.get(b"".join(parts))
         if key is None:
@@ -216,11 +224,6 @@ class Credentials:
             return None, None
         tenant = await self._tenants.fresh.get(user.tenant)
         return (None, None) if tenant is None or tenant.state != ACTIVE else (user, tenant)
-
-
-@lru_cache(1)
-def _root_holder(secret: str) -> Holder:
-    return Holder(ROOT, secret)
 
 
 def _principal(

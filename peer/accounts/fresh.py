@@ -11,6 +11,7 @@ FRESH-3  The absence of a record is not cached, so a new record works on every p
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -37,7 +38,7 @@ class Fresh(Generic[R]):
         """`read(key)` asks the record's owners."""
         self._env = env
         self._read = read
-        self._known: dict[bytes, _Known[R]] = {}
+        self._known: OrderedDict[bytes, _Known[R]] = OrderedDict()
         self._reading: dict[bytes, asyncio.Task[R | None]] = {}
 
     def known(self, key: bytes) -> R | None:

@@ -19,6 +19,7 @@ import contextlib
 import hashlib
 import hmac
 import secrets
+from collections import OrderedDict
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
@@ -82,7 +83,7 @@ class Links:
         self._hasher = hasher
         self.fresh = Fresh(env, self._table.get)
         self._own_key = secrets.token_bytes(32)
-        self._proven: dict[bytes, None] = {}
+        self._proven: OrderedDict[bytes, None] = OrderedDict()
         """Keyed hashes of passwords that were right. Showing a page takes many requests, and only the first needs the
         slow hash."""
         self._counted: dict[bytes, int] = {}

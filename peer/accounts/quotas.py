@@ -18,7 +18,7 @@ finds no space, or when it has not used the block for IDLE_S.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from types import TracebackType
@@ -130,7 +130,7 @@ class Quotas:
         self._users = users
         self._buckets = buckets
         self._ledgers: dict[bytes, Ledger] = {}
-        self._limits: dict[bytes, Limits] = {}
+        self._limits: OrderedDict[bytes, Limits] = OrderedDict()
         self._away_until_s = 0.0
         self.refused = {"bucket": 0, "tenant": 0, "user": 0}
         usage.reserved = self._reserved

@@ -43,7 +43,7 @@ def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
     2 KiB, or if a name or value could not be sent as a header.
     """
     if prefix not in " ".join(headers).lower() and not any(map(headers.__contains__, HEADERS.values())):
-        return None
+        return None  # as for most puts; found without a loop in Python
     found: dict[str, str] = {}
     for name, value in headers.items():
         lower = name.lower()

@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import logging
 import os
+from collections import OrderedDict
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, NoReturn
@@ -130,7 +131,7 @@ class BucketKeys:
         self._chunks = chunks
         self._pool = pool
         self._garbage = garbage
-        self._opened: dict[KeyId, BucketCipher] = {}
+        self._opened: OrderedDict[KeyId, BucketCipher] = OrderedDict()
         self._renewed_s = replica.env.now() - RENEWED_EVERY_S
 
     # --- using keys

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
@@ -75,7 +76,7 @@ class Buckets:
         self._keys = keys
         self._registers = replica.registers
         self._env = replica.env
-        self._cache: dict[str, Bucket] = {}
+        self._cache: OrderedDict[str, Bucket] = OrderedDict()
         self._changing: dict[str, asyncio.Task[Bucket | None]] = {}
         """By bucket name: the changes of settings that this peer is completing."""
 

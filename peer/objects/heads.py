@@ -97,11 +97,8 @@ class Head(NamedTuple):
     def decode(payload: bytes) -> Head:
         """Raises Corrupt for anything but a head of a known format."""
         try:  # a listing decodes thousands, so the first bytes stand in for the checks of `fields_in`
-            start = payload[:2]
-            if start == PLAIN_HEAD:
-                return tuple.__new__(Head, (*msgpack.unpackb(payload)[1:], *_PLAIN))
-            if start == _FULL_HEAD:
-                return tuple.__new__(Head, msgpack.unpackb(payload)[1:])
+            if payload.startswith((PLAIN_HEAD, _FULL_HEAD)):
+                return Head(*msgpack.unpackb(payload)[1:])
         except ValueError:
             pass  # `fields_in` says what is wrong
         return Head(*fields_in(payload, (9, 15), "an object's head"))

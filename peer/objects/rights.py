@@ -16,6 +16,7 @@ which is removed with the bucket.
 from __future__ import annotations
 
 import json
+from collections import OrderedDict
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
@@ -43,7 +44,7 @@ class Rights:
         self._replica = replica
         self._buckets = buckets
         self._settings = settings
-        self._known: dict[str, Mapping[str, str]] = {}
+        self._known: OrderedDict[str, Mapping[str, str]] = OrderedDict()
 
     def known(self, name: str) -> tuple[Bucket, Mapping[str, str]] | None:
         """As `judging`, for a bucket of any tenant, but only from this peer's caches; None if it is not there."""

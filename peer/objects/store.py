@@ -28,7 +28,7 @@ from peer.objects.commit import HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
 from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
-from peer.objects.history import GarbageCan, History, Version
+from peer.objects.history import GarbageCan, Version
 from peer.objects.layout import Piece, Pieces, too_large
 from peer.objects.levels import need
 from peer.objects.lifecycle import SETTING as LIFECYCLE
@@ -181,7 +181,7 @@ class Objects:
             more[SUMS] = sealed.sums
         if user:
             more[USER] = user
-        return (more or None) if lock == UNLOCKED else lock.into(more)
+        return lock.into(more)
 
     async def delete(
         self, bucket: str, key: bytes, conditions: Conditions | None = None, operation: bytes = b"",
@@ -312,7 +312,7 @@ class Objects:
         check_key(key)
 
         async def read(known: Bucket) -> tuple[bytes, Version | None]:
-            versions = History(self._replica, known, key, self._writes.garbage)
+            versions = self.history(known, key)
             if version is not None:
                 return known.id, await versions.find(version, want_side=inline)
             there = await versions.current(want_side=inline)

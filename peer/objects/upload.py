@@ -273,7 +273,7 @@ class Upload:
         return more
 
     def _start_put(self, buffer: Buffer, length: int) -> None:
-        """Put a chunk in a task of its own. The buffer is given back when it is neither stored nor hashed any more."""
+        """Put a chunk in a task of its own. The buffer is given back when both the put and the hash have ended."""
         hashing = None if self._hash_chunk is None else self._hash_chunk(buffer.payload(length))
         handed_over = False
 

@@ -9,7 +9,7 @@ from peer.accounts.principal import READ, WRITE
 from peer.objects.callers import JUDGED
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.rights import ALSO, enter, find_where
+from peer.s3.rights import ALSO, enter, enter_own, find_where
 from peer.s3.routes import Operation
 
 OF_VERSIONS = frozenset(
@@ -28,6 +28,8 @@ async def check_access(call: S3Call, operation: Operation) -> None:
             raise S3Error("AccessDenied")
         if call.bucket:
             principal.need(WRITE, call.bucket)
+        return
+    if action and enter_own(call):
         return
     JUDGED.set({})
     if action:

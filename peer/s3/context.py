@@ -64,8 +64,6 @@ class S3Call(context.Call[S3Context]):
     request names none."""
 
     signed: Signed = field(init=False)
-    headers: Headers = field(init=False)
-    """The headers of the request, and those in the query of a presigned URL (`Signed.headers`)."""
     bucket: str = field(init=False)
     key: bytes = field(init=False)
     where: Where | None = None
@@ -77,6 +75,11 @@ class S3Call(context.Call[S3Context]):
         tenant."""
         tenant = self.principal.caller.tenant if self.where is None else self.where.bucket.tenant
         return owner_of(self.context.replica.epoch.cluster_id, tenant)
+
+    @property
+    def headers(self) -> Headers:
+        """The headers of the request, and those in the query of a presigned URL."""
+        return self.signed.headers
 
     async def read_xml(self, root: str, *, checked: bool = True) -> Node:
         """Return the body as XML whose root has this name. Without `checked`, ignore the checksums in the headers,

@@ -121,7 +121,7 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
     call.key = fields["key"].encode()
     headers = _headers(fields)
     check_headers(headers, (ACL_HEADER, tagging.HEADER, ENCRYPTION))
-    call.signed, call.headers = Signed(access_key, Payload(), False, headers), headers
+    call.signed = Signed(access_key, Payload(), False, headers)
     if access_key is not None:
         call.principal.need(WRITE, call.bucket, call.key)
     await enter(call, "PutObject", *(besides for header, besides in ALSO.items() if header in headers))

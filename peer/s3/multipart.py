@@ -126,7 +126,7 @@ async def put_part(call: S3Call) -> web.StreamResponse:
             body,
             size=body.size,
             seal=body.seal,
-            hash_chunk=body.hash_by_chunks(call.context.objects.chunk_bytes),
+            hash_chunk=body.hash_in_buffers(call.context.objects.chunk_bytes),
         )
     finally:
         body.done()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
-
 from aiohttp import hdrs, web
 
 from peer.errors import Invalid
@@ -51,9 +49,9 @@ OVERRIDES = {
 OF_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 
 
-def put(call: S3Call) -> Awaitable[web.StreamResponse]:
+async def put(call: S3Call) -> web.StreamResponse:
     """PutObject."""
-    return store(call, body_of(call))
+    return await store(call, body_of(call))
 
 
 async def store(call: S3Call, body: S3Body) -> web.Response:
@@ -73,7 +71,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
             operation=operation_id(call),
             tags=tags_of(headers),
             seal=body.seal,
-            hash_chunk=body.hash_by_chunks(call.context.objects.chunk_bytes),
+            hash_chunk=body.hash_in_buffers(call.context.objects.chunk_bytes),
             acl=canned(call),
             lock=lock_in(call),
             how=POST if call.method == "POST" else PUT,
@@ -145,11 +143,12 @@ def _describing(call: S3Call, head: Head, etag: str) -> dict[str, str]:
     told["ETag"] = f'"{etag}"'
     if head.tags:
         told["x-amz-tagging-count"] = str(len(head.tags))
+    # Most objects have none of the following. The conditions spare every read three calls.
     if head.key_number:
         told |= encryption.header_for(head)
     if head.more:
         told |= headers_of(head)
-    if where.rights:
+    if where.rights:  # they include a copy of the lifecycle rules
         told |= expiration(call, head)
     # The record in `where` may be outdated. If it is, reading the head has cached a newer one.
     if (call.context.objects.buckets.known(call.bucket) or where.bucket).versioning != NEVER:

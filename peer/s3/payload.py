@@ -7,9 +7,8 @@ A client sends a body as it is, or in chunks (`aws-chunked`). Chunks may be sign
     x-amz-checksum-crc32:<base64>\\r\\n
     x-amz-trailer-signature:<64 hex digits>\\r\\n\\r\\n
 
-What the client says about the body, in headers before or after it, is compared before `read` returns the last bytes. So a
-body that differs is never stored. A body larger than one of Atoll's own chunks can be hashed where it is stored
-(`hash_by_chunks`). Then `seal` compares, which is still before the object exists.
+A body that differs from the checksums in its headers or its trailer never becomes an object. `read` compares them before it
+returns the last bytes. If the upload's buffers are hashed instead (`hash_in_buffers`), `seal` compares them.
 """
 
 from __future__ import annotations
@@ -247,7 +246,7 @@ class _BufferDigests:
 
     def add(self, view: memoryview) -> asyncio.Future[None]:
         """Begin to hash the next bytes (`HashChunk`)."""
-        return asyncio.create_task(self._in_turn(view))
+        return asyncio.create_task(self._in_turn(view), name="digest")
 
     async def _in_turn(self, view: memoryview) -> None:
         async with self._turn:
@@ -312,12 +311,13 @@ class S3Body:
         self._got = 0
         self._raw: Source = source or Body(call.request, call.context.transfers)
 
-    def hash_by_chunks(self, chunk_bytes: int) -> HashChunk | None:
+    def hash_in_buffers(self, chunk_bytes: int) -> HashChunk | None:
         """Have the payload hashed in the upload's buffers of `chunk_bytes`, not as it is read. That keeps no second copy
         and switches threads less often. Call it before `read`, and pass the result to the upload.
 
         Returns None and changes nothing if the buffers are small, or if the body may fit into one.
         """
+        assert self._of_buffers is None and not self._got, "called once, before `read`"
         if self.size is None or not BATCH_BYTES <= chunk_bytes < self.size:
             return None
         self._of_buffers = _BufferDigests(self._digests.hashers)
@@ -335,7 +335,7 @@ class S3Body:
     async def read(self, *, few: bool = False) -> bytes:
         """Return the next bytes of payload, b"" at the end; with `few`, at most 4 KiB.
 
-        Raises S3Error if the body is not what the client said, before it returns the last bytes; after `hash_by_chunks`,
+        Raises S3Error if the body is not what the client said, before it returns the last bytes; after `hash_in_buffers`,
         `seal` compares the checksums. Raises Invalid if the client disconnected or stalled.
         """
         while not self._ended:
@@ -395,7 +395,7 @@ class S3Body:
         return payload
 
     async def _end(self) -> None:
-        """Read what follows the payload, and compare everything. Raises S3Error."""
+        """Read what follows the payload, and compare all that is not left to `seal`. Raises S3Error."""
         if self._chunks is not None:
             while piece := await self._raw.read():
                 if await self._decode(self._chunks, piece):

@@ -89,7 +89,7 @@ async def enter(call: S3Call, *actions: str) -> None:
 
 def enter_own(call: S3Call) -> bool:
     """As `enter`, without waiting, for the usual request: its bucket is cached and allows the sender everything, and its
-    access key has no limits. For any other request, return False and change nothing."""
+    access key is not restricted by grants. For any other request, return False and change nothing."""
     known = call.context.objects.rights.known(call.bucket)
     if known is None or call.principal.grants is not None:
         return False

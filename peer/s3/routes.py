@@ -56,17 +56,13 @@ class Operation(NamedTuple):
     """The name under which its requests are counted."""
     handler: Handler
     takes: frozenset[str]
-    in_bucket: bool
-    """Whether the rights in an existing bucket decide on `action`."""
 
 
 def _on(method: str, needs: str, action: str, counted: str, handler: Handler, takes: str = "") -> Operation:
     """Make an entry of the table. `needs` and `takes` are names, separated by blanks."""
-    taken, in_bucket = (
-        frozenset(f"{needs} {takes}".split()),
-        action not in ("", "ListAllMyBuckets", "CreateBucket"),
+    return Operation(
+        method, frozenset(needs.split()), action, counted, handler, frozenset(f"{needs} {takes}".split())
     )
-    return Operation(method, frozenset(needs.split()), action, counted, handler, taken, in_bucket)
 
 
 def _table(*operations: Operation) -> tuple[Operation, ...]:

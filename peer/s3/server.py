@@ -17,7 +17,7 @@ from peer.s3.access import check_access
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
 from peer.s3.headers import check_headers
-from peer.s3.rights import enter_own, hides
+from peer.s3.rights import hides
 from peer.s3.routes import Operation, operation_of
 from peer.s3.senders import known_sender
 from peer.s3.signature import authenticate
@@ -56,33 +56,30 @@ class S3Server(Server[S3Context]):
         call.signed = await known_sender(
             call, lambda secret_of: authenticate(call, secret_of, now_s, host_bucket)
         )
-        call.headers = headers = call.signed.headers
         if query:
             call.query = parse_query(query)
         call.key = decode_segment(key)
         operation = operation_of(call)
         call.operation = operation.counted
-        repeated = False
-        while True:
-            try:
-                own = operation.in_bucket and enter_own(call)
-                if not own:
-                    await check_access(call, operation)
-                check_headers(headers, operation.takes)
-                if EXPECTED_OWNER in headers and headers[EXPECTED_OWNER] != call.owner:
-                    raise S3Error("AccessDenied")
-                return await (operation.handler(call) if own else _hiding_keys(call, operation))
-            except BucketChanged:  # judge the request once more, by the new rights
-                if repeated or request.body_exists:  # a part of the body may have been read
-                    raise
-                repeated = True
+        try:
+            return await _if_allowed(call, operation)
+        except BucketChanged:
+            if request.body_exists:
+                raise  # a part of the body may have been read
+            return await _if_allowed(call, operation)
 
     def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
         return error_response(error, request_id, method)
 
 
-async def _hiding_keys(call: S3Call, operation: Operation) -> web.StreamResponse:
-    """Call the handler. If the key is missing and the sender must not learn that, raise AccessDenied (ACCESS-1)."""
+async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
+    """Check the sender's rights and the headers, and call the handler. Raises what these raise, but AccessDenied for a
+    missing key of which the sender must not learn (ACCESS-1)."""
+    await check_access(call, operation)
+    headers = call.headers
+    check_headers(headers, operation.takes)
+    if EXPECTED_OWNER in headers and headers[EXPECTED_OWNER] != call.owner:
+        raise S3Error("AccessDenied")
     try:
         response = await operation.handler(call)
     except NotFound:

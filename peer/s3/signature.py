@@ -153,7 +153,7 @@ class _Claim:
     names: tuple[str, ...]
     """The signed headers one by one."""
     scope: str
-    harmless: frozenset[str]
+    accepted: frozenset[str]
     """The signed headers and USUAL_HEADERS."""
 
     @staticmethod
@@ -190,7 +190,7 @@ class _SignedRequest:
     def check(self, claim: _Claim, signature: str, secret_of: SecretOf, date: str, payload: str) -> Payload:
         """Compare the signature with the expected one. `payload`: the value of x-amz-content-sha256. Return how the body
         has to be checked. Raises S3Error."""
-        if not claim.harmless.issuperset(map(str.lower, self.headers)):
+        if not claim.accepted.issuperset(map(str.lower, self.headers)):
             self._all_signed(claim.names)
         secret = secret_of(claim.access_key)
         if secret is None:
