@@ -20,7 +20,7 @@ DOUBT_S = 4.0
 
 class Belief:
     """Maintains `SimNetwork.given_up`. `on_news(viewer, other, state)` is called when gossip has news of `other` for
-    `viewer`."""
+    `viewer`. `state` is "alive" or "dead"."""
 
     def __init__(
         self, cluster: Cluster, rng: random.Random, on_news: Callable[[SimPeer, SimPeer, str], None]
@@ -38,7 +38,8 @@ class Belief:
             await asyncio.sleep(LOOK_EVERY_S)
 
     def look(self) -> None:
-        """Compare the state of the peers with what the others believe, and report the changes."""
+        """Update what each peer believes of the others, and report the changes to `on_news`. Peers with an older epoch
+        begin to fetch the newest one."""
         peers = self._cluster.peers
         up = [peer for peer in peers if peer.env is not None and not peer.env.paused and self._listens(peer)]
         quiet = not self._cluster.network.cut and not self._silent and len(up) == len(peers)
@@ -63,7 +64,8 @@ class Belief:
                 peer.env.spawn(peer.replica.epochs.catch_up(_tag(ahead), ahead.id), "catch up")
 
     def _look(self, up: list[SimPeer]) -> None:
-        """Update for each pair whether one believes the other dead, given the peers that are `up`."""
+        """Update for each pair whether one believes the other dead, given the peers that are `up`. Changes are reported
+        to `on_news`."""
         now, given_up = self._cluster.loop.time(), self._cluster.network.given_up
         for one in up:
             for other in self._cluster.peers:
@@ -96,7 +98,7 @@ class Belief:
         return peer.id in self._cluster.network.nodes
 
     def _reaches(self, one: SimPeer, other: SimPeer, up: list[SimPeer]) -> bool:
-        """Whether one peer reaches the other, directly or through a third one in `up`."""
+        """Whether the two peers reach each other in both directions, directly or through a third one in `up`."""
         cut = self._cluster.network.cut
         if not cut:
             return True

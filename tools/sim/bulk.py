@@ -60,6 +60,8 @@ class SimBulk:
         self, member_id: str, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | None,
         silence_s: float, done: Callable[[Any], None],
     ) -> Transfer:  # fmt: skip
+        """Fetch a chunk from a member into `into`. `header` is (operation, epoch tag, chunk name); `payload` is
+        ignored. `silence_s` is the deadline of the whole call. `done` gets (reply, bytes received) or an AtollError."""
         transfer = Transfer(done)
 
         def arrived(reply: Any) -> None:
@@ -76,7 +78,7 @@ class SimBulk:
         return transfer
 
     def serve(self, store: ChunkStore, message: Bulk, reply: Callable[[tuple[Any, ...]], None]) -> None:
-        """(BULK, tag, chunk name) -> OK, bytes."""
+        """Reply with (OK, the chunk's bytes), with MISSING, or with FAILED if no buffer is free or the read fails."""
         name = message.name
         if store.find(name) is None:
             return reply((MISSING,))

@@ -76,7 +76,7 @@ class ChunkWorld:
         self.loop.call_later(0.0002 + 0.002 * slow * self.rng.random(), act)
 
     def _start(self) -> None:
-        """Start a process on the machine's files and rows."""
+        """Start a process on the machine's files and rows. Each row whose extent is lost adds a problem."""
         self.env = SimEnv(self.loop, "peer", f"{self.seed} {self.counts['crash']}")
         self.env.on_task_failure = lambda _, error: self.problems.append(f"{type(error).__name__}: {error}")
         self.rows = SimRows(self.disk, self.env, self.rng, self.story)
@@ -108,7 +108,7 @@ class ChunkWorld:
         self.adopting = False
 
     def _check_everything(self) -> None:
-        """Every acknowledged chunk has its row, and every row has its bytes, acknowledged or not."""
+        """Add a problem for each acknowledged chunk without a row, and for each row whose bytes cannot be read."""
         rows = {bytes(name): row for name, row in self.rows.scan("chunks", b"", b"\xff" * 33, 10**6)}
         for name in sorted(self.acknowledged):
             if name not in rows:
@@ -121,7 +121,8 @@ class ChunkWorld:
                 self.problems.append(f"row without its bytes: {error}")
 
     async def _main(self) -> None:
-        """Let clients work until a crash, then check everything; repeat that until enough operations are done."""
+        """Let clients work until a crash, then check everything; repeat that until enough operations are done or a
+        problem is found."""
         self._start()
         while self.done < self.operations and not self.problems:
             if self.adopting:
@@ -225,12 +226,13 @@ class ChunkWorld:
 
 
 def run_chunk_seed(seed: int, unsafe: frozenset[str] = frozenset()) -> ChunkResult:
-    """Run one seed of the chunk store."""
+    """Run one seed of the chunk store. `unsafe` names the rules to break, as keys of CONTROLS."""
     return ChunkWorld(seed, unsafe).run()
 
 
 def hunt(name: str, seeds: int = SEEDS_A_CONTROL) -> tuple[int, str] | None:
-    """The first seed in which the missing rule causes a problem, and the problem; None if there is none."""
+    """Run up to `seeds` seeds with the control `name` of CONTROLS. Returns the first seed that has a problem, and the
+    problem; None if there is none."""
     for seed in range(seeds):
         if problems := run_chunk_seed(seed, frozenset({name})).problems:
             return seed, problems[0]

@@ -42,6 +42,9 @@ class SimChunkFiles:
         unsafe: frozenset[str] = frozenset(),
         limits: Limits = LIMITS,
     ) -> None:
+        """Recover from the files, and truncate each after its last data. `named` has (chunk name, extent) of every row;
+        those that the state machine rejects go into `lost`, with the reason. `adopting`: the rows were lost, so records
+        without a row must be kept."""
         self.files = files
         self.unsafe = unsafe
         self.machine = Segments(limits)
@@ -113,7 +116,8 @@ class SimChunkFiles:
         return found
 
     def pump(self, *, flush: bool = False) -> None:
-        """Execute the operations that the state machine returns. They end in any order, each with a callback."""
+        """Execute the operations that the state machine returns. They end in any order, each with a callback. With
+        `flush` pending punches do not wait for a full batch."""
         for operation in self.machine.operations(flush=flush):
             self.running += 1
             self._execute(operation)
@@ -149,7 +153,7 @@ class SimChunkFiles:
         self._sync(extent.segment)
 
     def _pretend_synced(self, extent: Extent, done: Named) -> None:
-        """For negative controls: report a sync to the machine that did not cover the write."""
+        """For negative controls: report a sync to the machine that did not cover the write, and call `done`."""
         self.machine.written(extent)
         sync = self.machine.begin_sync(extent.segment)
         assert sync is not None

@@ -92,7 +92,7 @@ class SimPeer:
         return self.member.id
 
     def remembers(self, other: str) -> int:
-        """The highest boot of member `other` that this machine has durably recorded."""
+        """The highest boot of member `other` that this machine has durably recorded; 0 if none."""
         kept = self.disk.kept(b"boots")
         return (
             max((boot for member, boot, *_ in msgpack.unpackb(kept) if member == other), default=0)
@@ -105,7 +105,8 @@ class SimPeer:
         return self.env is not None
 
     def start(self, founding: Epoch | None = None) -> None:
-        """Start a process on this machine's disk."""
+        """Start a process on this machine's disk. None may be running. Returns before it serves. `founding` is the
+        first epoch of a new ring; without it a peer that has no epoch joins."""
         assert self.env is None, f"{self.name} runs already"
         cluster = self.cluster
         self.starts += 1
@@ -126,6 +127,7 @@ class SimPeer:
         env.spawn(self._live(env, replica, founding), "life")
 
     def _missed(self, member_id: str, row_key: bytes, ballot: bytes) -> None:
+        """Record a hint that a member missed a write, if this process keeps hints."""
         if self.hints is not None:
             self.hints.missed(member_id, row_key, ballot)
 
@@ -191,8 +193,8 @@ class SimPeer:
         changed(replica.epoch)
 
     async def _join(self, env: SimEnv, replica: Replica) -> None:
-        """Ask a running peer for admission, and install the epoch that contains this peer. Returns without effect if that
-        fails."""
+        """Ask a running peer for admission, and install the epoch that contains this peer. If that fails, returns after
+        a short back-off, so that the caller can retry."""
         seeds = [peer for peer in self.cluster.peers if peer is not self and peer.serving]
         try:
             if not seeds:
@@ -216,7 +218,8 @@ class SimPeer:
         self.stop("removed from the ring")
 
     def stop(self, why: str) -> None:
-        """End the process from inside. If its peer was removed from the ring, the machine leaves the cluster."""
+        """Set `refused` to `why`, and end the process in the next turn of the loop, like `crash`. If its peer was
+        removed from the ring, the machine leaves the cluster."""
         self.refused = why
         env = self.env
 
@@ -230,7 +233,8 @@ class SimPeer:
         self.cluster.loop.call_soon(end)
 
     def crash(self) -> None:
-        """End the process as in a power loss: data that was not durable is gone."""
+        """End the process as in a power loss: data that was not durable is gone. Its counters are added to the
+        cluster's, and its open requests fail with Gone. A process must be running."""
         assert self.env is not None and self.rows is not None
         self.cluster.collect(self)
         self.env.kill()
@@ -245,7 +249,9 @@ class SimPeer:
                 answer.set_exception(Gone("the connection broke"))
 
     async def request(self, work: Callable[[], Awaitable[Any]], patience_s: float = 8.0) -> Any:
-        """Run a client's request on this peer. Raises the errors of `work`, NotServing or Gone."""
+        """Run a client's request on this peer and return its result. Raises the AtollError of `work`; NotServing if
+        `work` was not begun; Gone if the peer crashes or does not answer within `patience_s`. A timeout does not cancel
+        `work`."""
         loop, env = self.cluster.loop, self.env
         await asyncio.sleep(CLIENT_DELAY_S)
         if env is None or env.dead or not self.serving or self.env is not env:
@@ -348,13 +354,14 @@ class Cluster:
 
     @property
     def whole(self) -> bool:
-        """Whether no change of the ring is under way, as far as the running peers know."""
+        """Whether no change of the ring is under way, as far as the running peers know. False if no running peer has an
+        epoch."""
         newest = self.newest()
         return newest is not None and newest.kind == "final"
 
     async def found(self) -> None:
-        """Found the ring on the first peer, and let the others join through any peer. In most runs the network is bad at
-        first."""
+        """Found the ring on the first peer, and let the others join through any peer. In most runs the network is bad
+        at first. Returns when all peers serve and the epoch is final."""
         if self.network.rng.random() < 0.7:
             self.network.weather = Weather(loss=0.15, duplicate=0.1, straggle=0.2, straggle_s=0.5)
         self.peers[0].start(founding_epoch(self.peers[0].member, self.chunk_bytes))
@@ -368,7 +375,8 @@ class Cluster:
         self.network.weather = Weather()
 
     def readmit(self, gone: SimPeer) -> SimPeer:
-        """Add the machine of a removed peer as a new member: without rows, but with the chunks in its segments."""
+        """Add and return a new machine with a new member id and the chunk bytes of `gone`, but no rows. The caller
+        starts it."""
         peer = self.add()
         peer.disk.extents = dict(gone.disk.extents)
         peer.disk.newest_segment = gone.disk.newest_segment
@@ -431,7 +439,8 @@ def was_leaving(replica: Replica) -> bool:
 
 
 async def was_removed(env: SimEnv, replica: Replica) -> bool:
-    """Whether a starting peer is no longer in the ring, according to the first member that answers."""
+    """Whether a starting peer is no longer in the ring, according to the first member that answers. False if none
+    answers, or if that member's epoch is joint."""
     epoch = replica.epochs.current
     for other in epoch.everybody if epoch is not None else ():
         ask = Round(env, replica.send, (EPOCH_GET, 0), 1, 1.0)

@@ -31,6 +31,7 @@ class Control:
     evict_after_s: float | None = None
 
     def options(self, unsafe: bool) -> Options:
+        """The options of a run: without the safeguard if `unsafe`, otherwise with it."""
         return Options(
             unsafe=frozenset({self.name}) if unsafe else frozenset(),
             habits=self.habits,
@@ -130,7 +131,9 @@ PROMISES = ("P3", "P4", "P6", "order")
 def hunt(
     control: Control, first: int = 0, seeds: int | None = None, tell: Callable[[Result], None] | None = None
 ) -> Caught | None:
-    """Run seeds without the safeguard until one of them shows a broken promise. Returns None if none does."""
+    """Run seeds without the safeguard until one of them shows a broken promise. Returns None if none does. Tries
+    `seeds` seeds from `first` on, by default `control.seeds`. Only problems that name one of PROMISES count. `tell`
+    gets every result."""
     for seed in range(first, first + (seeds or control.seeds)):
         result = run_seed(seed, control.options(unsafe=True))
         if tell is not None:

@@ -79,7 +79,7 @@ class OrderedRows(dict[Any, bytes]):
         return [(key, self[key]) for key in self._order]
 
     def scan(self, start: Any, end: Any, limit: int) -> list[tuple[Key, bytes]]:
-        """Rows from `start` to before `end`."""
+        """Up to `limit` rows with `start` <= key < `end`, in key order."""
         order = self._order
         first = bisect_left(order, start)
         if first == len(order) or order[first] >= end:
@@ -110,7 +110,8 @@ class SimDisk:
         )
 
     def apply(self, group: Sequence[Write], least_format: int = 0) -> None:
-        """Commit one transaction. It is durable and visible at once."""
+        """Commit one transaction, and raise the database's format to at least `least_format`. The transaction is
+        visible at once, and durable unless the disk is `lying`."""
         undo: Undo = []
         self.format = max(self.format, least_format)
         for name, key, value in group:
@@ -193,7 +194,7 @@ class SimRows:
         return len(self._queue) > self.traits.queue_soft
 
     def uncommitted(self, table: str) -> list[Key]:
-        """The keys of this table that a commit writes which has not ended yet."""
+        """The keys of this table in commits that are queued or being written."""
         batches = [*self._writing, *self._queue]
         return [key for writes, _, _ in batches for name, key, _ in writes if name == table]
 
@@ -210,6 +211,7 @@ class SimRows:
     def heads(
         self, table: str, start: Key, end: Key, limit: int, head_bytes: int
     ) -> list[tuple[Key, bytes, int]]:
+        """Like `scan`, but returns (key, the first `head_bytes` of the value, the value's length)."""
         return [(k, v[:head_bytes], len(v)) for k, v in self.scan(table, start, end, limit)]
 
     def last(self, table: str) -> Key | None:
@@ -217,6 +219,8 @@ class SimRows:
         return rows.keys()[-1] if rows else None
 
     def commit(self, writes: Sequence[Write], done: Done, least_format: int = 0) -> None:
+        """Queue the writes. `done` later gets None, Full, ReadOnly, or Unavailable if the queue was saturated. After
+        `close` or a crash the call is ignored, and `done` never runs."""
         if self._gone or self.env.dead:
             return
         for name, key, _ in writes:
@@ -236,8 +240,8 @@ class SimRows:
                 self._succeed(group, self.disk.sequence)
 
     def crash(self) -> None:
-        """The process was killed, or the power failed. A commit that was running becomes durable in half of the cases. Call
-        this after `env.kill()`."""
+        """The process was killed, or the power failed. A commit that was running becomes durable in half of the cases.
+        A lying disk also loses acknowledged commits. Call this after `env.kill()`."""
         if self._gone:
             return
         self._gone = True
@@ -257,7 +261,7 @@ class SimRows:
         self.disk.apply(writes, max(least_format for _, _, least_format in group))
 
     def _next(self) -> None:
-        """Begin the next commit, refuse the batches beyond the bound, or rest."""
+        """Begin the next commit, refuse the batches beyond the bound, or mark the writer idle."""
         if self._gone:
             return
         if self._queue:
@@ -301,10 +305,11 @@ class SimRows:
         self._next()
 
     def _refuse(self, notice_s: float, group: Group, error: AtollError) -> None:
+        """After `notice_s`, fail this group and all commits behind it."""
         self.env.loop.call_later(notice_s, self.env.post, lambda: self._fail(group, error))
 
     def _succeed(self, group: Group, sequence: int) -> None:
-        """Call back the commits of a group, which is durable now."""
+        """Advance `sequence` and call back the commits of a group, which is durable now."""
         self.sequence = sequence
         for _, done, _ in group:
             done(None)

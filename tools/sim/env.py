@@ -60,6 +60,7 @@ class SimEnv:
     # Called by the peer
 
     def now(self) -> float:
+        """Monotonic seconds. Each process has a random origin, so the times of two processes cannot be compared."""
         return self._origin_s + self.loop.now
 
     def wall_us(self) -> int:

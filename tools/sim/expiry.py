@@ -70,7 +70,7 @@ class Expiry:
         return len(self.removals) - 1
 
     def removed(self, number: int, done: bool) -> None:
-        """Record whether removal `number` removed a version."""
+        """Record whether removal `number` succeeded (`done`) or failed without effect."""
         key, op = self.removals[number]
         # A removal without effect is replaced by one of a version that does not exist.
         act = op.act if done else versioned.Remove("")
@@ -78,7 +78,8 @@ class Expiry:
 
 
 class JudgedUpkeep(Upkeep):
-    """The upkeep worker of one peer, with its deletions recorded."""
+    """The upkeep worker of one peer, with its deletions recorded. `who` names the peer in the history. With `unsafe` an
+    expired object is deleted without naming its version (BY_AGE_ALONE)."""
 
     def __init__(
         self, replica: Replica, rows: RowStore, objects: Objects, expiry: Expiry, who: str, *,
@@ -119,7 +120,7 @@ class JudgedUpkeep(Upkeep):
 
 
 def _outcome(error: AtollError) -> str:
-    """The outcome of a deletion in the words of `linear`."""
+    """The outcome of a deletion that raised `error`: ABSENT, MISMATCH or FAILED of `linear`."""
     if isinstance(error, NotFound):
         return linear.ABSENT
     contended = error.code == "ConditionalRequestConflict"

@@ -72,14 +72,17 @@ class SimExtents:
         self._later(READ_S, act)
 
     def named(self, extent: Extent) -> None:
+        """A committed row refers to the extent from now on."""
         assert extent in self._disk.extents, "CHUNK-1: named, but not there"
         self._named.add(extent)
 
     def abandon(self, extent: Extent) -> None:
+        """Free an appended extent that never got a row."""
         assert extent not in self._named, "abandoned, but named"
         self._release(extent)
 
     def unnamed(self, extent: Extent) -> None:
+        """The extent's row was removed: free its bytes once no read uses them."""
         assert extent in self._named, "CHUNK-5: released twice"
         self._named.discard(extent)
         self._release(extent)
@@ -87,7 +90,7 @@ class SimExtents:
     verify = read
 
     def waste(self, done: Callable[[dict[int, int] | AtollError], None]) -> None:
-        """Report 1 MiB for every segment that contains bytes without a row."""
+        """Report 1 MiB for every segment of an earlier process that contains bytes without a row."""
         found = {extent.segment: 1 << 20 for extent in self._strays()}
         self._later(READ_S, lambda: done(found))
 
@@ -95,6 +98,9 @@ class SimExtents:
         self, segment: int, buffer: Buffer, named: Callable[[bytes, Extent], bool],
         done: Callable[[int | AtollError], None],
     ) -> None:  # fmt: skip
+        """Free the segment's stray extents, except those for which `named(chunk name, extent)` is true. `done` gets
+        their number."""
+
         def act() -> None:
             found = [e for e in self._strays() if e.segment == segment]
             strays = [e for e in found if not named(blake3(self._disk.extents[e]).digest(), e)]
@@ -105,6 +111,7 @@ class SimExtents:
         self._later(READ_S, act)
 
     def segments(self) -> list[int]:
+        """The segments of earlier processes that still hold bytes, in ascending order."""
         return sorted({extent.segment for extent in self._disk.extents if extent.segment < self._segment})
 
     def scan(self, segment: int, buffer: Buffer) -> Iterator[tuple[bytes, Extent]]:
@@ -116,6 +123,7 @@ class SimExtents:
         self, records: Iterator[tuple[bytes, Extent]], most: int,
         done: Callable[[list[tuple[bytes, Extent]] | AtollError], None],
     ) -> None:  # fmt: skip
+        """Call `done` with the next records of a `scan`, at most `most`; with an empty list at its end."""
         self._later(READ_S, lambda: done(list(islice(records, most))))
 
     def adopt(self, extent: Extent) -> None:
@@ -142,4 +150,5 @@ class SimExtents:
             self._disk.extents.pop(extent, None)
 
     def _later(self, delay_s: float, act: Callable[[], None]) -> None:
+        """Run `act` after 0.5 to 1.5 times `delay_s`."""
         self._env.call_later(delay_s * (0.5 + self._peer.rng.random()), act)

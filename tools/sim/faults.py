@@ -110,7 +110,8 @@ class Nemesis(Striking):
             task.add_done_callback(self._tasks.discard)
 
     async def calm(self) -> None:
-        """End every fault: the network works, and all machines run on their own disks."""
+        """Begin no more faults and wait until the running ones have ended: the network works, and all machines run on
+        their own disks. Wrong clocks and damaged data remain."""
         self.running = False
         while self._tasks:
             self._mend()  # a fault may wait for a change of the ring, which needs a majority
@@ -118,7 +119,8 @@ class Nemesis(Striking):
         self._mend()
 
     def _mend(self) -> None:
-        """End what lasts: repair the network, empty full disks, resume paused peers and start stopped ones."""
+        """Repair the network, let full disks take writes again, resume paused peers and start stopped ones, except
+        `wrong_disk`."""
         self.cluster.network.heal()
         for peer in self.cluster.peers:
             peer.disk.full = False
@@ -195,6 +197,7 @@ class Nemesis(Striking):
     # --- machines
 
     async def crash(self) -> None:
+        """Crash a random peer, if it runs, and start it again after a random time."""
         peer = self.peer()
         if peer.running:
             self.note("crash", peer, "loses what was not durable")
@@ -202,6 +205,7 @@ class Nemesis(Striking):
             await self._start_after(peer, self.short_s(4))
 
     async def power_loss(self) -> None:
+        """Crash all running peers at once, and start each again after a random time."""
         up = [peer for peer in self.cluster.peers if peer.running]
         self.note("power loss", None, "every machine at once")
         for peer in up:
@@ -229,7 +233,8 @@ class Nemesis(Striking):
             env.resume()
 
     async def crash_beside_a_pause(self) -> None:
-        """Two coordinators may pause between their two rounds, while an owner crashes and forgets what was not durable."""
+        """Pause up to two random peers and crash one, at the same time. So coordinators may pause between their two
+        rounds, while an owner forgets what was not durable."""
         await asyncio.gather(self.pause(3.0), self.pause(3.0), self.crash())
 
     async def clock_jump(self) -> None:
@@ -276,8 +281,9 @@ class Nemesis(Striking):
     async def old_disk(self) -> None:
         """Copy a disk, go on for a while, start the peer on the copy, and then on the right disk again.
 
-        The copy is from an earlier start, and all other peers have durably recorded the later start. Otherwise no running
-        peer could know that the copy is old.
+        The copy is from an earlier start, and all other peers have durably recorded the later start. Otherwise no
+        running peer could know that the copy is old. It is a failure of the run if the peer serves on the copy.
+        Afterwards the peer is `doubtful`, which makes `may_lose` false. Does nothing unless `may_lose`.
         """
         peer = self.peer()
         if not self.may_lose() or not peer.running:
@@ -338,7 +344,7 @@ class Nemesis(Striking):
                 self.note("rotten chunk", peer, f"a bit of {extent} flipped")
 
     async def rotten_rows(self) -> None:
-        """Flip a bit of a row, in any table, if a good copy of it exists elsewhere."""
+        """Flip a bit in one row of registers, inline bytes, chunks or references, if `Survival.rot_row` allows it."""
         peer, table = self.peer(), self.rng.choice(["rows", "side", "chunks", "refs"])
         if self.survival is not None and self.spare and self.wrong_disk is None:
             key = self.survival.rot_row(peer, table, self.rng)
@@ -347,7 +353,7 @@ class Nemesis(Striking):
 
     async def lost_rows(self) -> None:
         """A machine loses all rows of chunks and references and restarts. It has to learn from its segments what it
-        holds."""
+        holds. Does nothing unless the cluster would survive the loss of that machine."""
         peer = self.peer()
         if self.spare and peer.running and self.wrong_disk is None and self.survives(peer):
             self.note("lost rows of chunks", peer, "and restarts")

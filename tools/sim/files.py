@@ -59,7 +59,7 @@ class SimFiles:
     # --- operations: `done` is called once, later, with an OSError or None ---
 
     def create(self, name: str, length: int, done: Done) -> None:
-        """Create and preallocate. The bytes read as zeros."""
+        """Create and preallocate. The bytes read as zeros. `done` gets FileExistsError if the file exists."""
 
         def act() -> None:
             if name in self._files and not self._files[name].removed:
@@ -114,6 +114,7 @@ class SimFiles:
         self._when_alive(act)
 
     def sync_directory(self, done: Done) -> None:
+        """Make the creations and removals durable that returned before this call (BLOCK-3)."""
         present = [name for name, file in self._files.items() if not file.removed]
         gone = [name for name, file in self._files.items() if file.removed]
 
@@ -138,6 +139,7 @@ class SimFiles:
         self._when_alive(act)
 
     def truncate(self, name: str, length: int, done: Done) -> None:
+        """Set the file's length, in whole blocks. That is durable when `done` runs, without a sync."""
         assert length % BLOCK_BYTES == 0
         file = self._open(name)
 
@@ -172,7 +174,7 @@ class SimFiles:
         return self._open(name).length
 
     def used(self, name: str) -> int:
-        """Bytes in blocks that contain data."""
+        """Bytes in blocks that are not all zeros."""
         return BLOCK_BYTES * sum(1 for version in self._open(name).current.values() if any(version.data))
 
     def cut(self, name: str, length: int) -> None:
@@ -180,7 +182,7 @@ class SimFiles:
         self._truncate(self._open(name), length)
 
     def corrupt(self, name: str, offset: int, rng: random.Random) -> None:
-        """Flip one bit of the block at `offset`, durably."""
+        """Flip one bit of the byte at `offset`, durably."""
         file = self._open(name)
         number = offset // BLOCK_BYTES
         held = file.current.get(number, NEVER_WRITTEN)

@@ -141,11 +141,12 @@ def _validate(op: Op) -> None:
 
 
 def _writes(op: Op) -> State:
+    """The value that a put wrote or may have written; None for a refused or failed put, and for other operations."""
     return op.value if op.outcome in (OK, UNKNOWN) else None
 
 
 def _finds(op: Op) -> State:
-    """The value that must be there when a known operation is placed, if it is one value."""
+    """The value that a successful get returned, or that a successful conditional operation required; otherwise None."""
     return (op.output if op.kind == GET else op.expect) if op.outcome == OK else None
 
 
@@ -160,7 +161,8 @@ def _masks(ops: Sequence[Op], value_of: Callable[[Op], State]) -> dict[str, int]
 
 
 class _Search:
-    """Depth-first search over configurations; `placed` and `used` are bit sets over the two lists."""
+    """Depth-first search over configurations; `placed` and `used` are bit sets over `known` and `unknown`, the
+    operations of known and of unknown outcome."""
 
     def __init__(self, ops: Sequence[Op], max_steps: int) -> None:
         known = [op for op in ops if op.outcome not in (UNKNOWN, FAILED)]
@@ -179,8 +181,8 @@ class _Search:
         self.best: tuple[tuple[Op, ...], State, tuple[Op, ...]] = ((), None, ())
 
     def candidates(self, placed: int) -> tuple[list[int], float]:
-        """Unplaced known operations that no other unplaced one precedes, and the earliest end among them, before which the
-        next operation must start."""
+        """The indexes of the unplaced known operations that no other unplaced one precedes, and the earliest end among
+        them, before which the next operation must start."""
         index = (~placed & (placed + 1)).bit_length() - 1  # first zero bit
         known, found, bound = self.known, [], math.inf
         while index < len(known):
@@ -194,7 +196,8 @@ class _Search:
         return [i for i in found if known[i].start <= bound], bound
 
     def settle(self, placed: int, state: State) -> tuple[int, list[int], float]:
-        """LINEAR-1: place legal reads and refusals until there are none."""
+        """LINEAR-1: place legal reads and refusals until there are none, and append them to `path`. Returns the new
+        `placed`, followed by its `candidates`."""
         while True:
             ready, bound = self.candidates(placed)
             before = placed
@@ -225,7 +228,8 @@ class _Search:
         )
 
     def moves(self, ready: list[int], bound: float, placed: int, used: int, state: State) -> Iterator[Move]:
-        """Every next configuration: one known operation, after the unknown ones it needs (LINEAR-3)."""
+        """Every next configuration: one known operation, after the unknown ones it needs (LINEAR-3). `ready` and
+        `bound` are the result of `candidates`."""
         for i in ready:
             after, now = _next_state(self.known[i], state), placed | 1 << i
             if after is not ILLEGAL and not (after != state and self.lost(state, now, used)):
@@ -241,7 +245,9 @@ class _Search:
     def chains(
         self, before: object, state: State, bound: float, placed: int, used: int, chain: tuple[Op, ...]
     ) -> Iterator[tuple[State, State, int, tuple[Op, ...]]]:
-        """Sequences of unknown operations, each impossible without the one before it (LINEAR-3)."""
+        """Sequences of unknown operations, each impossible without the one before it (LINEAR-3). Yields (value before
+        the last operation, value after it, new `used`, sequence) for each extension of `chain`. `before` is the value
+        before the last operation of `chain`; ILLEGAL if `chain` is empty."""
         tried = set()
         for j, op in enumerate(self.unknown):
             if op.start > bound:
@@ -262,8 +268,9 @@ class _Search:
             yield from self.chains(state, after, bound, placed, now, (*chain, op))  # type: ignore[arg-type]
 
     def enter(self, placed: int, used: int, state: State) -> Iterator[Move] | None:
-        """The moves out of a configuration; none if it is known to fail; None if all is placed. Raises Undecided after
-        `max_steps` configurations."""
+        """Visit a configuration: `settle` it, and update `best`. Returns its moves; an empty iterator if it is known to
+        fail; None if all known operations are placed, which is success. Raises Undecided after `max_steps`
+        configurations."""
         self.steps += 1
         if self.steps > self.max_steps:
             raise Undecided(f"no verdict on {len(self.known)} operations within {self.max_steps} steps")
@@ -313,7 +320,8 @@ def check_key(history: Iterable[Op], initial: State = None, max_steps: int = MAX
 
 
 def check(history: Iterable[Op], max_steps: int = MAX_STEPS) -> dict[str, Verdict]:
-    """The verdict on each key. Linearizability is local: a history is linearizable if the history of each key is."""
+    """The verdict on each key. Linearizability is local: a history is linearizable if the history of each key is. All
+    keys are absent at first. Raises like `check_key`."""
     keys: dict[str, list[Op]] = defaultdict(list)
     for op in history:
         keys[op.key].append(op)

@@ -52,7 +52,8 @@ class Fault:
 
 
 def shape_faults(page: PageSeen, keys: frozenset[str]) -> list[Fault]:
-    """What is wrong with a page by itself: order, repetition, range, or keys that were never written."""
+    """What is wrong with a page by itself: order, repetition, range, or entries that are not in `keys`, the keys that
+    the run uses."""
     listed = [key for key, _ in page.entries]
     faults = []
     if listed != sorted(set(listed)):
@@ -66,7 +67,7 @@ def shape_faults(page: PageSeen, keys: frozenset[str]) -> list[Fault]:
 
 
 def sentences(page: PageSeen, keys: Iterable[str]) -> list[Op]:
-    """The page's statements about all keys in its range, as reads."""
+    """What the page says about each of `keys` that it covers, as reads that last as long as its request."""
     shown = dict(page.entries)
     who = f"{page.client} (listing)"
     ops = []
@@ -83,7 +84,8 @@ def sentences(page: PageSeen, keys: Iterable[str]) -> list[Op]:
 
 
 def judge(history: Iterable[Op], pages: Sequence[PageSeen], keys: Iterable[str]) -> list[Fault]:
-    """Every fault of a run. `keys` are all keys that operations may have touched; at first all are absent."""
+    """The faults of malformed pages, and one fault for each key whose history is not linearizable. `keys` are all keys
+    that operations may have touched; at first all are absent. Raises like `check_key`."""
     universe = sorted(set(keys))
     by_key: dict[str, list[Op]] = defaultdict(list)
     for op in history:
@@ -103,8 +105,8 @@ def judge(history: Iterable[Op], pages: Sequence[PageSeen], keys: Iterable[str])
 
 
 def _classify(key: str, ops: list[Op], listed: list[Op], together: Verdict) -> Fault:
-    """The kind of a fault: the operations alone contradict each other, one page contradicts them, or only all pages
-    together."""
+    """The fault of a key whose verdict `together` is bad: "P3" if `ops` contradict each other, "P4" if one of the
+    pages' reads in `listed` contradicts them, otherwise "order"."""
     alone = check_key(ops)
     if not alone.ok:
         return Fault("P3", key, alone.explain())

@@ -48,11 +48,11 @@ class Crashed(RuntimeError):
 
 
 class Agenda(Protocol):
-    """Events outside of the loop's timers, for which they are too many."""
+    """A source of events that are too numerous to be timers of the loop."""
 
     def run(self, until: float) -> float:
-        """Process all events up to `until`, or up to the first one that gives the loop something to do. Returns the time of
-        the end."""
+        """Process all events up to `until`, or up to the first one that gives the loop something to do. Returns the
+        virtual time reached."""
 
 
 Work = tuple[Context, Callable[..., object], tuple[Any, ...]]
@@ -182,7 +182,8 @@ class VirtualLoop(EventLoop):
         self._timers.clear()
 
     def _run_turns(self) -> None:
-        """A turn runs the callbacks that are ready when it begins, then the timers that are due."""
+        """Run turns until `stop`. A turn runs the callbacks that are ready when it begins, then the timers that are
+        due. Raises Deadlock or Stuck."""
         ready = self._ready
         while True:
             timers = self._forget_cancelled()
@@ -214,8 +215,8 @@ class VirtualLoop(EventLoop):
                 return
 
     def _forget_cancelled(self) -> list[Timer]:
-        """The heap of timers, whose first one is not cancelled. If more than half are cancelled, all of these are
-        removed."""
+        """Drop cancelled timers from the top of the heap, and return the heap. If more than half of a large heap are
+        cancelled, drop all of these."""
         timers = self._timers
         if self.cancelled > len(timers) / 2 and len(timers) > MANY_TIMERS:
             timers = self._timers = [timer for timer in timers if timer.todo is not None]
@@ -228,7 +229,8 @@ class VirtualLoop(EventLoop):
         return timers
 
     def _pass_time(self, timeout: float | None) -> None:
-        """Advance the clock to the next timer, or to an earlier event of the agenda."""
+        """Advance the clock by `timeout` seconds, or to an earlier event of the agenda. None means that there is no
+        timer; without an agenda that raises Deadlock. Raises Stuck beyond `limit_s`."""
         if timeout is None:
             if self.agenda is None:
                 raise Deadlock(f"nothing is scheduled after {self.now:.6f} s of virtual time")
@@ -249,8 +251,8 @@ class VirtualLoop(EventLoop):
         self.stop()
 
     def run(self, main: Coroutine[Any, Any, T]) -> T:
-        """Run `main` to its end on virtual time, cancel the remaining tasks, close the loop. Raises Deadlock, Stuck or
-        Crashed."""
+        """Run `main` to its end on virtual time, cancel the remaining tasks, close the loop. Raises the error of
+        `main`, or Deadlock, Stuck or Crashed."""
         task = self.create_task(main, name="main")
         collecting = gc.isenabled()
         if self.limit_s <= SHORT_S:
@@ -275,7 +277,8 @@ class VirtualLoop(EventLoop):
         return Crashed(f"at {self.now:.6f} s: {self.failure.get('message')}: {error!r}")
 
     def _cancel_all(self) -> None:
-        """Cancel all tasks, up to ten times: a cancelled task may wait once more in its `finally`, but not for ever."""
+        """Cancel all tasks, up to ten times: a cancelled task may wait once more in its `finally`, but not for ever.
+        Raises Stuck if there are still tasks in the tenth round."""
         self.max_turns = self.turns + 1_000_000
         self.limit_s = self.now + 3600
         for _ in range(10):

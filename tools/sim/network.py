@@ -91,7 +91,8 @@ class SimNetwork:
     def call(
         self, sender: str, env: SimEnv, target: str, message: Any, deadline_s: float, done: Done
     ) -> None:
-        """Like `peer.rpc.Peers.call`. `done` never runs before this returns."""
+        """Like `peer.rpc.Peers.call`. `done` never runs before this returns, and not at all once `env` is dead.
+        `deadline_s` counts from now."""
         if env.dead:
             return
         call = _Call((sender, target), env, done)
@@ -121,7 +122,8 @@ class SimNetwork:
                 self._later(0.0, self._end, call, Unavailable("the peer closed the connection"))
 
     def heal(self) -> None:
-        """Restore the network and every link, and forget wrong beliefs."""
+        """Reset the weather, and remove all cuts, the `rule` and the false suspicions in `doubted`. `given_up` is left
+        to `Belief`."""
         self.weather = Weather()
         self.rule = None
         self.cut.clear()
@@ -157,7 +159,8 @@ class SimNetwork:
             arrive(data)
 
     def _arrive(self, call: _Call, what: Any, data: bytes) -> None:
-        """A request has reached the target's machine. A directed schedule may still delay or drop it."""
+        """A request of the kind `what` has reached the target's machine. A directed schedule may still delay or drop
+        it."""
         delay_s = self.rule(*call.pair, what) if self.rule is not None else None
         if delay_s is None:
             self._deliver(call, data)
@@ -165,7 +168,7 @@ class SimNetwork:
             self._later(delay_s, self._deliver, call, data)
 
     def _deliver(self, call: _Call, data: bytes) -> None:
-        """Deliver the message to the process that runs for the target now."""
+        """Deliver the message to the process that runs for the target now. It is lost if there is none."""
         node = self.nodes.get(call.pair[1])
         if node is not None:
             env, handler = node

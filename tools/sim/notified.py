@@ -28,9 +28,10 @@ class Receiver(Targets):
         self._rng = rng
         self._target = Target(RULE.target, "http://hooks.example/", b"", False, None, 0)
         self._places: dict[str, str] = {}
-        """Value of an object -> the place of its event, in the order in which they first arrived."""
+        """Value of an object -> the sequencer of its event, in the order in which they first arrived."""
 
     async def known(self, name: str) -> Target:
+        """The only target, whatever `name` is."""
         return self._target
 
     async def send(self, target: Target, id: str, body: bytes) -> str:

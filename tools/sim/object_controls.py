@@ -32,6 +32,7 @@ class ObjectControl:
     given: dict[str, Any] = field(default_factory=dict)  # options of the runs with and without the safeguard
 
     def run(self, seed: int, unsafe: bool) -> Result:
+        """Run one seed: without the safeguard if `unsafe`, otherwise with it."""
         taken = self.without or {"unsafe": frozenset({self.name})}
         options = ObjectOptions(schedule=self.schedule, peers=self.peers, **{"versions": 0.0, **self.given})
         return run_object_seed(seed, replace(options, **taken) if unsafe else options)
@@ -121,7 +122,7 @@ async def _pause_when(world: ObjectWorld, peer: SimPeer, done: Callable[[Replica
 
 
 async def _three_versions(world: ObjectWorld) -> tuple[SimPeer, SimPeer, str, str]:
-    """Write three versions of a key. Returns two peers, and the ids of the second and the third version."""
+    """Write three versions of the key "v0". Returns two peers, and the ids of the second and the third version."""
     a, b, _ = world.cluster.peers
     versions = world.versions
     assert versions is not None
@@ -283,7 +284,8 @@ OBJECT_CONTROLS = {
 
 
 def hunt(control: ObjectControl) -> tuple[int, str] | None:
-    """The first seed that noticed the missing safeguard, and the problem it reported. None if no seed did."""
+    """The first seed that noticed the missing safeguard, and the problem it reported. None if no seed did. Only
+    violations of P2, P3 and P5 count."""
     for seed in range(control.seeds):
         for problem in control.run(seed, unsafe=True).problems:
             if problem.startswith(("P2", "P3", "P5")):

@@ -38,7 +38,8 @@ class Ending:
         self._cluster, self._stores = cluster, stores
 
     async def differences(self) -> list[str]:
-        """What has not reached its final state yet; empty if everything has."""
+        """What has not reached its final state yet; empty if everything has. The checks run in stages, and only the
+        first stage that fails is reported."""
         newest = self._cluster.newest()
         if newest is None or newest.kind != "final":
             return ["the ring is changing"]
@@ -86,7 +87,8 @@ class Ending:
         return {key: _head_in(key, payload) for key, payload in self._payloads().items()}
 
     def _unfinished(self) -> list[str]:
-        """Versions on which an operation, or one that finishes it, still has work to do."""
+        """A message for each head whose change is incomplete: it is unsettled, holds a delete marker, or disagrees with
+        its history."""
         payloads = self._payloads()
         wrong = []
         for key, payload in payloads.items():
@@ -121,8 +123,8 @@ class Ending:
     # --- what lies on the disks
 
     def _chunks(self, peer: SimPeer, store: Store, wanted: Wanted) -> list[str]:
-        """Compare the peer's chunks with those it should hold: no referenced chunk may be missing, and no other one may be
-        left."""
+        """How the peer's chunks, references and extents differ from its share of `wanted`; empty if nothing is missing
+        or left over. `store` may be any peer's: it only supplies the owners."""
         wrong = []
         mine = {name for name in wanted if peer.id in store.chunks.owners_of(name)}
         held = {key[2:]: decode_chunk_row(key, row) for key, row in peer.disk.tables["chunks"].items()}
@@ -205,7 +207,8 @@ class Ending:
         return wrong
 
     async def _usage(self, store: Store) -> list[str]:
-        """Compare the usage that all peers report together with the versions, each counted once."""
+        """Compare the usage that all peers report together with the versions, each counted once. Returns one message if
+        it differs, is incomplete or cannot be read; otherwise none."""
         expected: dict[bytes, dict[tuple[bytes, bytes], tuple[int, int]]] = {}
         for row, head in self._heads().items():
             key = row[PREFIX_BYTES:] if row[0] == OBJECT else unescaped(row[PREFIX_BYTES:])[0]
@@ -248,7 +251,7 @@ def _head_in(key: bytes, payload: bytes) -> Head:
 
 
 def weighed(rows: Mapping[bytes, bytes]) -> dict[int, Totals]:
-    """The weights of stored rows, summed by partition."""
+    """The usage of stored rows: partition -> label -> [bytes, items]."""
     found: dict[int, Totals] = {}
     for key, row in rows.items():
         weight = weigh(key, decode_row(key, row).value)

@@ -115,7 +115,7 @@ class Store:
         self.peer.stop(str(why))
 
     def counts(self) -> dict[str, int]:
-        """The counters of this process, by name."""
+        """The counters of this process that are not zero, keyed by name."""
         healing, found = self.healing, dict[str, int]()
         for group in (
             *(worker.detail for worker in healing.workers.statuses() if worker.name == "adoption"),
@@ -137,8 +137,8 @@ ISSUED: ContextVar[list[bytes] | None] = ContextVar("issued", default=None)
 
 
 def watch(attempts: Attempts) -> None:
-    """Record in ISSUED which attempts a request issues. If its outcome is unknown, it may have written a version under one
-    of them."""
+    """Patch `attempts.one` so that it records in ISSUED which attempts a request issues. If its outcome is unknown, it
+    may have written a version under one of them."""
     one = attempts.one
 
     @contextmanager
@@ -152,7 +152,7 @@ def watch(attempts: Attempts) -> None:
 
 
 class Body:
-    """A request body that arrives in pieces, some of them late."""
+    """A request body that arrives in pieces, some of them late. It pauses once for `stall_s` shortly before its end."""
 
     def __init__(self, data: bytes, rng: random.Random, stall_s: float = 0.0) -> None:
         self._data, self._rng, self._stall_s = data, rng, stall_s

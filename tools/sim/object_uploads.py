@@ -45,8 +45,9 @@ class SimUploads:
     async def put(
         self, key: bytes, data: bytes, content_type: str, conditions: Conditions | None, issued: list[bytes] | None = None
     ) -> Head:  # fmt: skip
-        """Upload an object in parts. Raises the errors of a put. After UnknownOutcome the object may exist, or appear later,
-        under one of the attempts that were added to `issued`."""
+        """Upload an object in parts. Raises the errors of a put, and Unavailable for the share GIVEN_UP that is
+        abandoned on purpose. After UnknownOutcome the object may exist, or appear later, under one of the attempts that
+        were added to `issued`."""
         upload = await self._ask(
             lambda objects: objects.multipart.begin(self._bucket, key, content_type=content_type)
         )
@@ -105,8 +106,8 @@ class SimUploads:
         return await objects.multipart.put_part(self._bucket, key, upload, number, body, size=len(piece))
 
     async def _again(self, work: Callable[[Objects], Any]) -> Any:
-        """Like `_ask`, but try other peers after a failure. Only for work that may be repeated. Raises Unavailable
-        after TRIES failures."""
+        """Like `_ask`, but retry on a random peer after Unavailable. Only for work that may be repeated. Raises
+        Unavailable after TRIES failures."""
         for _ in range(TRIES):
             try:
                 return await self._ask(work)
@@ -115,7 +116,7 @@ class SimUploads:
         raise Unavailable("no peer took the part")
 
     async def _ask(self, work: Callable[[Objects], Any]) -> Any:
-        """Run `work` on a random peer, if possible on one that serves. Raises NotServing if that peer is down."""
+        """Run `work` on a random peer, if possible on one that serves. Raises like `SimPeer.request`."""
         peers: Sequence[SimPeer] = [
             peer for peer in self._cluster.peers if peer.serving
         ] or self._cluster.peers
@@ -126,7 +127,8 @@ class SimUploads:
         return await peer.request(lambda: work(store.objects), PATIENCE_S)
 
     async def end(self) -> None:
-        """After all faults, remove what dead peers have left of the uploads. `upkeep` would do that after some time."""
+        """After all faults, remove what dead peers have left of the uploads. `upkeep` would do that after some time.
+        Uploads that were abandoned on purpose stay."""
         for key, upload in self._begun:
             while True:
                 try:

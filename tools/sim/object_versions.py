@@ -118,7 +118,7 @@ class VersionClients:
     """The clients' operations on the versions of a run's bucket, and their answers."""
 
     def __init__(self, world: Run, keys: int, *, switched: bool) -> None:
-        """`switched`: whether the bucket's versioning changes during the run."""
+        """`keys`: how many keys the clients use. `switched`: whether the bucket's versioning changes during the run."""
         self._world = world
         self._rng = random.Random(f"versions {world.seed}")
         self._keys = [f"v{number}" for number in range(keys)]
@@ -132,6 +132,8 @@ class VersionClients:
         self.uploads = SimUploads(VERSIONED, world.cluster, world.stores, self._rng)
 
     async def create_bucket(self, peer: SimPeer) -> None:
+        """Create the bucket, retrying until that succeeds. Versioning is enabled now, unless the run switches it."""
+
         async def create(store: Store) -> None:
             await store.objects.buckets.create(VERSIONED, shards=2)
             if not self._switched:
@@ -161,7 +163,8 @@ class VersionClients:
         return answer
 
     def _record(self, answer: _Answer[Any], act: Act, key: str = "") -> None:
-        """Add an operation to the history. If its outcome is unknown, it may take effect at any later time."""
+        """Add an operation to the history of `key`, by default the answer's key. A failed one is only noted in the
+        story. If its outcome is unknown, it may take effect at any later time."""
         key = key or answer.key
         if answer.outcome == linear.FAILED:
             self._world.story.note(answer.client, f"{key} {act} failed: {answer.error}")
@@ -181,7 +184,8 @@ class VersionClients:
             self._record(answer, write._replace(version=version), key)
 
     def _name(self, key: str) -> str:
-        """A version to ask for, in most cases one of the latest."""
+        """A random version id to ask for: that of the null version, or a known one, in most cases one of the latest
+        four."""
         known = self.known[key]
         return self._rng.choice([NULL, *(known if self._rng.random() < 0.2 else known[-4:])])
 
@@ -219,6 +223,7 @@ class VersionClients:
             self._perhaps(answer, Write(Version("", value)))
 
     async def create(self, client: str, peer: SimPeer, key: str) -> None:
+        """Put a new value, only if there is no object."""
         await self.put(client, peer, key, create=True)
 
     async def copy(self, client: str, peer: SimPeer, key: str) -> None:
@@ -238,7 +243,7 @@ class VersionClients:
             self._perhaps(answer, Write(source[0]))
 
     async def move(self, client: str, peer: SimPeer, key: str) -> None:
-        """Move the current object to another key. A delete marker remains."""
+        """Move the current object to another key. A delete marker remains, unless the bucket never kept versions."""
         target, source = self._rng.choice([other for other in self._keys if other != key]), list[Version]()
 
         async def move(store: Store) -> Moved:
@@ -279,7 +284,7 @@ class VersionClients:
             self._perhaps(answer, Write(MARKER))
 
     async def remove(self, client: str, peer: SimPeer, key: str, name: str = "") -> None:
-        """Remove a version for good: `name`, or a random one."""
+        """Remove a version for good: `name`, or by default a random one, or the oldest if more than MANY are known."""
         known = self.known[key]
         name = name or (known[0] if len(known) > MANY else self._name(key))
         answer = await self._ask(
@@ -314,6 +319,7 @@ class VersionClients:
         self._record(answer, Read(name, head and self._seen(key, head)))
 
     async def read_version(self, client: str, peer: SimPeer, key: str) -> None:
+        """Read a random version of the key."""
         await self.read(client, peer, key, self._name(key))
 
     async def list_all(self, client: str, peer: SimPeer, key: str) -> None:
@@ -344,7 +350,7 @@ class VersionClients:
             self._world.story.note(client, f"{key} [{answer.start_s:g} {now_s:g}] lists {versions}")
 
     async def switch(self, client: str, peer: SimPeer, key: str) -> None:
-        """Switch the bucket's versioning on, or suspend it."""
+        """Switch the bucket's versioning on, or suspend it. Does nothing unless the run is `switched`."""
         if self._switched:
             versioning = self._rng.choice((ENABLED, ENABLED, SUSPENDED))
             await self._ask(
@@ -357,7 +363,7 @@ class VersionClients:
         return judged(head)
 
     def _meet(self, key: str, name: str) -> None:
-        """Note the name of a version, so that later operations can use it."""
+        """Add a version id to `known`, so that later operations can use it. The null version is not added."""
         if name != NULL and name not in self.known[key]:
             self.known[key].append(name)
 
@@ -392,9 +398,9 @@ class VersionClients:
         return problems
 
     def _resolved(self, history: list[Op]) -> Iterator[Op]:
-        """The history, with what other operations saw of each write whose end is unknown. If a bucket's versioning was
-        switched and no operation has seen such a version, it can only have been a null version, as others remain until they
-        are removed by their ids."""
+        """The history, with the `null` flag of each version in `_guessed` taken from the reads that saw it. An
+        unanswered write that no read saw is dropped if versioning is never switched. Otherwise it can only have been a
+        null version, as others remain until they are removed by their ids."""
         seen = {version.id: version for op in history for version in found_by(op.act)}
         for op in history:
             if isinstance(op.act, Write) and op.act.version.id in self._guessed:
@@ -410,7 +416,8 @@ class VersionClients:
 
 
 def _answers(history: list[Op], listings: list[_Listing]) -> Iterator[Op]:
-    """What listings say about each version that may have existed at that time: whether it did, and with which content."""
+    """The listings as reads: for each listing one of the current version, and one of each version that it shows or that
+    may have existed at that time."""
     written = {op.act.version.id: op.start for op in history if isinstance(op.act, Write)}
     removed = {op.act.name: op.end for op in reversed(history) if isinstance(op.act, Remove)}
     for listing in listings:

@@ -131,14 +131,15 @@ class ObjectWorld:
             peer.env.post(lambda: store.healing.heard(other.id, state, other.starts))
 
     def _on_removed(self, peer: SimPeer) -> None:
-        """A peer that was removed while it was away joins again by itself, under a new id and with its chunks."""
+        """If the peer was removed automatically while it was away, start its machine again, under a new id and with its
+        chunks."""
         if peer.evicted:
             again = self.cluster.readmit(peer)
             self.story.fault("evicted peer returns", again.name, f"is {peer.name} as another peer")
             again.start()
 
     def _collect(self, peer: SimPeer) -> None:
-        """Add the counters of a process to the totals, before its successor replaces it."""
+        """Remove the peer's store from `stores`, if it has one, and add its counters to the totals."""
         store = self.stores.pop(peer.name, None)
         if store is not None:
             self.counts.update(store.counts())
@@ -221,6 +222,7 @@ class ObjectWorld:
         await asyncio.sleep(0.1)
 
     async def _create_bucket(self) -> None:
+        """Create the bucket with the run's lifecycle and notification rules, retrying until that succeeds."""
         peer = self.cluster.peers[0]
         while True:
             try:
@@ -237,6 +239,7 @@ class ObjectWorld:
         await self.stores[peer.name].objects.settings.set(bucket, SETTING, rules.encode())
 
     async def _notify(self, peer: SimPeer, bucket: str) -> None:
+        """Configure the bucket to send its events to the run's target."""
         assert peer.replica is not None
         await set_rules(peer.replica.epoch, self.stores[peer.name].objects.buckets, bucket, [RULE])
 
@@ -257,7 +260,8 @@ class ObjectWorld:
                 return
 
     async def _until_clean(self, ending: Ending) -> None:
-        """Check P7: healing ends within `calm_s`, without an operator."""
+        """Wait until `ending` finds no differences. Adds a problem if that takes longer than `calm_s`: healing must end
+        without an operator (P7)."""
         calm_s = self.options.calm_s
         until_s = self.loop.time() + calm_s
         while wrong := await ending.differences():
@@ -284,8 +288,9 @@ class ObjectWorld:
             await self.operate(name, peer, kind, self.keys[self.rng.randrange(len(self.keys))])
 
     def new_value(self, count: int | None = None) -> str:
-        """Create a value that was never written before, and return its name: shared chunks, followed by bytes of its own. A
-        few values have so many chunks that manifests list them."""
+        """Add a value that was never written before to `values`, and return its name. It has `count` shared chunks,
+        followed by bytes of its own. By default `count` is random, and now and then so high that manifests list the
+        chunks."""
         value = f"v{len(self.values) + 1}"
         if count is None:
             count = self.rng.choice([0, 0, 1, 2, 3, 5]) if self.rng.random() < 0.97 else 65
@@ -297,8 +302,9 @@ class ObjectWorld:
     async def operate(
         self, client: str, peer: SimPeer, kind: str, key: str, chunks: int | None = None
     ) -> None:
-        """Run one operation on one key through one peer, and record it in the history. `chunks`: the number of shared chunks
-        in a put."""
+        """Run one operation on one key through one peer, and record it in the history. `chunks`: the number of shared
+        chunks in a put. The share `in_parts` of the puts are multipart uploads, which use random peers instead of
+        `peer`."""
         value = self.new_value(chunks) if kind.startswith("put") else None
         start_s, output = self.loop.time(), None
 
@@ -328,7 +334,8 @@ class ObjectWorld:
     async def ask(
         self, client: str, peer: SimPeer, where: str, work: Callable[[Store], Awaitable[T]]
     ) -> tuple[str, T | None, AtollError | None]:
-        """Run a request on a peer. Returns the outcome in the words of `linear`, and the result or the error."""
+        """Run a request on a peer and count its outcome. Returns (outcome of `linear`, result or None, AtollError or
+        None). Errors that must not happen are added to `problems`; `where` names the key or bucket there."""
 
         async def request() -> T:
             store = self.stores.get(peer.name)
@@ -397,7 +404,8 @@ class ObjectWorld:
         return found.head.content_type
 
     async def read_whole(self, store: Store, found: Found) -> None:
-        """Read an object's bytes and compare them with its value. Some clients read slowly."""
+        """Read an object's bytes and add a problem if they are not those that were written. Some clients read
+        slowly."""
         slow_s = 3.0 * self.rng.random() if self.rng.random() < 0.1 else 0.0
         data = bytearray()
         async for view, release in store.objects.read(found, 0, found.head.size):
@@ -411,7 +419,7 @@ class ObjectWorld:
             self.problems.append(f"P5 broken at {found.key.decode()}: {value} was read as other bytes")
 
     def _judge(self) -> None:
-        """Check the history of every key."""
+        """Check the history of every key, the versions and the notifications. Findings are added to `problems`."""
         try:
             verdicts = linear.check([*self.history, *self.expiry.operations])
         except linear.Undecided as error:
@@ -441,5 +449,6 @@ def _drawn(what: str) -> float:
 
 
 def run_object_seed(seed: int, options: ObjectOptions | None = None, story: bool = False) -> Result:
-    """Run one seed. Errors of the simulated code are not raised, but returned in `problems`."""
+    """Run one seed. Errors of the simulated code are not raised, but returned in `problems`. With `story` the result
+    has the events as `lines`."""
     return ObjectWorld(seed, options or ObjectOptions(), story).run()

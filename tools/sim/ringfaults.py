@@ -24,7 +24,8 @@ AWAY_S = 8.0
 
 
 class RingFaults:
-    """The part of a nemesis that changes the ring."""
+    """The part of a nemesis that changes the ring. Each action does nothing if the cluster cannot afford it now. Only
+    one drain, removal or replacement runs at a time."""
 
     def __init__(self, nemesis: Striking) -> None:
         self._n = nemesis
@@ -45,7 +46,7 @@ class RingFaults:
         }
 
     async def joins(self) -> None:
-        """A new machine asks for admission until it serves."""
+        """Start a new machine, which asks for admission, and wait up to PATIENCE_S until it serves."""
         if len(self._cluster.peers) < self._most and self._large:
             peer = self._cluster.add()
             self._n.note("peer joins", peer, "a new machine")
@@ -141,7 +142,8 @@ class RingFaults:
             await self._n.until(lambda: peer.removed, 3 * PATIENCE_S)
 
     async def _joins_again(self, gone: SimPeer) -> None:
-        """The machine of a removed peer joins again: under a new id, without rows, but with the chunks in its segments."""
+        """The machine of a removed peer joins again: under a new id, without rows, but with the chunks in its segments.
+        Does nothing if the cluster has its greatest size."""
         if len(self._cluster.peers) < self._most:
             again = self._cluster.readmit(gone)
             self._n.note("peer returns", again, f"is the machine of {gone.name}, whose chunks it still has")
@@ -151,7 +153,9 @@ class RingFaults:
     # --- inside
 
     async def _let_go(self, peer: SimPeer, word: str, replace: bool = False) -> None:
-        """The peer's machine is lost. Request its removal or replacement until the ring no longer contains it."""
+        """Crash the peer, request its removal until the ring no longer contains it, and drop its machine from the
+        cluster. With `replace`, or after a failed request, a new machine takes its place. `word` is the event for the
+        story."""
         self._n.wrong_disk = peer.name
         if peer.running:
             peer.crash()
@@ -177,8 +181,8 @@ class RingFaults:
         self._n.wrong_disk = None
 
     def _put_back(self, peer: SimPeer) -> None:
-        """A new member ended because its joining was aborted, but the ring has admitted it again in the meantime. Keep its
-        machine."""
+        """If a new member ended because its joining was aborted, but the ring has admitted it again, clear its
+        `removed` and return its machine to the cluster. It is not started."""
         newest = self._cluster.newest()
         if peer.removed and not peer.running and newest is not None and newest.member(peer.id) is not None:
             peer.removed = False
@@ -193,8 +197,8 @@ class RingFaults:
         return lambda base: replaced(base, peer.id, other.member)
 
     async def _change(self, change: Callable[[Epoch], Epoch]) -> bool:
-        """Request the change from one peer after the other until it is decided or refused. Returns whether it was
-        decided."""
+        """Request the change from random peers. Returns True once it is decided. Returns False if it is refused, or
+        after PATIENCE_S, when its outcome may be unknown."""
         until = self._cluster.loop.time() + PATIENCE_S
         while self._cluster.loop.time() < until:
             peer = self._n.peer()
@@ -217,7 +221,8 @@ class RingFaults:
         await self._n.until(lambda: self._cluster.whole, PATIENCE_S)
 
     def _may_spare(self, peer: SimPeer) -> bool:
-        """Whether enough active members remain without this one."""
+        """Whether the peer is a serving member, and at least REPLICAS active members remain without it. Always False in
+        a cluster that began with fewer than REPLICAS."""
         newest = self._cluster.newest()
         known = newest.member(peer.id) if newest is not None else None
         if newest is None or known is None or not self._large or not peer.serving:

@@ -323,7 +323,8 @@ async def back_from_a_cut(world: World) -> None:
 
 
 def _deafen(world: World, deaf: SimPeer) -> None:
-    """Keep this peer from learning of any new epoch, whether others announce it or the peer asks."""
+    """Keep this peer from learning of any new epoch, whether others announce it or the peer asks. Replaces the
+    network's `rule`."""
     world.cluster.network.rule = lambda *what: (
         LOST
         if what[1:] == (deaf.id, EPOCH_DECIDED) or (what[0] == deaf.id and what[2] == EPOCH_GET)
@@ -332,7 +333,8 @@ def _deafen(world: World, deaf: SimPeer) -> None:
 
 
 async def _joining(world: World) -> tuple[SimPeer, SimPeer, SimPeer, SimPeer, str]:
-    """Prepare a machine D that will replace X as an owner of `key`, beside A and B. Returns (X, A, B, D, key)."""
+    """Add a machine D without starting it, and find a key of which D will replace X as an owner, beside A and B.
+    Returns (X, A, B, D, key)."""
     cluster, newest = world.cluster, world.cluster.newest()
     assert newest is not None
     d = cluster.add()
@@ -379,7 +381,8 @@ def _merged(peer: SimPeer) -> bool:
 
 
 async def _change(world: World, through: SimPeer, change: Callable[[Epoch], Epoch]) -> None:
-    """Request a change of the ring, and wait until it is complete."""
+    """Request a change of the ring through this peer, retrying after any AtollError. Then wait up to PATIENCE_S until
+    the epoch is final."""
     replica = through.replica
     assert replica is not None
     while True:

@@ -27,7 +27,8 @@ def _cast(world: World) -> tuple[SimPeer, SimPeer, SimPeer]:
 
 
 def _direct(world: World, rules: Rules) -> None:
-    """From now on delay these requests (from, to, kind) by so many seconds, or drop them if the delay is LOST."""
+    """From now on delay these requests (from, to, kind) by so many seconds, or drop them if the delay is LOST. Replaces
+    all earlier rules."""
     table = {(sender.id, target.id, kind): delay_s for (sender, target, kind), delay_s in rules.items()}
     world.cluster.network.rule = lambda sender, target, kind: table.get((sender, target, kind))
 

@@ -65,7 +65,8 @@ def reply(answer: Any) -> str:
 
 
 def ballot(data: bytes) -> str:
-    """A ballot in short: its counter, and the first digits of the proposer's id."""
+    """A ballot in short: the last ten digits of its counter, the first digits of the proposer's id, and its boot. "-"
+    for an empty ballot."""
     return (
         f"{counter_of(data) % 10**10}/{data[8:10].hex()}.{int.from_bytes(data[16:], 'big')}" if data else "-"
     )

@@ -33,7 +33,7 @@ class Story:
             self.lines.append(line)
 
     def note(self, who: str, what: str) -> None:
-        """Add a line that explains something. It is not part of the digest."""
+        """Add a line that explains something, if lines are kept. It is not part of the digest."""
         if self.keep and len(self.lines) < MAX_LINES:
             self.lines.append(f"{self.clock():11.6f}  {who:<8} {what}")
 

@@ -32,10 +32,12 @@ class Striking:
         return self.spare and not self.rotten and self.wrong_disk is None and not doubtful
 
     def survives(self, peer: SimPeer) -> bool:
-        """Whether everything would remain readable if this machine were lost for good."""
+        """Whether everything would remain readable if this machine were lost for good. Always True in runs without
+        chunks, where only `may_lose` decides."""
         return self.survival is None or self.survival.without(peer)
 
     def peer(self) -> SimPeer:
+        """A random machine of the cluster, running or not."""
         return self.cluster.peers[self.rng.randrange(len(self.cluster.peers))]
 
     def note(self, fault: str, peer: SimPeer | None, what: str) -> None:
@@ -43,11 +45,12 @@ class Striking:
         self.cluster.story.fault(fault, peer.name if peer is not None else "world", what)
 
     def short_s(self, most_s: float) -> float:
-        """A random duration, in most cases short: faults should end while the requests that met them are still running."""
+        """A random duration of up to `most_s` times `scale`, in most cases short: faults should end while the requests
+        that met them are still running."""
         return most_s * self.scale * float(self.rng.random() ** 2.5)
 
     async def until(self, condition: Callable[[], bool], most_s: float) -> None:
-        """Wait until the condition holds, but at most for `most_s` virtual seconds."""
+        """Wait until the condition holds, but at most for `most_s` virtual seconds. A timeout is not reported."""
         until = self.cluster.loop.time() + most_s
         while not condition() and self.cluster.loop.time() < until:  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(0.05)

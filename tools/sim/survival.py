@@ -36,8 +36,8 @@ class Survival:
         named."""
 
     def without(self, peer: SimPeer) -> bool:
-        """Whether everything would remain if this machine's disk were lost: another disk must have a good copy of each chunk
-        and reference on it, and no register may be damaged on another disk."""
+        """Whether everything would remain if this machine's disk were lost: another disk must have a good copy of each
+        referenced chunk and each reference on it, and no register may be damaged on another disk."""
         others = self._others(peer)
         if any(damaged_rows(other.disk) for other in others):
             return False
@@ -84,8 +84,9 @@ class Survival:
         return extent
 
     def rot_row(self, peer: SimPeer, table: str, rng: random.Random) -> bytes | int | None:
-        """Flip a bit in a row of this table of which another machine has a good copy. Returns the row's key; None if no row
-        may be damaged."""
+        """Flip a bit in a random row of this table. A chunk or reference must have a good copy on another machine. For
+        registers and inline bytes, no other machine may have a damaged register. Returns the row's key; None if TRIES
+        draws find no such row. Damage in "chunks" adds the machine to `rotten`."""
         rows, others = peer.disk.tables[table], self._others(peer)
         if not rows or (table in ("rows", "side") and any(damaged_rows(other.disk) for other in others)):
             return None
@@ -101,7 +102,8 @@ class Survival:
         return None
 
     def _elsewhere(self, table: str, key: bytes, others: Iterable[SimPeer]) -> bool:
-        """Whether another machine has a good copy of this row."""
+        """Whether one of `others` has a good copy of this reference or chunk. Always True for the table "rows", which
+        the caller checks."""
         if table == "refs":
             return self._referenced(key, others)
         return table == "rows" or any(key in _good_chunks(other.disk) for other in others)

@@ -19,6 +19,7 @@ class VersionControl:
     schedule: Schedule | None = None
 
     def run(self, seed: int, unsafe: bool, story: bool = False) -> Result:
+        """Run one seed: without the rule if `unsafe`, otherwise with it."""
         left_out = frozenset({self.name}) if unsafe else frozenset()
         return run_version_seed(seed, VersionOptions(unsafe=left_out, schedule=self.schedule), story)
 

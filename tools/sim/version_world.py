@@ -133,7 +133,8 @@ class VersionWorld:
     # --- the schedule
 
     def call(self, client: str, ahead: int = 0) -> Call:
-        """A client with its own coordinator, whose clock is `ahead`."""
+        """A new call with its own coordinator and no `steps` yet. The coordinator's clock is `ahead` ticks fast; a step
+        takes 16 ticks."""
         self.coordinators += 1
         if ahead:
             self.story.fault("wrong clock", client, f"{ahead:+}", quiet=True)
@@ -161,7 +162,8 @@ class VersionWorld:
                 return end.value  # type: ignore[no-any-return]
 
     def step(self, call: Call, times: int = 1) -> None:
-        """Run so many steps of an operation. Raises StopIteration when it has ended."""
+        """Run `times` steps of an operation. Raises StopIteration when it has ended, Lost if its outcome cannot be
+        known, and Endless if the run exceeds MOST_STEPS."""
         for _ in range(times):
             self._tick()
             call.start = min(call.start, self.key.now)
@@ -216,10 +218,11 @@ class VersionWorld:
         self.story.event(call.client, f"answers {act}")
 
     def _row(self) -> int:
-        """The row of one of the latest versions."""
+        """The row of a random one of the latest three versions; NULL if none is known."""
         return self.rng.choice(self.known[-3:]).row if self.known else NULL
 
     def write_any(self, call: Call) -> Steps[None]:
+        """Like `write`, with `marker` and `null` drawn at random."""
         return self.write(call, self.rng.random() < 0.35, self.rng.random() < self.null)
 
     def write(self, call: Call, marker: bool = False, null: bool = False) -> Steps[None]:
@@ -260,7 +263,8 @@ class VersionWorld:
         self._answer(call, None)
 
     def ask_garbage(self, call: Call) -> Steps[None]:
-        """Ask garbage collection whether a random version is dead, and remember the answer."""
+        """Ask garbage collection whether a random version is dead. Only if it is, the call gets an answer and the
+        version is added to `dead`."""
         if self.known:
             version = self.rng.choice(self.known)
             if (yield from call.coordinator.is_dead(version)):
@@ -270,7 +274,8 @@ class VersionWorld:
     # --- the judgement
 
     def _judge(self, before: State, calls: Iterable[Call]) -> list[str]:
-        """Finish what is unsettled, read the final state, and check all answers. Returns what is wrong."""
+        """Finish what is unsettled, write one more version, read the final state, and check all answers. `before` is
+        the state before `calls`. Returns what is wrong."""
         last = self.call("last").coordinator
         self.alone(last.settle())
         _, head = self.alone(last.change(self.key.head, lambda _: STANDS))

@@ -62,6 +62,7 @@ class Write(NamedTuple):
     if_absent: bool = False
 
     def after(self, state: State) -> State | None:
+        """The state after this operation; None if it cannot happen in `state`. The same holds for every Act."""
         if self.if_absent and find(state, None) is not None:
             return None
         if self.version.null:
@@ -89,8 +90,8 @@ class Expire(NamedTuple):
 
 
 class Retag(NamedTuple):
-    """Replaces the tags of an object. `found`: whether it existed; None if that is not known. Delete markers have no
-    tags."""
+    """Replaces the tags of the version `name`, or of the current one if `name` is None. `found`: whether it existed;
+    None if that is not known. Delete markers have no tags."""
 
     name: str | None
     tags: str
@@ -106,7 +107,7 @@ class Retag(NamedTuple):
 
 
 class Read(NamedTuple):
-    """Finds a version."""
+    """A read of the version `name`, or of the current one if `name` is None. `found` is its answer; None for absent."""
 
     name: str | None
     found: Version | None
@@ -180,7 +181,7 @@ def check(history: Iterable[Op], initial: State = (), max_steps: int = MAX_STEPS
 
 
 _Move = tuple[list[int], int, State]
-"""The operations that are placed, all that are placed then, and the versions afterwards."""
+"""(indexes of the operations that this move places, bit set of all placed ones, the versions afterwards)"""
 
 
 class _Search:
@@ -232,8 +233,8 @@ class _Search:
         return tuple(self.ops[index] for index in path)
 
     def _moves(self, placed: int, state: State) -> Iterator[_Move]:
-        """Every next configuration: one change, and all reads that can follow it directly. Raises Undecided after
-        `max_steps` configurations."""
+        """Every next configuration: one change, and all reads that can follow it directly. Adds this configuration to
+        `failed`, and yields nothing if it was there already. Raises Undecided after `max_steps` configurations."""
         if (placed, state) in self.failed:
             return
         self.failed.add((placed, state))
@@ -260,8 +261,8 @@ class _Search:
             placed |= _bits(reads)
 
     def _ready(self, placed: int) -> list[int]:
-        """The operations that may come next, as no other unplaced one precedes them. Those without an answer are last,
-        because most of them never took effect."""
+        """The indexes of the operations that may come next, as no other unplaced one precedes them. Those without an
+        answer are last, because most of them never took effect."""
         found, bound = [], NEVER
         index = (~placed & (placed + 1)).bit_length() - 1  # the first one that is not placed
         while index < self.answered and (op := self.ops[index]).start <= bound:

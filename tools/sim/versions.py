@@ -158,7 +158,7 @@ class Key:
         self.changes = count(1)
 
     def row(self, name: int) -> Register:
-        """A row of history."""
+        """The register of a row of history, created on first use. `name` is a version's place, or NULL."""
         if name not in self.history:
             self.history[name] = Register("null" if name == NULL else str(name), self.floor)
         return self.history[name]
@@ -192,7 +192,7 @@ class Coordinator:
     """A peer that executes one client's request. Its methods are generators of steps; only one of them runs at a time."""
 
     def __init__(self, key: Key, name: str, number: int, ahead: int) -> None:
-        """`ahead`: by how much its clock is wrong."""
+        """`number` is the low byte of its ballots. Its clock is `ahead` ticks fast; a step takes 16 ticks."""
         self.key = key
         self.name = name
         self.number = number
@@ -213,9 +213,9 @@ class Coordinator:
     # --- one register
 
     def change(self, register: Register, judge: Judge, above: int = 0) -> Steps[tuple[Answer, Reading]]:
-        """Prepare, judge, accept; repeat if other coordinators interfere. Returns the judge's answer, and the reading
-        it judged, which was chosen, or was replaced by the Put. Raises Lost if the outcome cannot be learned any
-        more."""
+        """Prepare, judge, accept, with a ballot higher than `above`; repeat if other coordinators interfere. Returns
+        the judge's answer, and the reading it judged, which was chosen, or was replaced by the Put. Raises Lost if the
+        outcome cannot be learned any more."""
         key, me = self.key, next(self.key.changes)
         sent: tuple[Answer, Reading] | None = None
         first = last = 0  # the ballots under which a Put was sent
@@ -247,7 +247,8 @@ class Coordinator:
                 return answer, reading
 
     def _accept(self, register: Register, held: Held) -> bool:
-        """Send an accept to all owners. Returns whether a majority accepts at once."""
+        """Send an accept to all owners. Returns whether a majority accepts at once. The share `key.late` of the accepts
+        is queued in `key.under_way` instead."""
         taken = 0
         for owner in OWNERS:
             if self.key.late and self.key.rng.random() < self.key.late:
@@ -257,7 +258,8 @@ class Coordinator:
         return taken >= 2
 
     def read(self, register: Register) -> Steps[Reading]:
-        """The chosen value, read without a promise. The reading has the ballot of the value."""
+        """The chosen value. If a majority agrees, it is read without a promise, and `under` is the value's ballot.
+        Otherwise a full round of `change` has it chosen first."""
         yield
         one, other = self.key.rng.choice(MAJORITIES)
         best, chosen = _newer(register.held[one], register.held[other])
@@ -291,7 +293,8 @@ class Coordinator:
         )
 
     def keep(self, version: Version, head: Reading) -> Steps[Answer]:
-        """Copy the version that was read in the head into history."""
+        """Copy the version that was read in the head into history. Returns the Put; STANDS if the copy was there
+        already; or a ballot if the row was too young, as in `alter`."""
         copy = version._replace(kept=False)
         answer, _ = yield from self.alter(
             version.row, head, lambda row: STANDS if row.value == copy else Put(copy)
@@ -362,7 +365,8 @@ class Coordinator:
             yield from self.note_copy(there)
 
     def note_copy(self, mine: Version) -> Steps[None]:
-        """If the current version has a row in history, mark it as kept in the head."""
+        """If `mine` is still in the head and has a row in history, bring that row up to date and mark the head as
+        kept."""
         head = yield from self.look(0)
         if head.value == mine and (yield from self.read(self.key.row(mine.row))).value is not None:
             done = yield from self.keep(mine, head)
@@ -419,7 +423,8 @@ class Coordinator:
                     return
 
     def _remove_current(self, there: Version | None, gone: Version) -> Steps[bool]:
-        """Write the removal into the head and settle it. Returns False if the head holds something else by now."""
+        """Write the removal of `gone` into the head and settle it. Returns False if the head no longer holds `there`,
+        which is None when `gone` is a delete marker in history."""
         unsettled = Unsettled(self.ballot(), gone)
         answer, _ = yield from self.change(self.key.head, partial(_replace, there, unsettled))
         if answer != OTHER:
@@ -460,12 +465,13 @@ class Coordinator:
     # --- reading
 
     def current(self) -> Steps[Version | None]:
-        """The current version; None if there is none, or if it is a delete marker that has not left the head yet."""
+        """The current version; None if there is none, or if it is a delete marker that has not left the head yet.
+        Settles an unsettled head first."""
         head = yield from self.settled()
         return None if head is None or head.marker else head
 
     def find(self, name: int) -> Steps[Version | None]:
-        """One version, by the name of its row; None if it does not exist."""
+        """One version, by the name of its row; None if it does not exist. Settles an unsettled head first."""
         while True:
             head = yield from self.read(self.key.head)
             if isinstance(head.value, Unsettled):
@@ -479,9 +485,9 @@ class Coordinator:
                     return row.value
 
     def versions(self) -> Steps[list[Version]]:
-        """All versions, the current one first, then by age. The version in the head replaces its own row in history, or that
-        of an older null version. If there is no head, the newest version must be a delete marker; otherwise the key has
-        changed meanwhile, and is read again."""
+        """All versions, newest first. The version in the head replaces its own row in history, or that of an older null
+        version. If there is no head, the newest version must be a delete marker; otherwise the key has changed
+        meanwhile, and is read again."""
         while True:
             head, rows = yield from self.head_first(self.settled(), self.rows())
             found = {version.row: version for version in rows}
@@ -492,8 +498,8 @@ class Coordinator:
                 return versions
 
     def is_dead(self, version: Version) -> Steps[bool]:
-        """Garbage collection asks, after the writer has ended: is this version gone for good? The head is accepted anew, so
-        that no late accept changes it afterwards."""
+        """Garbage collection asks, after the writer has ended: is this version gone for good? The head is accepted
+        anew, so that no late accept changes it afterwards. False while the head is unsettled."""
         anew = self.change(self.key.head, lambda head: Put(head.value))
         (_, head), rows = yield from self.head_first(anew, self.rows((version.place, NULL)))
         if isinstance(head.value, Unsettled):
@@ -509,7 +515,7 @@ class Coordinator:
         return there, (yield from history)
 
     def settled(self) -> Steps[Version | None]:
-        """The version in the head, once the head is settled; None if there is none."""
+        """Settle the head if it is unsettled, and return its version with `kept` cleared; None if there is none."""
         while True:
             head = yield from self.read(self.key.head)
             if head.value is None or isinstance(head.value, Version):
@@ -537,7 +543,7 @@ class Coordinator:
 
 
 def _newer(one: Held, other: Held) -> tuple[Held, bool]:
-    """The newer one of two, and whether both are the same."""
+    """The one with the higher ballot, and whether the ballots are equal."""
     return (one if one.ballot >= other.ballot else other), one.ballot == other.ballot
 
 
@@ -550,8 +556,8 @@ def _replace(there: Value, by: Value, head: Reading) -> Answer:
 
 
 def _judge_replaced(mine: Version, row: Reading) -> Answer:
-    """Judges the row of null versions while `mine` is in the head. A copy of `mine` stays there: the head may be marked as
-    kept, and another coordinator may be about to replace it."""
+    """Judges the row of null versions while `mine` is in the head: delete any other version. A copy of `mine` stays
+    there: the head may be marked as kept, and another coordinator may be about to replace it."""
     return STANDS if row.value in (None, mine._replace(kept=False)) else Put(None)
 
 
@@ -563,20 +569,22 @@ def _judge_retag(tag: int, row: Reading) -> Answer:
 
 
 def _judge_removal(deleted: bool, row: Reading) -> Answer:
-    """Judges a row that the head does not hold. `deleted`: there is no head, so a delete marker in the row may be the
-    current version."""
+    """Judges the row of a version that the head does not hold: delete it, or answer STANDS if it is empty. `deleted`:
+    there is no head, so a delete marker in the row may be the current version; the answer for it is "current"."""
     if not isinstance(row.value, Version):
         return STANDS
     return "current" if deleted and row.value.marker else Put(None)
 
 
 def _judge_gone(head: Reading, row: Reading) -> Answer:
-    """Judges the row of a version that was removed from the head. The tombstone also keeps late copies out."""
+    """Judges the row of a version that was removed from the head: write a tombstone, unless it has one that is newer
+    than the head. The tombstone also keeps late copies out."""
     return STANDS if row.value is None and row.age > head.ballot else Put(None)
 
 
 def _judge_claim(newest: Version, head: Reading, row: Reading) -> Answer:
-    """Judges the row of the newest remaining version: accept it anew, unless it was changed or is claimed already."""
+    """Judges the row of the newest remaining version: accept it anew, unless it was changed (OTHER) or is claimed
+    already (STANDS)."""
     if row.value != newest:
         return OTHER
     return STANDS if row.ballot > head.ballot else Put(newest)

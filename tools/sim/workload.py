@@ -54,7 +54,8 @@ def side_of(value: str) -> bytes:
 
 
 def judge_of(kind: str, value: str, expect: str | None, side: bool) -> Judge:
-    """The change that a request of this kind asks for, as the object layer would express it."""
+    """The change that a request of this kind asks for, as the object layer would express it. `expect` is the value that
+    an if-match requires. With `side` inline bytes are written as well."""
     wanted = Assign(None if "delete" in kind else value.encode(), side_of(value) if side else None)
 
     def judge(current: Current) -> Assign | type[Keep] | AtollError:
@@ -94,7 +95,8 @@ class Workload:
 
     async def open_gates(self) -> None:
         """Raise every gate to the next generation, as the object layer does when it creates a bucket or changes its
-        configuration. Requests use the new generation only when all gates have it."""
+        configuration. Requests use the new generation only when all gates have it. Returns at once if another call is
+        under way."""
         if self._raising:
             return
         self._raising = True
@@ -119,7 +121,8 @@ class Workload:
         self._raising = False
 
     async def raise_gates(self) -> None:
-        """Raise all gates, then check that nothing can be written under the previous generation."""
+        """Raise all gates, then try some puts under the previous generation. One that succeeds is a failure of the run.
+        Does nothing if the gates are being raised already."""
         before = self.generation
         await self.open_gates()
         if self.generation == before:
@@ -214,7 +217,8 @@ class Workload:
         return value
 
     def _record(self, op: Op) -> Op:
-        """Add an operation to the history and the counters, and return it."""
+        """Add an operation to the history and the counters, and return it. A value that it read or wrote becomes the
+        key's default for `expect`."""
         self.history.append(op)
         self.outcomes[op.outcome] += 1
         if op.outcome in (linear.OK, linear.ABSENT, linear.MISMATCH):
@@ -227,7 +231,8 @@ class Workload:
         return op
 
     async def list_page(self, client: str, peer: SimPeer) -> bool:
-        """Request one page of the listing, with a random start and size. Returns False if the request failed."""
+        """Request one page of the listing, with a random start and size, and add it to `pages`. Returns False if the
+        request failed."""
         loop, replica = self.cluster.loop, peer.replica
         first = "" if self.rng.random() < 0.6 else self.keys[self.rng.randrange(len(self.keys))]
         limit = 1000 if self.rng.random() < 0.5 else self.rng.randint(1, 4)

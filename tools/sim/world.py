@@ -122,10 +122,12 @@ class World:
         return self.workload.completed >= self.options.operations and self._faults() >= LEAST_FAULTS
 
     def _faults(self) -> int:
+        """How many kinds of faults have occurred."""
         return sum(1 for count in self.story.faults.values() if count)
 
     async def _read_everything(self) -> None:
-        """After healing every peer must answer for every key. The answers are added to the history."""
+        """Wait up to HEAL_S until the peers serve, then read every key and one page through each member, for the
+        history. If anti-entropy runs, wait until the replicas converge. Failures are added to `problems`."""
         until = self.loop.time() + HEAL_S
         while True:
             expected = [peer for peer in self.cluster.peers if not (peer.doubtful and peer.refused)]
@@ -152,7 +154,8 @@ class World:
             await self._converge()
 
     async def _converge(self) -> None:
-        """Check P7: all owners hold the same rows after a while, and no other peer holds any."""
+        """Wait until all owners hold the same rows and no other member holds any (P7). Adds a problem after
+        CONVERGE_S."""
         until = self.loop.time() + CONVERGE_S
         while (apart := self._apart()) and self.loop.time() < until:  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(2.0)
@@ -160,7 +163,8 @@ class World:
             self.problems.append(f"P7 not healed {CONVERGE_S:.0f} s after the last fault: {apart}")
 
     def _apart(self) -> str:
-        """What has not reached its final state yet; "" if everything has."""
+        """The first difference from the final state; "" if there is none. Ignores partitions with a damaged row, and
+        `doubtful` peers that do not serve."""
         newest = self.cluster.newest()
         assert newest is not None
         rows: dict[int, dict[str, list[tuple[bytes, bytes]]]] = {}
@@ -194,7 +198,8 @@ class World:
         return ""
 
     def _judge(self) -> None:
-        """Check the histories and listings, and that the run contained enough operations and faults."""
+        """Check the histories and listings, and that a run without a schedule contained enough operations and faults.
+        Findings are added to `problems`."""
         work = self.workload
         try:
             faults = judge(work.history, work.pages, work.keys)
@@ -211,8 +216,8 @@ class World:
 
 
 def _evict_after_s(seed: int, options: Options) -> float:
-    """Seconds after which dead members are removed automatically; 0: never. Half of the seeds use it, with a time that some
-    machines exceed and others do not."""
+    """Seconds after which dead members are removed automatically; 0: never. Unless the options give a time or a
+    schedule, half of the seeds use it, with a time that some machines exceed and others do not."""
     if options.evict_after_s is not None or options.schedule is not None:
         return options.evict_after_s or 0.0
     rng = random.Random(f"eviction {seed}")
@@ -220,5 +225,6 @@ def _evict_after_s(seed: int, options: Options) -> float:
 
 
 def run_seed(seed: int, options: Options | None = None, story: bool = False, details: bool = False) -> Result:
-    """Run one seed. Errors of the simulated code are not raised, but returned in `problems`."""
+    """Run one seed. Errors of the simulated code are not raised, but returned in `problems`. With `story` the result
+    has the events as `lines`; with `details` also the messages between peers."""
     return World(seed, options or Options(), story, details).run()
