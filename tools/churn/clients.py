@@ -24,7 +24,7 @@ READ_FOR_S = 120.0
 
 
 def counter_keys(power: int) -> list[bytes]:
-    """One row key in each partition."""
+    """One row key in each of the 2**`power` partitions, in the order of the partitions."""
     found: dict[int, bytes] = {}
     for shard in range(1 << 16):
         key = shard_prefix(SYSTEM, BUCKET, shard, power) + b"n"
@@ -40,8 +40,8 @@ def _grown(current: Current) -> Assign:
 
 
 async def within(process: Process, work: Coroutine[Any, Any, Any], patience_s: float = PATIENCE_S) -> Any:
-    """Run a client's operation on a peer and return its result. Raises the peer's AtollError, or UnknownOutcome if the peer
-    ends, freezes or takes longer than `patience_s`."""
+    """Run a client's operation on a peer and return its result. Raises the peer's AtollError, or UnknownOutcome if the
+    peer ends or does not answer within `patience_s`. A timeout does not cancel the operation."""
     task = process.env.spawn(work, "a client's")
     await asyncio.wait([task], timeout=patience_s)
     if not task.done() or task.cancelled():

@@ -104,7 +104,8 @@ class Faults:
                 task.add_done_callback(self._tasks.discard)
 
     async def calm(self) -> None:
-        """Begin no more faults, and wait until the network is whole and every machine that is down or frozen is back."""
+        """Begin no more faults, cut short those that allow it, and wait until all have ended. That includes pending
+        changes of the ring, and the return of every machine that is not lost for good."""
         self.running = False
         self._calmed.set()
         while self._tasks:
@@ -142,7 +143,8 @@ class Faults:
         await self._wait(length_s + 2.0)
 
     async def away_for_long(self) -> None:
-        """A machine is off for long enough to be removed from the ring, and comes back."""
+        """A machine is off for long enough to be removed from the ring, and comes back. Does nothing while another
+        machine is being lost, or if too few are up."""
         machine = self._any_machine()
         if self._dying is not None or self._too_few():
             return
@@ -153,7 +155,8 @@ class Faults:
         self._dying = None
 
     async def dies(self) -> None:
-        """A machine is lost for good: the others must notice and remove it."""
+        """A machine is lost for good: the others must notice and remove it. Returns when they have. Does nothing while
+        another machine is being lost, or if too few are up."""
         machine = self._any_machine()
         if self._dying is not None or self._too_few():
             return
@@ -196,7 +199,8 @@ class Faults:
         await self._cut({index}, lambda one, other: (other if deaf else one) == index, length_s)
 
     async def _cut(self, inside: set[int], cut: Callable[[int, int], bool], length_s: float) -> None:
-        """Apply a cut for `length_s`. The machines `inside` count as away during that time."""
+        """For `length_s`, or until `calm`, drop the messages for which `cut(sender, target)` is true; both are machine
+        indexes. The machines `inside` count as away during that time."""
         reason = f"cut {self.fleet.loop.now}"
         for index in sorted(inside):
             self.fleet.away(self.fleet.machines[index], reason)
@@ -207,7 +211,8 @@ class Faults:
             self.fleet.back(self.fleet.machines[index], reason)
 
     async def storm(self) -> None:
-        """For a while the network loses a tenth or a fifth of all packets."""
+        """For a while the network loses a tenth or a fifth of gossip's packets. Calls between peers lose a tenth of
+        that share."""
         loss, length_s = self.rng.choice((0.1, 0.2)), self._random_s(20.0, 120.0)
         self._fault("storm", None, f"{loss:.0%} of all packets are lost for {length_s:.0f} s")
         self.fleet.air.loss, self.fleet.network.weather.loss = loss, loss / 10
@@ -224,7 +229,8 @@ class Faults:
         machine.start()
 
     async def leaves(self) -> None:
-        """A working machine is removed, and first gives its data to the others."""
+        """Ask a working machine to hand over its data and leave the ring. Does not wait until it has left. Does nothing
+        if too few machines are up."""
         machine = self._any_machine()
         if self._too_few():
             return
@@ -272,7 +278,8 @@ class Faults:
     # --- inside
 
     async def _change(self, change: Change) -> bool:
-        """Request the change until it is decided or refused. Returns whether it was decided."""
+        """Request the change until it is decided or refused. Returns whether it was decided. After CHANGE_FOR_S adds a
+        failure to the fleet and returns False."""
         until = self.fleet.loop.time() + CHANGE_FOR_S
         while self.fleet.loop.time() < until:
             answer = await self._ask_once(change)
@@ -306,12 +313,12 @@ class Faults:
         ]
 
     def _any_machine(self) -> Machine:
-        """A random machine that is up."""
+        """A random one of the machines that `_up` returns."""
         machines = self._up()
         return machines[self.rng.randrange(len(machines))]
 
     def _seeds(self) -> tuple[Address, ...]:
-        """The addresses of three random machines that are up, for a peer that joins."""
+        """The addresses of three random machines that are up, for a peer that joins. They need not be distinct."""
         found = (self._any_machine().member for _ in range(3))
         return tuple((member.host, member.peer_port) for member in found)
 
@@ -324,6 +331,7 @@ class Faults:
         return self.fleet.newest().kind == "final" and self.fleet.member(machine) is None
 
     def _fault(self, name: str, machine: Machine | None, what: str) -> None:
+        """Record a fault in the story. `machine` is None if it does not concern a single machine."""
         self.fleet.story.fault(name, machine.name if machine is not None else "fleet", what)
 
     def _random_s(self, least: float, most: float) -> float:

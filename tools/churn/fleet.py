@@ -30,6 +30,7 @@ class FleetAir(Air):
         self.fleet = fleet
 
     def stir(self) -> None:
+        """Hand control back to the event loop after this event, and set the loop's clock to the time of gossip."""
         super().stir()
         self.fleet.loop.now = self.now
 
@@ -41,11 +42,13 @@ class FleetAir(Air):
         self.fleet.noted(node, member)
 
     def stopped(self, node: Node) -> None:
+        """A freeze of the node has begun: pause its process."""
         process = self.fleet.machines[node.index].process
         if process is not None and process.node is node:
             process.env.pause()
 
     def resumed(self, node: Node) -> None:
+        """A freeze of the node has ended: resume its process and record that it is no longer frozen."""
         process = self.fleet.machines[node.index].process
         if process is not None and process.node is node:
             self.stir()
@@ -111,7 +114,7 @@ class Fleet(Surroundings):
         return machine
 
     def known(self, machine: Machine) -> None:
-        """Register the machine under its current member id."""
+        """Register the machine under its current member id and its address."""
         self.machine_of[machine.id] = machine.index
         self._at[machine.member.host, machine.member.peer_port] = machine
 
@@ -146,6 +149,7 @@ class Fleet(Surroundings):
         return self.epochs[-1]
 
     def member(self, machine: Machine) -> Member | None:
+        """The machine's entry in the newest epoch; None if it is not a member."""
         return self.newest().member(machine.id)
 
     def away(self, machine: Machine, reason: str) -> None:
@@ -169,7 +173,7 @@ class Fleet(Surroundings):
 
     def away_s(self, machine: Machine, lately_s: float) -> float:
         """The length in seconds of the machine's longest absence. Only absences count that still last, or that ended
-        within the last `lately_s`."""
+        within the last `lately_s`. 0 if there is none."""
         now = self.loop.now
         lengths = [to - since for since, to in self.absences.get(machine.index, ()) if to >= now - lately_s]
         reasons = self._away.get(machine.index)
@@ -178,12 +182,14 @@ class Fleet(Surroundings):
         return max(lengths, default=0.0)
 
     def reaches(self, one: int, other: int) -> bool:
+        """Whether no cut blocks messages from the machine with index `one` to that with index `other`."""
         return not any(cut(one, other) for cut in self.cuts)
 
     # Events
 
     def noted(self, node: Node, member: Known) -> None:
-        """Gossip at one process has news of a member."""
+        """Pass gossip's news of `member` to the process of `node`, and count suspicions and deaths. A death is false if
+        the member runs and neither machine was away in the last minute."""
         machine = self.machines[node.index]
         if machine.process is not None and machine.process.node is node:
             machine.process.heard(member)
@@ -200,7 +206,8 @@ class Fleet(Surroundings):
             self.story.safeguards["suspected"] += 1
 
     def installed(self, machine: Machine, epoch: Epoch) -> None:
-        """A process begins to use an epoch. Adds a failure if another epoch with the same number was used before."""
+        """A process begins to use an epoch. Adds a failure if another epoch with the same number was used before. If
+        the epoch is the newest so far, appends it to `epochs` and calls `on_decided`."""
         known = self.decided.setdefault(epoch.order, epoch)
         if known is not epoch and known != epoch:
             self.failures.append(f"{machine.name} uses another epoch {epoch.order} than was decided first")

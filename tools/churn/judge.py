@@ -27,7 +27,8 @@ class Judge:
         fleet.on_decided = self.decided
 
     def decided(self, before: Epoch | None, epoch: Epoch) -> None:
-        """A process uses a newer epoch than any process before."""
+        """Check the removals in an epoch that is used for the first time, and add it to the story. `before` is the
+        newest epoch until now; None at the founding."""
         fleet = self.fleet
         names = {member.id: member.name for member in epoch.everybody}
         if before is not None:
@@ -48,7 +49,8 @@ class Judge:
             self._last_final = epoch
 
     def _removed(self, member_id: str, name: str) -> None:
-        """A member was removed. Unless it was asked to leave, it must have been away for long enough."""
+        """Record the removal of a member. It goes into `false_removals` unless the member was asked to leave or was
+        away for `evict_after_s`."""
         fleet = self.fleet
         if member_id in fleet.asked_to_leave:
             fleet.story.safeguards["left when it had given everything away"] += 1

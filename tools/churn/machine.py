@@ -103,7 +103,8 @@ class Machine:
         return self.member.id
 
     def start(self, founding: Epoch | None = None) -> None:
-        """Start a process, unless one is running or the machine is retired."""
+        """Start a process, unless one is running or the machine is retired. `founding` is the first epoch of a new
+        ring; without it a machine with an empty disk joins through `seeds`."""
         if self.process is None and not self.retired:
             self.starts += 1
             self.process = Process(self, founding)
@@ -115,7 +116,8 @@ class Machine:
             process.kill()
 
     def ended(self, why: str, again_s: float | None = RESTART_S) -> None:
-        """The process ends itself. It is started again after `again_s`; None: never, as it has left for good."""
+        """End the process in the next turn of the loop, like `crash`, and start a new one `again_s` later. With None
+        the machine is retired instead."""
         fleet, process = self.fleet, self.process
 
         def end() -> None:
@@ -130,8 +132,8 @@ class Machine:
         fleet.loop.call_soon(end)
 
     def removed_while_away(self, epoch: Epoch) -> None:
-        """The ring was changed to `epoch`, which does not contain this member. Start again with a new id, and join through
-        the members of that epoch."""
+        """The ring was changed to `epoch`, which does not contain this member. Start again with a new id and an empty
+        disk, and join through the members of that epoch."""
         self.seeds = tuple((member.host, member.peer_port) for member in epoch.members)
         self.former = self.id
         self._as_new()
@@ -182,7 +184,8 @@ class Process:
     # --- life, as peer.runtime.peer.Peer.start
 
     async def _live(self, founding: Epoch | None) -> None:
-        """Join or rejoin the ring, then start gossip and the workers. The process ends if the ring no longer contains it."""
+        """Join or rejoin the ring, then start gossip and the workers. The process ends if the ring no longer contains
+        it, or if joining fails; the machine then starts another one."""
         machine, replica, env = self.machine, self.replica, self.env
         peers = cast(Peers, self)
         before = replica.epochs.current
@@ -237,7 +240,7 @@ class Process:
             await self.env.sleep(ALONE_S)
 
     def _on_epoch(self, epoch: Epoch) -> None:
-        """Take over a new epoch: report it to the fleet, and tell gossip."""
+        """Take over a new epoch: report it to the fleet, and tell gossip and, once the process serves, its workers."""
         self.fleet.installed(self.machine, epoch)
         if self.node is not None:
             self.node.swim.update(self.fleet.air.now, epoch=epoch.order)
@@ -258,7 +261,8 @@ class Process:
     # --- gossip
 
     def heard(self, member: Known) -> None:
-        """Gossip has news of another member."""
+        """Update `living` with gossip's news of another member. If that member has a newer epoch, begin to fetch it,
+        unless this process is paused."""
         (self.living.add if member.is_living else self.living.discard)(member.id)
         tag = member.record.epoch[0] << 40 | member.record.epoch[1]
         if tag > self.replica.tag and not self.env.paused:
@@ -266,6 +270,7 @@ class Process:
             self.env.spawn(self.replica.epochs.catch_up(tag, member.id), "catch up")
 
     def may_be_alive(self, member_id: str) -> bool:
+        """Whether gossip believes the member alive or suspect, or does not know it."""
         known = self.node.swim.members.known.get(member_id) if self.node is not None else None
         return known is None or known.belief[2] <= SUSPECT
 
@@ -314,6 +319,7 @@ class Process:
         self.env.spawn(admission, "admission")
 
     def _task_failed(self, name: str, error: BaseException) -> None:
+        """Record a task's error as a failure of the run. An AtollError other than Amnesia is ignored."""
         if isinstance(error, Amnesia) or not isinstance(error, AtollError):
             self._failed(f"its task {name} ended with {error!r}")
 
