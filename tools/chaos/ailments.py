@@ -25,7 +25,8 @@ class SlowDisk:
     """Limits a process to `writes_per_s` writes a second to a file system's device, until `end`."""
 
     def __init__(self, pid: int, mounted: Path, writes_per_s: int = 1) -> None:
-        """`mounted` must be on a whole device, such as a loop device. Raises NoAilment; nothing is changed then."""
+        """`mounted` must be on a whole device, such as a loop device. Raises NoAilment if the limit cannot be set. With
+        cgroup v2 this enables the `io` controller, which stays enabled."""
         device = os.stat(mounted).st_dev
         self._pid = pid
         self._name = f"{os.major(device)}:{os.minor(device)}"
@@ -63,7 +64,8 @@ def _cgroup_of(pid: int, controller: str) -> str:
 
 
 def make_read_only(directory: Path) -> None:
-    """Refuse every change in this data directory. Raises NoAilment; nothing is changed then."""
+    """Refuse every change in this data directory, except in the database's index. Raises NoAilment; nothing is changed
+    then."""
     try:
         _chattr("+i", directory)
     except NoAilment:
@@ -72,7 +74,7 @@ def make_read_only(directory: Path) -> None:
 
 
 def make_writable(directory: Path) -> None:
-    """Undo `make_read_only`."""
+    """Undo `make_read_only`. Failures are ignored."""
     with suppress(NoAilment):
         _chattr("-i", directory)
 

@@ -34,6 +34,7 @@ def _kill(machines: Machines, peer: int, chance: random.Random) -> None:
 
 
 def _start(machines: Machines, peer: int) -> None:
+    """Start the peer and wait until it serves. Raises DevError if it does not."""
     machines.start(peer)
     machines.wait_ready(peer)
 
@@ -86,6 +87,7 @@ def _slow(machines: Machines, peer: int, chance: random.Random) -> None:
 
 
 def _unslow(machines: Machines, peer: int) -> None:
+    """Remove the limit on the peer's writes, and start the peer if it has stopped."""
     machines.slowed.pop(peer).end()
     if not machines.running(peer):
         _start(machines, peer)

@@ -30,6 +30,8 @@ DELETED = -1
 
 @dataclass(slots=True)
 class Operation:
+    """One request of a client. `begun_s` is monotonic time. `failure` is "ErrorClass: message", or "" after success."""
+
     kind: str
     begun_s: float
     took_s: float
@@ -45,19 +47,21 @@ class State:
 
     @contextmanager
     def writing(self, version: int) -> Iterator[None]:
-        """Write `version` within. If that raises, the key may hold it or any earlier possible one."""
+        """Wrap the write of `version`. If the block succeeds, the key holds exactly that version. If it raises, the key
+        may hold that version or any that was possible before."""
         self.may.add(version)
         yield
         self.may = {version}
 
     def allows(self, found: object, expected: Callable[[int], object]) -> bool:
-        """Whether `found`, None for no object, is what is `expected` of one of the versions."""
+        """Whether `found` equals `expected(version)` for a version that the key may hold. `found` is None for no
+        object, which is allowed if the key may be DELETED."""
         return any(found == (None if version == DELETED else expected(version)) for version in self.may)
 
 
 @contextmanager
 def recording(operations: list[Operation], kind: str) -> Iterator[None]:
-    """Run one operation within, and add how long it took and how it failed. An AtollError is not passed on."""
+    """Time the block and append it to `operations`. An AtollError is recorded as its failure and suppressed."""
     begun_s, failure = time.monotonic(), ""
     try:
         yield
@@ -67,7 +71,7 @@ def recording(operations: list[Operation], kind: str) -> Iterator[None]:
 
 
 def wrong_content(key: str, found: bytes | None) -> str:
-    """The problem that a key does not hold what it may."""
+    """The message for a key with unexpected content. `found` is None if there was no object."""
     return f"{key} holds {'nothing' if found is None else f'{len(found)} other bytes'}"
 
 
@@ -152,6 +156,7 @@ class Load:
         self.workers = [Worker(number, machines.client, keys) for number in range(clients)]
 
     def start(self) -> None:
+        """Create the bucket and start the clients' threads."""
         with self._machines.client() as client:
             client.create_bucket(BUCKET)
         for worker in self.workers:
@@ -170,10 +175,12 @@ class Load:
 
     @property
     def wrong(self) -> list[str]:
+        """A message for each read that returned unexpected content."""
         return [text for worker in self.workers for text in worker.wrong]
 
     def verify(self, *peers: int) -> int:
-        """Read every key through these peers and compare it. Returns how many were read. Raises the client's errors."""
+        """Read every key through these peers, or through all if none is given. Unexpected content is added to `wrong`.
+        Returns the number of keys read. Raises the client's errors."""
         count = 0
         with self._machines.client(*peers, patience_s=30.0) as client:
             for worker in self.workers:
@@ -184,12 +191,12 @@ class Load:
 
 
 def availability(operations: list[Operation]) -> float:
-    """The share of operations that were answered in time."""
+    """The share of operations that succeeded within LATE_S; 0 if there are no operations."""
     good = sum(not one.failure and one.took_s <= LATE_S for one in operations)
     return good / len(operations) if operations else 0.0
 
 
 def longest_outage_s(operations: list[Operation]) -> float:
-    """The longest time between two operations that succeeded."""
+    """The longest gap between the ends of successful operations; 0 if fewer than two succeeded."""
     ends = sorted(one.begun_s + one.took_s for one in operations if not one.failure)
     return max((later - earlier for earlier, later in pairwise(ends)), default=0.0)

@@ -72,12 +72,14 @@ class Machines:
         return f"http://{self.host(peer)}:{self.place(peer).api_port}"
 
     def client(self, *peers: int, patience_s: float = 20.0) -> Client:
-        """A client that uses only these peers; all if none is given."""
+        """A client that is given the addresses of these peers, or of all if none is named. Only with exactly one peer
+        is it pinned; otherwise it may discover and use the other peers."""
         access, secret = self.credentials()
         urls = [self.url(peer) for peer in peers or self.peers]
         return Client(urls, access_key=access, secret_key=secret, pin=len(peers) == 1, patience_s=patience_s)
 
     def credentials(self) -> tuple[str, str]:
+        """The root's (access key, secret key), read from the first peer's data directory."""
         return root_credentials(self.directory(0) / "root.json")
 
     # --- life
@@ -134,7 +136,8 @@ class Machines:
         return self._processes[peer].pid
 
     def wait_ready(self, peer: int) -> None:
-        """Wait until the peer serves. Raises DevError with the last lines of its log."""
+        """Wait until the peer serves. Raises DevError with the last lines of its log if it exits or is not ready within
+        READY_S."""
         end_s = time.monotonic() + READY_S
         while not self._ready(peer):
             if not self.running(peer) or time.monotonic() > end_s:
@@ -185,7 +188,8 @@ class NoDisk(Exception):
 
 @contextmanager
 def small_disk(directory: Path, size: int = DISK_BYTES) -> Iterator[Path]:
-    """Mount an ext4 file system of `size` bytes, kept in a file, and remove it at the end. Raises NoDisk."""
+    """Mount an ext4 file system of `size` bytes, kept in a file, and remove it at the end. Yields the mount point.
+    Raises NoDisk."""
     image, mounted = directory / "small.img", directory / "small"
     mounted.mkdir(parents=True)
     with image.open("wb") as file:

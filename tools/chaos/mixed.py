@@ -39,8 +39,9 @@ def body(key: str, version: int) -> memoryview:
 
 
 class MixedLoad:
-    """`clients` clients, each of which sends one request after the other. `start` returns when every key was written once,
-    `stop` when the last operation has ended."""
+    """`clients` clients with `keys_each` object keys each, which send one request after the other. `keys` is (access
+    key, secret key). `start` returns when a put of every key was tried, or when the load's thread has failed; `stop`
+    returns when the last operation has ended."""
 
     def __init__(
         self, urls: Sequence[str], keys: tuple[str, str], clients: int, keys_each: int = KEYS
@@ -116,7 +117,7 @@ class MixedLoad:
             self.wrong.append(wrong_content(key, found))
 
     async def _head(self, client: AsyncClient, key: str, state: State) -> None:
-        """Ask for the size of the object, and add to `wrong` if no version that the key may have has it."""
+        """Ask for the size of the object, and add to `wrong` if it matches none of the key's possible versions."""
         size: int | None = None
         with contextlib.suppress(NotFound):
             size = (await client.stat(BUCKET, key)).size
@@ -124,11 +125,13 @@ class MixedLoad:
             self.wrong.append(f"{key} is said to have {size} bytes")
 
     async def _list(self, client: AsyncClient, key: str, state: State) -> None:
+        """List one page of the client's keys. The result is not checked."""
         await client.list_page(BUCKET, key.partition("/")[0] + "/", limit=LIST_LIMIT)
 
 
 class Filling:
-    """Puts many objects of one size as fast as possible, `at_once` at a time; used before and during faults."""
+    """Puts many objects of one size as fast as possible, `at_once` at a time; used before and during faults. `keys` is
+    (access key, secret key)."""
 
     def __init__(self, urls: Sequence[str], keys: tuple[str, str], bucket: str, at_once: int = 24) -> None:
         self._urls = list(urls)
@@ -138,7 +141,8 @@ class Filling:
         self.failures: list[str] = []
 
     def run(self, count: int, size: int, prefix: str) -> float:
-        """Put `count` objects of `size` bytes. Returns the seconds it took. Failed puts are added to `failures`."""
+        """Create the bucket and put `count` objects of `size` bytes, named `prefix` plus a number. Returns the seconds
+        it took. Failed puts are added to `failures`."""
         began_s = time.monotonic()
         asyncio.run(self._run(count, size, prefix))
         return time.monotonic() - began_s
@@ -162,6 +166,6 @@ class Filling:
 
 
 def _unlike(prefix: str, number: int, size: int) -> bytes:
-    """A body that no other object has: its number, followed by the beginning of the block."""
+    """A body that no other object has: its prefix and number, followed by the beginning of the block."""
     own = f"{prefix}{number:012d}".encode()
     return own + _BLOCK[: max(0, size - len(own))].tobytes()

@@ -16,7 +16,8 @@ class NoNetwork(Exception):
 
 
 class Network:
-    """A bridge with a namespace for each of `peers`. Use as a context manager; leaving removes everything."""
+    """A bridge with a namespace for each of `peers`. Use as a context manager; entering raises NoNetwork if they cannot
+    be created, and leaving removes everything."""
 
     def __init__(self, peers: int) -> None:
         self._peers = peers
@@ -29,6 +30,7 @@ class Network:
 
     @property
     def _host(self) -> str:
+        """The IP address of the bridge, through which this process reaches the peers."""
         return f"10.219.{self._third}.254"
 
     def _mac(self, number: int) -> str:
@@ -38,6 +40,7 @@ class Network:
         return f"at{self._tag}p{peer}"
 
     def _cable(self, peer: int) -> str:
+        """The name of the bridge's end of the peer's veth pair."""
         return f"atv{self._tag}p{peer}"
 
     def words(self, peer: int) -> list[str]:
@@ -86,7 +89,8 @@ class Network:
                 self._know(space, self.address(other), other)
 
     def _know(self, space: str, address: str, number: int) -> None:
-        """Enter a machine's hardware address in the neighbour table of a namespace, so that it never has to ask for it."""
+        """Add a permanent ARP entry to namespace `space`, which maps the IP `address` to the MAC address of machine
+        `number`."""
         self._ip(
             "-n", space, "neigh", "replace", address, "lladdr", self._mac(number), "dev", "eth0", "nud", "permanent"
         )  # fmt: skip

@@ -48,7 +48,8 @@ class Outage:
 def measure(
     directory: Path, ways: tuple[str, ...], clients: int, port: int, meanwhile: int, say: Say
 ) -> list[Outage]:
-    """Run each way on the same cluster, one after the other. Raises DevError if the cluster does not start."""
+    """Run the faults named in `ways` on one cluster, one after the other. `meanwhile` objects are written during each
+    absence. "drop" is left out if there are no network namespaces. Raises DevError if a peer does not start."""
     with _cluster(directory, "drop" in ways, port, say) as machines:
         found = []
         for way in ways:
@@ -74,8 +75,8 @@ def _cluster(directory: Path, network: bool, port: int, say: Say) -> Iterator[Ma
 
 
 def _one(machines: Machines, way: str, clients: int, meanwhile: int, say: Say) -> Outage:
-    """Run the load, take one peer away for HOLD_S, write more objects without it, bring it back and wait until it has
-    healed."""
+    """Run the load and take one peer away with the fault `way`. After HOLD_S stop the load, write `meanwhile` objects,
+    bring the peer back and wait up to HEAL_S until the cluster has healed."""
     fault, peer = FAULTS[way], 2
     urls, keys = [machines.url(one) for one in machines.peers], machines.credentials()
     load = MixedLoad(urls, keys, clients)

@@ -98,7 +98,8 @@ def measure(
 
 
 def _lose(machines: Machines, load: MixedLoad | None, found: Rebuild, say: Say) -> None:
-    """Kill one peer, remove it from the ring, and measure until all copies are restored."""
+    """Kill the last peer, remove it from the ring, and measure until all copies are restored or REBUILT_S has passed.
+    Results and problems go into `found`. Without a load the disks are audited afterwards."""
     lost = PEERS - 1
     left = [peer for peer in machines.peers if peer != lost]
     with machines.client(lost) as client:
@@ -125,12 +126,14 @@ def _lose(machines: Machines, load: MixedLoad | None, found: Rebuild, say: Say) 
 
 
 def _is_dead(machines: Machines, name: str, peer: int) -> bool:
+    """Whether `peer` reports the member `name` as dead."""
     with machines.client(peer) as client:
         return client.node(name).state == "dead"
 
 
 def _follow(machines: Machines, found: Rebuild, removed_s: float, left: list[int]) -> None:
-    """Poll the cluster until every object has all its copies again, or REBUILT_S has passed."""
+    """Poll the remaining peers, `left`, until every object has all its copies again, or REBUILT_S has passed. Records
+    the times, or the timeout, in `found`. `removed_s` is the monotonic time of the removal."""
     best, best_s = float("inf"), removed_s
     final_s = None
     with machines.client(*left) as client:

@@ -88,7 +88,7 @@ class Run:
         self.outcome = Outcome()
 
     def run(self) -> Outcome:
-        """Run everything. Raises DevError if the cluster does not start."""
+        """Run everything. Raises DevError if a peer does not start, at first or after a fault."""
         with self._machines() as machines:
             machines.start_all()
             self._say(f"{len(machines.peers)} peers serve")
@@ -139,7 +139,8 @@ class Run:
     # --- faults
 
     def _strike_all(self, machines: Machines, load: Load) -> None:
-        """Begin each fault once, then random ones until the planned time is over."""
+        """Begin each fault once, then random ones until the planned time is over. A fault that this machine does not
+        allow is recorded as skipped."""
         time.sleep(CALM_S)
         skipped = self.outcome.skipped
         faults = [FAULTS[name] for name in self._plan.faults if name not in skipped]
@@ -188,7 +189,8 @@ class Run:
     # --- the end
 
     def _verify(self, machines: Machines, load: Load) -> None:
-        """Read every object through every peer, audit the disks, then read everything while each peer in turn is dead."""
+        """Read every object through every peer, audit the disks, then, with `kill_each`, read everything while each
+        peer in turn is dead. Findings go into `outcome`, unexpected content into `load.wrong`."""
         outcome = self.outcome
         for peer in machines.peers:
             outcome.verified += self._read_all(load, [peer], f"through {machines.place(peer).name}")
@@ -207,7 +209,8 @@ class Run:
             self._await_whole(machines, "after the last start")
 
     def _read_all(self, load: Load, peers: Sequence[int], how: str) -> int:
-        """Read and check every object through these peers. Returns how many; 0 and a problem if that fails."""
+        """Read and check every object through these peers. Returns how many. If a read fails, adds a problem and
+        returns 0. `how` describes the situation in messages."""
         self._say(f"reading every object {how}")
         try:
             return load.verify(*peers)

@@ -19,8 +19,8 @@ ALLOWED_S = 15.0
 
 
 class Watch(Background):
-    """Compares both every second, in a thread. `lies` describes the copies that were missing for longer than ALLOWED_S while
-    `status` reported health; `longest_s` is the longest such time."""
+    """Compares `status` with an audit of the disks every second, in a thread. `lies` describes the copies that were
+    missing for longer than ALLOWED_S while `status` reported health; `longest_s` is the longest such time."""
 
     def __init__(self, machines: Machines) -> None:
         self._machines = machines
@@ -40,7 +40,8 @@ class Watch(Background):
                     self._compare(found, bool(info.raw.get("redundancy", {}).get("whole")))
 
     def _compare(self, found: Audit, whole: bool) -> None:
-        """Compare one audit with what `status` reported at the same time."""
+        """Update `audits`, `longest_s` and `lies` from one audit. `whole`: whether `status` reported at that time that
+        no copy is missing."""
         now = time.monotonic()
         self.audits += 1
         self._since = {one: self._since.get(one, now) for one in found.lacking}
@@ -86,8 +87,8 @@ FETCHING = ("hints", "anti-entropy", "transition", "recovery")
 
 
 def moved_bytes(machines: Machines) -> dict[str, int]:
-    """Bytes that each peer has received for healing since its start, by its name. Includes keys and digests, but not what
-    the peer read from its own disk."""
+    """Bytes that each peer has received for healing since its start, keyed by the peer's name; empty if the request
+    fails. Includes keys and digests, but not what the peer read from its own disk."""
     with suppress(AtollError), machines.client(patience_s=2.0) as client:
         received: dict[str, int] = {}
         for one in client.workers().get("workers", ()):
