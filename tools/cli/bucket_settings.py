@@ -230,7 +230,8 @@ def _at_most_one(*given: bool) -> None:
 
 
 def _s3(command: str, about: str) -> Place:
-    """The cluster's S3 port, for settings that only S3 has. `about`: the start of its error messages."""
+    """A connection to the cluster's S3 ports, for settings that only S3 has. `about`: the start of its error messages.
+    For `command` and the errors raised, see `s3_access`."""
     from tools.importing.places import Place  # imported here, as boto3 is slow to import
 
     profile, addresses = s3_access(command)
@@ -240,7 +241,7 @@ def _s3(command: str, about: str) -> Place:
 
 
 def _public(name: str, prefix: str | None) -> Json:
-    """A policy that lets everybody read the objects below a prefix."""
+    """A policy that lets everybody read the objects of the bucket `name` whose keys begin with `prefix`; None: all."""
     read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
     return {
         "Version": "2012-10-17",

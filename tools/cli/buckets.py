@@ -60,6 +60,7 @@ def ls(target: str | None, recursive: bool, limit: int | None, after: str | None
 
 
 def _buckets(client: Client) -> None:
+    """Print the list of buckets."""
     columns = [
         Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
         Column("SHARDS", lambda row: str(row["shards"]), right=True),

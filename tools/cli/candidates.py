@@ -53,7 +53,7 @@ def files_then_objects(
     context: click.Context, param: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
     """Candidates for PATH... BUCKET[/KEY]. The first word must be a file, which the shell completes. Later words may be
-    either."""
+    either. Returns [] for the first word and if no bucket or key matches, so that the shell completes file names."""
     if not context.params.get(str(param.name)):
         return []
     found = objects(context, param, incomplete)
@@ -104,7 +104,8 @@ def _asked(context: click.Context, find: Callable[[Client], list[str]]) -> list[
 
 
 def _local(incomplete: str) -> list[str]:
-    """Files and folders on this machine whose paths begin with the given text."""
+    """All entries of the local folder that `incomplete` names up to its last `/`; the caller filters them. Folders end
+    in `/`. Hidden entries are included only once a part of a name is typed. [] if the folder cannot be read."""
     folder = incomplete.rpartition("/")[0] + "/" if "/" in incomplete else ""
     try:
         inside = list(Path(folder or ".").expanduser().iterdir())
@@ -119,8 +120,8 @@ def _starting(names: Iterable[str], incomplete: str) -> list[str]:
 
 
 def _paths(names: Iterable[str], incomplete: str) -> list[CompletionItem]:
-    """The names that complete `incomplete`, as paths, after which the shell adds no space. Names with control characters
-    are left out."""
+    """The names that complete `incomplete`, sorted, as candidates of the type PATH. Names with control characters are
+    left out."""
     from click.shell_completion import CompletionItem
 
     return [CompletionItem(name, type=PATH) for name in _starting(names, incomplete) if name.isprintable()]

@@ -59,8 +59,9 @@ class Progress:
 
 
 class Changes:
-    """The last known state of the cluster, and which changes of it to report. Times are seconds of any clock; `wall` is the
-    clock for the times in messages."""
+    """The last known state of the cluster, and which changes of it to report. Times are seconds of any clock; `wall` is
+    the clock for the times in messages. `pace_s`: the shortest interval between two reports of the same progress
+    (CHANGE-1)."""
 
     def __init__(self, pace_s: float = 1.0, wall: Callable[[], datetime] = lambda: datetime.now(UTC)) -> None:
         self._pace_s = pace_s
@@ -77,7 +78,8 @@ class Changes:
     # --- what comes in
 
     def apply(self, event: Event, now: float) -> list[Change]:
-        """The changes to report after an event. Unknown kinds are ignored, as a newer peer may send more."""
+        """Update the known state from an event, and return the changes to report. Unknown kinds are ignored, as a newer
+        peer may send more."""
         data = event.data
         if event.kind == CONNECTED:
             return [self._connected(data, now)]
@@ -94,7 +96,8 @@ class Changes:
         return found
 
     def tick(self, now: float) -> list[Change]:
-        """The changes to report because time has passed. Call it about once a second."""
+        """Return a "stale" change, once, if the connected peer has sent nothing for STALE_S; otherwise []. Call it
+        about once a second."""
         if self._heard is None or self._outage is not None or self._stale or now - self._heard[0] < STALE_S:
             return []
         self._stale = True
@@ -105,7 +108,8 @@ class Changes:
     # --- connections
 
     def _connected(self, data: Json, now: float) -> Change:
-        """Report that a peer answers: the first one, another one than before, or the same one again."""
+        """Report that a peer answers: the first one, another one than before, or the same one again. Also ends the
+        outage, if there is one, and restarts the timer of `tick`."""
         url, before, why = str(data.get("url") or ""), data.get("before"), data.get("why")
         new, old = self._who(url), self._who(str(before or ""))
         if self._outage is not None:
@@ -150,7 +154,8 @@ class Changes:
     # --- the state of the cluster
 
     def _cluster(self, new: Json, now: float) -> Iterator[Change]:
-        """Report what differs between the last state of the cluster and the new one."""
+        """Store `new` as the cluster's state, and report how it differs from the last one. The first state is reported
+        in full."""
         old, self.cluster = self.cluster, new
         if old is None:
             yield Change("state", "\n".join(cluster_text.everything(new)), {"cluster": new})
@@ -186,7 +191,8 @@ class Changes:
             self._said[what,] = Progress(getattr(cluster_text, what)(cluster), now, self._pace_s)
 
     def _listed(self, kind: str, ones: list[Json], now: float) -> Iterator[Change]:
-        """Report reasons or warnings that are new, are over, or have another text."""
+        """Report reasons or warnings that are new, are over, or have another text. `kind`: "reason" or "warning".
+        `ones`: all current ones of that kind."""
         new = _keyed(kind, ones)
         for key in [key for key in self._said if key[0] == kind and key not in new]:
             message = f"{kind} is over: {self._said.pop(key).text} ({key[1]})"
@@ -203,7 +209,7 @@ class Changes:
             yield Change(kind, f"{kind}: {cluster_text.coded(one)}", one)
 
     def _nodes(self, old: Json, new: Json) -> Iterator[Change]:
-        """Report peers that are new, gone or changed."""
+        """Report peers that are new, gone or changed. The workers of a peer that is gone are forgotten."""
         before = {one.get("id"): one for one in old.get("nodes") or ()}
         after = {one.get("id"): one for one in new.get("nodes") or ()}
         for gone in before.keys() - after.keys():
@@ -223,13 +229,14 @@ class Changes:
                 yield Change("peer", f"{named}{message}", {"node": named, what: one.get(what)})
 
     def _forget(self, gone: str) -> None:
-        """Drop everything about a former member, as a watch may run for months."""
+        """Drop the workers' state of the former member with the id `gone`, as a watch may run for months."""
         self._said = {key: said for key, said in self._said.items() if key[:2] != ("worker", gone)}
         if self.workers is not None:
             self.workers = [one for one in self.workers if (one.get("node") or {}).get("id") != gone]
 
     def _repair(self, data: Json, now: float) -> Iterator[Change]:
-        """Report background workers whose work began, ended or progressed."""
+        """Store the state of the background workers, and report those whose work began, ended or progressed. The first
+        state is reported as one summary."""
         new = [one for one in data.get("workers") or () if isinstance(one, Mapping)]
         first, self.workers = self.workers is None, new
         if first:
@@ -248,7 +255,8 @@ class Changes:
                 yield Change("worker", message, {name: one.get(name) for name in shown})
 
     def _progress(self, what: str, text: str, now: float, at_once: bool, data: Any) -> Iterator[Change]:
-        """Report a sentence that has changed, if it is due or `at_once` is set."""
+        """Report the sentence `text` as a change of the kind `what`, if it differs from the last one and a report is
+        due (CHANGE-1) or `at_once` is set. An empty text is stored but not reported."""
         known = self._said.setdefault((what,), Progress("", now - self._pace_s, self._pace_s))
         if known.text != text and (at_once or known.may(now)):
             known.tell(text, now, self._pace_s)
@@ -289,12 +297,13 @@ def _differences(was: Json, one: Json) -> Iterator[tuple[str, str]]:
 
 
 def _whole(cluster: Json) -> object:
+    """Whether all data has all its replicas; None if the peer does not report it."""
     return (cluster.get("redundancy") or {}).get("whole")
 
 
 def _keyed(kind: str, ones: list[Json]) -> dict[tuple[str, ...], Json]:
-    """Reasons or warnings by what identifies them: the code and the peer. If the peer is not named in a field, it is the
-    first word of the message, unless that is a number."""
+    """Reasons or warnings keyed by (kind, code, peer). A repeated key is extended by "again". If the peer is not named
+    in a field, it is the first word of the message, unless that is a number."""
     found: dict[tuple[str, ...], Json] = {}
     for one in ones:
         first = str(one.get("message") or " ").split(" ")[0].rstrip(":")

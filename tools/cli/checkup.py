@@ -35,7 +35,8 @@ Json = Mapping[str, Any]
 
 
 def of_cluster(client: Client, connect_to: Callable[[str], Client]) -> Iterator[Finding]:
-    """Run all checks. `connect_to` makes a client for a single peer that does not retry."""
+    """Run all checks. `connect_to` makes a client for a single peer that does not retry. If the cluster's state cannot
+    be read, there is only one finding: the error, or the verdict alone if access is denied."""
     try:
         info = client.cluster()
     except Denied as problem:
@@ -57,7 +58,8 @@ def of_cluster(client: Client, connect_to: Callable[[str], Client]) -> Iterator[
 
 
 def _verdict(client: Client, problem: Denied) -> Finding:
-    """The verdict alone, which a peer gives without valid keys."""
+    """The verdict alone, which a peer gives without valid keys. If that request fails, too, a finding that reports
+    `problem`."""
     try:
         verdict = client.health()
     except AtollError:
@@ -136,8 +138,8 @@ def _each(nodes: Sequence[NodeInfo], ask: Callable[[NodeInfo], Any]) -> list[tup
 
 
 def clocks(cluster: Json, now: datetime) -> Finding:
-    """Compare this machine's clock with that of the peer that answered. Differences between peers are among the warnings of
-    `health`."""
+    """Warn if `now`, this machine's time, differs by more than SKEW_S from that of the peer that answered. Otherwise
+    the finding is OK and gives the largest skew between peers; `health` has the warnings about that skew."""
     ahead_s = (now - parse_time(cluster.get("time"))).total_seconds()
     skews = [
         abs(node["clock_skew_s"])
@@ -168,7 +170,8 @@ def versions(nodes: Sequence[NodeInfo]) -> Finding:
 
 
 def space(nodes: Sequence[NodeInfo]) -> Iterator[Finding]:
-    """Warn about peers that are nearly full."""
+    """A warning for each peer that uses at least FULL_PART of its capacity, otherwise one OK finding. Nothing if no
+    peer reports its usage."""
     known = [
         node for node in nodes if node.raw.get("used_bytes") is not None and node.raw.get("capacity_bytes")
     ]
@@ -195,7 +198,8 @@ def _access_keys(client: Client) -> Iterator[Finding]:
 
 
 def expiring(keys: Sequence[KeyInfo], now: datetime) -> Iterator[Finding]:
-    """Warn about access keys that expire within `SOON`."""
+    """Warn about access keys that expire within `SOON`, but not about expired ones. At most MOST_NAMED are named. If
+    there are keys and none expires soon, yield one OK finding."""
     soon = [key for key in keys if key.expires is not None and now <= key.expires < now + SOON]
     for key in soon[:MOST_NAMED]:
         label = f" ({key.label})" if key.label else ""
@@ -209,7 +213,8 @@ def expiring(keys: Sequence[KeyInfo], now: datetime) -> Iterator[Finding]:
 
 
 def _certificates(client: Client, nodes: Sequence[NodeInfo]) -> Iterator[Finding]:
-    """When the first certificate expires. If that is soon, it is also among the warnings of `health`."""
+    """An OK finding with the earliest expiry of the peers' certificates; nothing if no peer reports one. If the expiry
+    is near, it is among the warnings of `health`."""
 
     def ask(node: NodeInfo) -> Any:
         try:

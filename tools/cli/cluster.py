@@ -19,6 +19,7 @@ Row = Mapping[str, Any]
 
 
 def share_text(share: Any) -> str:
+    """A fraction from 0 to 1 as a percentage; "?" if it is not a number."""
     return f"{100 * share:.1f} %" if isinstance(share, int | float) else "?"
 
 
@@ -188,7 +189,8 @@ def cluster_show() -> None:
 
 
 def flattened(row: Row, before: str = "") -> list[tuple[str, str]]:
-    """A nested record as named values: {"a": {"b": 1}} becomes a.b 1. Sizes are also given in KiB, MiB and so on."""
+    """A nested record as named values: {"a": {"b": 1}} becomes a.b 1. Sizes are also given in KiB, MiB and so on.
+    `before` is put in front of every name."""
     lines: list[tuple[str, str]] = []
     for key, value in row.items():
         name = f"{before}{key}"

@@ -65,7 +65,7 @@ def partitions(cluster: Json) -> str:
 
 
 def epoch(value: object) -> str:
-    """An epoch as `generation.number`, followed by "joint" while the ring is being changed."""
+    """An epoch as `generation.number`, followed by "joint" while the ring is being changed. "?" if it is missing."""
     if isinstance(value, Mapping):
         kind = "" if value.get("kind") in (None, "final") else f" {value['kind']}"
         return f"{value.get('generation', 0)}.{value.get('number', '?')}{kind}"
@@ -159,7 +159,8 @@ def node(entry: Json) -> str:
 
 
 def workers(entries: Iterable[Json]) -> Iterator[str]:
-    """The background workers that have work, are paused or report an error."""
+    """A sentence for each background worker that has work, is paused or reports an error. If there is none, one
+    sentence that says so."""
     busy = [f"Repair: {name(one)}: {text}." for one in entries if (text := worker(one))]
     yield from busy or ["Repair: there is nothing to do, and no worker is paused or fails."]
 

@@ -95,7 +95,8 @@ def current() -> Settings:
 
 
 def remember(context: click.Context, param: click.Parameter, value: Any) -> Any:
-    """Click callback: store the value of a shared option. A flag after the command's name overrides one before it."""
+    """Click callback: store the value of a shared option. A flag after the command's name overrides one before it. The
+    environment and the config file never override a flag, and None is not stored."""
     settings, name = of(context), str(param.name)
     if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
         settings.flagged.add(name)
@@ -118,6 +119,7 @@ def profile_names(context: click.Context, param: click.Parameter, incomplete: st
 
 
 def _shared(*names: str, **attributes: Any) -> Callable[[F], F]:
+    """A click option whose value is stored in `Settings` instead of being passed to the command."""
     return click.option(*names, expose_value=False, callback=remember, **attributes)
 
 

@@ -48,7 +48,7 @@ def read_config(path: Path) -> ConfigFile:
 
 
 def option_keys(command: click.Command) -> dict[str, click.Option]:
-    """Every key that a config file may have for this command, written with `_`."""
+    """Every key that a config file may have for this command, written with `_`, mapped to its option."""
     return {
         name.lstrip("-").replace("-", "_"): param
         for param in command.params
@@ -95,7 +95,7 @@ def check_tables(config: ConfigFile, root: click.Command) -> None:
 
 
 def has_strangers(config: ConfigFile, command: click.Command) -> bool:
-    """Whether a key at the top is not an option of this command. It may be one of another command."""
+    """Whether any top-level key of the file is not an option of this command. It may be one of another command."""
     known = option_keys(command)
     return any(
         key.replace("-", "_") not in known

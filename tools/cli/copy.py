@@ -125,7 +125,9 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
 
 
 def _run(verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Work) -> int:
-    """Copy or move the objects, several at a time. Returns the exit code."""
+    """Call `work` for each object to copy or move, `jobs` at a time, and return the exit code. `names`: the sources,
+    then the target. `verb`: "copied" or "moved", for messages. Raises UsageError if the names cannot be used. If a
+    single object is named, its error is raised; otherwise failures of objects are printed and counted."""
     if len(names) < 2:
         raise click.UsageError("give source and target: BUCKET/KEY... BUCKET[/KEY]")
     if recursive and len(names) > 2:
@@ -167,7 +169,7 @@ def copy_each(
     jobs: int,
 ) -> int:
     """Make each copy with `work`, `jobs` at a time, and print it. `name` returns the name of its source, for messages.
-    Returns the exit code."""
+    Returns the exit code. If it gives up or is interrupted, `client` is closed."""
     client.on_trouble(steps.say)
     tally, records = Tally(jobs, steps.say), Records(steps.write)
     with closing(run_parallel(copies, work, workers=jobs, stop=client.close)) as outcomes:
@@ -183,7 +185,8 @@ def copy_each(
 
 
 def _single(verb: str, name: str, work: Callable[[], Stored]) -> int:
-    """Copy or move one object. Its error becomes that of the command."""
+    """Call `work` to copy or move the object `name`, print the result and return 0. Errors are raised; a missing bucket
+    becomes UsageError if `name` is an existing local path."""
     records = Records()
     try:
         stored = work()
@@ -198,8 +201,9 @@ def _single(verb: str, name: str, work: Callable[[], Stored]) -> int:
 
 
 def _singles(names: tuple[str, ...]) -> Iterator[Pair]:
-    """The pairs for objects named one by one. If there are several, or the target ends in `/`, each keeps the last part of
-    its key."""
+    """The source and target of each object. `names`: the sources, then the target. If there are several sources, or the
+    target is a bucket or ends in `/`, each keeps the last part of its key. Raises UsageError if a source lacks that
+    part or a key, or if two would get the same key."""
     bucket, key = split_target(names[-1])
     into_folder = len(names) > 2 or not key or key.endswith("/")
     folder = below(names[-1]).prefix if into_folder else ""
@@ -219,8 +223,8 @@ def _singles(names: tuple[str, ...]) -> Iterator[Pair]:
 
 
 def _count(client: Client, source: Below, target: Below) -> int | None:
-    """Count the objects below the source. Returns None if there are too many to count in time. Raises UsageError if the two
-    places overlap, NotFound if there are no objects."""
+    """Count the objects below the source. Returns None if there are too many to count in time. Raises UsageError if the
+    two places overlap, NotFound if there are no objects below a prefix. An empty bucket counts as 0."""
     if source.overlaps(target):
         raise click.UsageError(f"{source} and {target} overlap: neither may contain the other")
     extent = measure(client.list(source.bucket, source.prefix), COUNT_S if has_terminal() else 0.0)

@@ -14,7 +14,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 def of_version(what: str) -> Callable[[F], F]:
     """The option that selects one version of an object. Its environment variable is not ATOLL_VERSION, as scripts that
-    install Atoll may set that."""
+    install Atoll may set that. `what`: the start of its help text."""
     return click.option(
         "--version", metavar="ID", envvar="ATOLL_OBJECT_VERSION", help=f"{what}; see `atoll versions`."
     )

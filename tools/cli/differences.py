@@ -43,7 +43,8 @@ class Protected:
         self._names.append(relative.encode("utf-8", "surrogateescape"))
 
     def covers(self, place: bytes) -> bool:
-        """Whether a name must be kept. Call it with names in ascending order."""
+        """Whether the name `place` (an `Entry.place`) must be kept. Call it with names in ascending order: it forgets
+        protected names that it has passed."""
         while self._names and self._names[0] and self._names[0] + b"0" <= place:  # `0` follows `/`
             self._names.popleft()
         return any(not name or place == name or place.startswith(name + b"/") for name in self._names)

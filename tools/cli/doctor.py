@@ -74,7 +74,9 @@ def _is_coloured() -> bool:
 
 
 def _findings(options: dict[str, Any]) -> Iterator[Finding]:
-    """Run the checks of this machine, of the peer's directory if --data is given, and of the cluster."""
+    """Run the checks of this machine, of the peer's directory if --data is given, and of the cluster. The cluster is
+    skipped if the peer's options are not valid, or if that peer is stopped and neither --endpoint nor --profile is
+    given."""
     yield from examine.machine()
     settings = current()
     if options["data"] is not None:

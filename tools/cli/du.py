@@ -76,7 +76,8 @@ def _buckets(client: Client, steps: Steps) -> Iterator[Sum]:
 def _below(
     client: Client, place: Below, depth: int, steps: Steps, bucket: BucketInfo | None = None
 ) -> Iterator[Sum]:
-    """The sums below a place. Raises NotFound if there is nothing below a prefix."""
+    """List a place, including old versions, and yield its `sums`. `bucket`: its bucket's record; None: fetch it. Raises
+    NotFound if there is nothing below a prefix."""
     keeps = (bucket or client.bucket(place.bucket)).versioning != "off"
     listing = (client.versions if keeps else client.list)(place.bucket, place.prefix)
     for found in sums(_counted(listing, steps), place, depth):
@@ -107,7 +108,7 @@ def sums(objects: Iterable[ObjectInfo | VersionInfo], place: Below, depth: int) 
 
 
 def _close(path: list[Sum]) -> Sum:
-    """End the last folder of the path, add its sum to the folder above, and return it."""
+    """Remove the last folder from `path`, add its sum to the folder above, and return it."""
     closed = path.pop()
     if path:
         path[-1].add(closed)

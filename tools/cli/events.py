@@ -52,7 +52,8 @@ async def _follow(types: list[str], for_s: float | None, line: Line, out: IO[str
 
 
 async def tell(following: AsyncIterator[Event], line: Line, out: IO[str]) -> None:
-    """Write a line for each event until there are no more."""
+    """Write a line for each event until there are no more. `line` formats it, given the seconds since this call
+    began."""
     now = asyncio.get_running_loop().time
     began_s = now()
     async with aclosing(following) as coming:  # type: ignore[type-var]
@@ -73,7 +74,7 @@ def as_text(at_s: float, event: Event) -> str:
 
 
 def _gist(kind: str, data: Mapping[str, Any]) -> str:
-    """The most important facts of an event; "" for kinds that this version does not know."""
+    """The most important facts of an event; "" for kinds that this version does not know, and for malformed data."""
     said: dict[str, Callable[[], str]] = {
         "connected": lambda: (
             f"{data['url']}" + (f", as {data['before']} {data['why']}" if data["why"] else "")

@@ -27,12 +27,14 @@ def mtime_text(modified_ns: int) -> str:
 
 
 def with_time(metadata: Mapping[str, str], modified: int) -> dict[str, str]:
-    """Add the file's modification time (ns since 1970) to the metadata of its object, as `with_entry` does."""
+    """A copy of the metadata with the entry `mtime` for `modified` (ns since 1970), unless `with_entry` leaves it
+    out."""
     return with_entry(metadata, MTIME, mtime_text(modified))
 
 
 def with_entry(metadata: Mapping[str, str], name: str, value: str) -> dict[str, str]:
-    """Add an entry to the metadata of an object. It is left out if there is one of that name, or if there is no room."""
+    """A copy of an object's metadata with one more entry. The entry is left out if there is one of that name, or if the
+    total would exceed METADATA_BYTES."""
     used = sum(len(text.encode(errors="replace")) for entry in metadata.items() for text in entry)
     taken = name in (given.lower() for given in metadata)  # objects have them in lower case
     if taken or used + len(name) + len(value) > METADATA_BYTES:
@@ -55,8 +57,8 @@ def modified_ns(metadata: Mapping[str, str], stored_ns: int) -> int:
 
 
 def same_time(one: int, other: int) -> bool:
-    """Whether two times (ns since 1970) are the same. A file system or a tool may have stored one of them with less
-    precision."""
+    """Whether two times (ns since 1970) are equal at the coarser of their precisions, as a file system or a tool may
+    have truncated one. The precision is guessed from the value, and is 2 s at the coarsest."""
     unit = max(_unit(one), _unit(other))
     return one // unit == other // unit
 
@@ -67,6 +69,7 @@ def _unit(time_ns: int) -> int:
 
 
 def set_modified(handle: int, modified: int) -> None:
-    """Set the modification time of an open file. Errors are ignored, as some file systems cannot store it."""
+    """Set the modification and access times of an open file (ns since 1970). Errors are ignored, as some file systems
+    cannot store it."""
     with suppress(OSError, OverflowError):
         os.utime(handle, ns=(modified, modified))

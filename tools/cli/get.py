@@ -65,7 +65,8 @@ def get(source: str, target: str | None, recursive: bool, jobs: int, version: st
 
 
 def _single(source: str, target: str | None, version: str | None) -> int:
-    """Fetch one object into a file, or to stdout if `target` is `-`. Returns the exit code."""
+    """Fetch one object into a file, or to stdout if `target` is `-`. `_path_for` chooses the file. Returns 0; errors
+    are raised."""
     bucket, key = need_key(source)
     if target == "-":
         with connect() as client, _explain_broken_pipe(source):
@@ -97,7 +98,9 @@ def _explain_broken_pipe(source: str) -> Iterator[None]:
 
 
 def _path_for(key: str, target: str | None) -> Path:
-    """The file for a single object: PATH, or the last part of the key in the folder PATH or in the current one."""
+    """The file for a single object: `target` itself, unless it is a folder, ends in `/` or is None (the current
+    folder). Then it is the last part of the key in that folder. Raises UsageError if that part cannot be a file
+    name."""
     if target is not None and not target.endswith("/") and not Path(target).is_dir():
         return Path(target)
     folder = Path(target or ".")
@@ -112,7 +115,8 @@ def _path_for(key: str, target: str | None) -> Path:
 
 
 def _tree(source: str, target: str | None, jobs: int) -> int:
-    """Fetch everything below a key into a folder. Returns the exit code."""
+    """Fetch everything below a key into a folder. Returns the exit code. Raises UsageError if `target` is None or `-`,
+    NotFound if there is nothing below the key."""
     if target is None or target == "-":
         raise click.UsageError("give the folder to write to: get -r BUCKET/KEY DIR")
     place, unmapped = below(source), 0
@@ -154,7 +158,8 @@ def _plan(
     growing: Transfers | None,
     refuse: Callable[[str, Unmappable], None],
 ) -> Iterator[Fetch]:
-    """The objects below a prefix, page by page. The totals of `growing` are increased as objects are found."""
+    """Yield a `Fetch` for each entry of a listing, with its path relative to `prefix`. A key that cannot be a path goes
+    to `refuse` instead. Each fetch is added to the totals of `growing`; None: the totals are known already."""
     shadows = Shadows()
     for entry in entries:
         assert isinstance(entry, ObjectInfo)  # without a delimiter there are no prefixes
@@ -174,7 +179,9 @@ def _plan(
 
 
 def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers) -> None:
-    """Fetch one object into a temporary file, verify it, and rename it into place."""
+    """Fetch one object into a temporary file, verify it, and rename it into place. The file gets the object's
+    modification time. With `job.folder`, only create the folder. Raises Unmappable if something in the tree is in the
+    way."""
     if job.folder:
         tree.make_folder(job.parts)
         transfers.begin(job.key, 0).end(worked=True)

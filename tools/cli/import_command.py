@@ -131,8 +131,9 @@ class Import:
         self._open.close()
 
     def run(self, wanted: Wanted, planned: Sequence[Planned] | None = None) -> int:
-        """Run one pass over all buckets and return the exit code. `planned`: only for the first pass, which reports
-        everything that it does.
+        """Run one pass over all buckets and return the exit code. `planned`: the plan in the first pass, None in later
+        ones, which print a summary only if they changed something or found a new problem. A bucket that fails with
+        another error than Unavailable is skipped in later passes.
 
         Raises AtollError if the only bucket cannot be copied, Unavailable if a store does not answer in a later pass.
         """
@@ -173,7 +174,7 @@ class Import:
             return tally.exit_code(partly=transfers.same > 0) or (PARTLY if self._left else DONE)
 
     def _say(self, transfers: Transfers, text: str) -> None:
-        """Report a problem, but only once."""
+        """Print a problem unless it was printed before. At most SAID_MOST problems are remembered."""
         if text not in self._said:
             if len(self._said) < SAID_MOST:
                 self._said.add(text)
@@ -182,8 +183,9 @@ class Import:
     def _take(
         self, name: str, into: str, prefix: str, transfers: Transfers, tally: Tally, *, counted: bool
     ) -> bool:
-        """Run one pass over a bucket, which is created here if it is missing. Returns False if a store has stopped
-        answering. Raises AtollError."""
+        """Run one pass over a bucket. The first pass also creates `into` if it is missing, copies the settings, and
+        prints those that cannot be copied. `counted`: see `Taking.run`. Returns False if a store has stopped answering.
+        Raises AtollError."""
         from tools.importing.settings import prepare, take_retention, take_settings
         from tools.importing.taking import Bucket, Taking
 
@@ -229,5 +231,6 @@ COLUMNS = (
 
 
 def _amount(row: Any, text: str) -> str:
-    """A number, with a plus if there is more than was counted."""
+    """The formatted number `text`, with a plus if there is more than was counted; "?" if the bucket cannot be
+    copied."""
     return "?" if row["problem"] else text if row["counted"] else f"{text}+"

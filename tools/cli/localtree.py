@@ -57,11 +57,11 @@ LINKS = ("follow", "skip", "fail")
 
 
 def walk(root: Path, links: str = "follow") -> Iterator[LocalFile | Unmappable]:
-    """The regular files below a folder, ordered by the bytes of their keys. What cannot be stored is reported as
-    Unmappable.
+    """The regular files below a folder, ordered by the bytes of their keys. What cannot be stored is yielded as an
+    Unmappable, not raised.
 
-    `links` is one of LINKS. A followed link is reported if its target is missing or contains the link. Temporary files of
-    unfinished downloads are left out.
+    `links` is one of LINKS. A followed link is reported if its target is missing or contains the link. Temporary files
+    of unfinished downloads are left out.
     """
     yield from _Walk(links).files(root, "", (os.path.realpath(root),))
 
@@ -73,8 +73,8 @@ class _Walk:
         self._links = links
 
     def files(self, folder: Path, before: str, real: tuple[str, ...]) -> Iterator[LocalFile | Unmappable]:
-        """`before` is the start of the keys. `real` holds the real path of this folder, and of each folder in which a link
-        was followed to get here."""
+        """Yield what `walk` yields for one folder. `before` is its path below the root: "" or ending in `/`. `real`
+        holds the real path of this folder, and of each folder in which a link was followed to get here."""
         try:
             with os.scandir(folder) as found:
                 entries = sorted(found, key=_place)
@@ -156,7 +156,8 @@ class Shadows:
         self._above: list[str] = []
 
     def check(self, key: str) -> None:
-        """Raise Unmappable if an earlier key would have to be a folder for this one."""
+        """Raise Unmappable if an earlier key would have to be a folder for this one. Otherwise remember the key for
+        later calls."""
         while self._above and not key.startswith(self._above[-1]):
             self._above.pop()
         for above in self._above:
@@ -214,7 +215,8 @@ class LocalTree:
         os.close(self._open_folder(parts))
 
     def remove(self, parts: list[str]) -> None:
-        """Remove the file or link at these parts. Raises Unmappable if the path leads through a link."""
+        """Remove the file or link at these parts. Raises Unmappable if the path leads through a link. Raises
+        FileNotFoundError if it does not exist."""
         folder = self._open_folder(parts[:-1], make=False)
         try:
             os.unlink(parts[-1], dir_fd=folder)
@@ -236,8 +238,8 @@ class LocalTree:
         return True
 
     def set_time(self, parts: list[str], modified: int) -> None:
-        """Set the modification time of the file at these parts (ns since 1970). Raises Unmappable if the path leads through
-        a link."""
+        """Set the modification time of the file at these parts (ns since 1970). Raises Unmappable if the path leads
+        through a link. A missing file, or a failure to store the time, is ignored."""
         folder = self._open_folder(parts[:-1], make=False)
         try:
             with suppress(OSError, OverflowError):  # some file systems cannot store it
@@ -246,8 +248,8 @@ class LocalTree:
             os.close(folder)
 
     def _open_folder(self, parts: list[str], *, make: bool = True) -> int:
-        """Open the folder at these parts and return its descriptor. With `make`, missing folders are created. Raises
-        Unmappable if a file or a link is in the way."""
+        """Open the folder at these parts and return a descriptor that the caller must close. With `make`, missing
+        folders are created; the root is created in any case. Raises Unmappable if a file or a link is in the way."""
         folder = os.dup(self.make())
         try:
             for part in parts:
@@ -272,7 +274,8 @@ class PartFile:
     """
 
     def __init__(self, folder: int, name: str) -> None:
-        """Takes ownership of the folder's descriptor, but only if no error is raised."""
+        """Create the temporary file in the directory with the descriptor `folder`. Takes ownership of that descriptor,
+        but only if no error is raised. Raises Unmappable if `name` is a folder, a device, a pipe or a socket."""
         self._name = name
         self._part = f".atoll-{secrets.token_hex(8)}.part"
         before = _file_before(folder, name)
@@ -288,10 +291,11 @@ class PartFile:
         self.file: BinaryIO = os.fdopen(handle, "wb", buffering=0)
 
     def commit(self, modified_ns: int | None = None) -> None:
-        """Rename the file to its final name, and replace a file or link there. `modified_ns`: its modification time; None:
-        now.
+        """Rename the file to its final name, and replace a file or link there. `modified_ns`: its modification time;
+        None: now.
 
-        Raises Unmappable if a folder has that name.
+        Raises Unmappable if a folder has that name. After a failure the temporary file is removed. Nothing is synced to
+        disk.
         """
         try:
             if modified_ns is not None:
@@ -320,8 +324,8 @@ class PartFile:
 
 
 def _file_before(folder: int, name: str) -> os.stat_result | None:
-    """The regular file of that name, None if there is none or it is a link. Raises Unmappable for a folder, and for a
-    device, a pipe or a socket, which a rename would destroy."""
+    """The status of the regular file `name` in the directory with the descriptor `folder`; None if there is none or it
+    is a link. Raises Unmappable for a folder, and for a device, a pipe or a socket, which a rename would destroy."""
     try:
         found = os.stat(name, dir_fd=folder, follow_symlinks=False)
     except FileNotFoundError:

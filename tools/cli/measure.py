@@ -30,7 +30,8 @@ class Extent:
 def measure(
     listing: Iterable[ObjectInfo | Prefix | VersionInfo], within_s: float, what: str = "object"
 ) -> Extent:
-    """Count for at most so many seconds; at least 1,000 entries are counted. `what`: the noun for one entry."""
+    """Count the entries and bytes of a listing until it ends or `within_s` has passed. The time is checked only after
+    every 1,000 entries. `what`: the noun for one entry."""
     end_s = time.monotonic() + within_s
     objects = size = 0
     for info in listing:

@@ -53,14 +53,14 @@ def stat(target: str, version: str | None) -> None:
 
 
 def _one_version(version: str | None, single: bool) -> None:
-    """Raise UsageError if a version is given for more than a single object."""
+    """Raise UsageError if a version is given although the command does not name exactly one object (`single`)."""
     if version is not None and not single:
         raise click.UsageError("--version works only with a single object")
 
 
 def _described(client: Client, bucket: str, key: str, version: str | None = None) -> ObjectInfo:
-    """The object's record. The "not found" of a HEAD does not say what is missing, so this asks for the bucket and raises
-    NotFound with the missing part."""
+    """The object's record. Raises NotFound that says whether the bucket, the key or the version is missing. The answer
+    to a HEAD does not tell that, so a second request checks the bucket."""
     try:
         return client.stat(bucket, key, version=version)
     except NotFound:

@@ -25,7 +25,7 @@ class Column:
 
 def emit(rows: Iterable[Row], columns: Sequence[Column], name: Callable[[Row], str]) -> None:
     """Print records in the form that `-o` asks for. json, jsonl and names are printed as they come; a table needs all
-    records first."""
+    records first. `columns` are for the table; `name` gives a record's line for `-o name`."""
     form = current().output
     if form == "table":
         print_table(columns, [[column.text(row) for column in columns] for row in rows])
@@ -55,7 +55,8 @@ class Records:
         self._last: str | None = None  # of an array: held back, as the comma depends on the next one
 
     def add(self, row: Row, name: str) -> None:
-        """Print one record in the form that `-o` asks for."""
+        """Print one record in the form that `-o` asks for. `name` is its line for `-o name`. Prints nothing for a
+        table. For json, the record appears only with the next `add` or with `end`."""
         if self._form == "name":
             self._write(shown(name))
         elif self._form == "jsonl":
@@ -71,7 +72,8 @@ class Records:
 
 
 def emit_one(row: Row, name: str, lines: Sequence[tuple[str, str]]) -> None:
-    """Print one record. As a table, it is a list of named values."""
+    """Print one record in the form that `-o` asks for: `row` for json and jsonl, `name` for name, and the (title, text)
+    pairs in `lines` for a table, which needs at least one."""
     form = current().output
     if form == "table":
         width = max(len(title) for title, _ in lines)
@@ -84,7 +86,7 @@ def emit_one(row: Row, name: str, lines: Sequence[tuple[str, str]]) -> None:
 
 
 def print_table(columns: Sequence[Column], cells: Sequence[Sequence[str]]) -> None:
-    """Print a table without lines. On a terminal it is as wide as that, otherwise as wide as needed."""
+    """Print a table without borders. On a terminal, cells wrap to fit its width; otherwise they do not wrap."""
     from rich.console import Console  # imported here: it takes 30 ms, and most commands print no table
     from rich.table import Table
     from rich.text import Text

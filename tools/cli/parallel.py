@@ -39,8 +39,9 @@ def run_parallel(
 
     Use it with `contextlib.closing`, so that no thread runs on after its client is closed.
 
-    An AtollError or OSError becomes the outcome of its job. Any other error, including an interruption, ends the run:
-    `stop` is called to abort the jobs in progress, and the error is raised when all threads have ended.
+    An AtollError or OSError of `work` becomes the outcome of its job. Any other error, including an interruption, ends
+    the run: `stop` is called to abort the jobs in progress, and the error is raised when all threads have ended.
+    Closing the generator before its end calls `stop`, too.
     """
     pending: dict[Future[R], J] = {}
     pool = ThreadPoolExecutor(workers, thread_name_prefix="transfer")
@@ -96,8 +97,8 @@ class Tally:
         self._limit = HOPELESS * workers
 
     def count(self, name: str, error: Exception | None, count: int = 1) -> bool:
-        """Count the outcome of one job for `count` objects. Returns False if no peer has answered for so long that the
-        command should give up."""
+        """Count the outcome of one job for `count` objects, and print its error if it has one. Returns False if the
+        command should give up: HOPELESS jobs per worker have failed in a row with Unavailable."""
         if error is None:
             self.done += count
             self._silent = 0
@@ -120,8 +121,8 @@ class Tally:
                 self._say(f"  {advice}")
 
     def exit_code(self, *, partly: bool = False) -> int:
-        """0 if nothing failed, 7 if only a part failed, otherwise the code of the first failure. `partly`: something was in
-        place already."""
+        """0 if nothing failed, 7 if only a part failed, otherwise the code of the first failure. `partly`: something
+        was in place already, so failures give 7 even if no job succeeded."""
         if not self.failed:
             return 0
         if self.done or partly:
@@ -133,7 +134,7 @@ class Tally:
 def terminable() -> Iterator[None]:
     """Treat SIGTERM, and SIGHUP from a closed terminal, like Ctrl-C, so that temporary files are removed.
 
-    If SIGHUP is ignored, as under nohup, it stays ignored.
+    If SIGHUP is ignored, as under nohup, it stays ignored. Does nothing outside the main thread.
     """
 
     def interrupt(number: int, frame: Any) -> None:

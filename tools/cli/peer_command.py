@@ -198,7 +198,8 @@ def peer(print_config: bool, more_seeds: tuple[str, ...], **options: Any) -> int
 
 
 def need_key(decided: settings.PeerConfig) -> None:
-    """Raise UsageError if the peer is to join without the cluster's key, before it creates its directory."""
+    """Raise UsageError if a new peer is to join and the file with the cluster's key is missing. The key itself is not
+    checked. Call it before the peer creates its directory."""
     file = decided.cluster_key_file
     if not decided.join or settings.is_initialised(decided.data):
         return
@@ -215,6 +216,8 @@ class Choice:
     peer's directory, default."""
 
     def __init__(self, options: dict[str, Any], more_seeds: tuple[str, ...]) -> None:
+        """`options`: click's values of `peer_options`; some entries are removed from it. `more_seeds`: further
+        addresses after --join. Raises UsageError without --data, and the errors of `_given`."""
         if options["data"] is None:
             raise click.UsageError("give the peer's directory: --data DIR")
         self.sources: dict[str, str] = {}
@@ -235,7 +238,10 @@ class Choice:
         return settings.PeerConfig(**self._arguments)
 
     def _given(self, options: dict[str, Any], more_seeds: tuple[str, ...]) -> dict[str, Any]:
-        """The values that were given, by field. Also stores the source of each."""
+        """Parse the options that were given, and return them keyed by field of PeerConfig. Reads secrets from their
+        files or the environment, records each value's source in `sources`, and removes the entries that need special
+        handling from `options`. Raises UsageError for an empty value or a stray argument, Invalid for a value that
+        cannot be parsed or read."""
         given: dict[str, Any] = {}
         base = options.pop("port")
         if base is not None:

@@ -37,16 +37,18 @@ def is_path(name: str) -> bool:
 
 
 def below(name: str) -> Below:
-    """The place that BUCKET/KEY names. Raises UsageError if the bucket is missing."""
+    """Parse BUCKET[/KEY] as a folder in a bucket: a key gets a final `/` if it lacks one. Raises UsageError if the
+    bucket is missing."""
     bucket, prefix = split_target(name)
     return Below(bucket, f"{prefix}/" if prefix and not prefix.endswith("/") else prefix)
 
 
 def resolve(client: Client, source: str, target: str) -> tuple[Path | Below, Path | Below]:
-    """What the two names mean. At most one of them is a folder.
+    """Decide for `source` and `target` whether each is a local folder or a place in a bucket. Asks the cluster whether
+    the buckets exist. At most one result is a folder.
 
-    If a name could mean both a folder here and a place in a bucket, UsageError says how to write either. NotFound if a name
-    means neither.
+    Raises UsageError if the names are ambiguous, both are folders, both are the same, or one matches only a local file.
+    Raises NotFound if a name is neither a folder nor in an existing bucket.
     """
     found = {name: _readings(client, name) for name in (source, target)}
     readings = [
@@ -76,7 +78,8 @@ def resolve(client: Client, source: str, target: str) -> tuple[Path | Below, Pat
 
 
 def _readings(client: Client, name: str) -> list[Path | Below]:
-    """Everything that a name can mean."""
+    """What a name can mean: an existing local folder, a place in an existing bucket, both or neither. A name that can
+    only be a path is returned whether or not it exists. Raises UsageError for an empty name."""
     if not name:
         raise click.UsageError("an empty name; write BUCKET[/PREFIX], or `.` for this folder")
     if is_path(name):

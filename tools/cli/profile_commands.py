@@ -81,7 +81,9 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
 
 
 def _authority(name: str, url: str, file: str | None, fingerprint: str | None) -> str | None:
-    """The path of the certificates to trust, None if none were given. Fetched ones are stored beside the profiles."""
+    """The absolute path of the CA certificates for the profile `name`; None without `file` and `fingerprint`. With
+    `fingerprint`, fetch the authority from `url`, verify it, and store it beside the profiles. Raises UsageError if
+    both are given."""
     from peer.client.trust import fetch_authority, trust
 
     if fingerprint is not None:

@@ -36,10 +36,11 @@ def write_profile(
     *,
     ca_file: str | None = None,
 ) -> str | None:
-    """Create or replace a profile. Returns the name of the previous default profile, which `set_default` can restore.
+    """Create or replace a profile. Returns the name of the previous default profile, which `set_default` can restore;
+    None if there was none. A replaced profile loses its session token.
 
-    Atomic. The file gets mode 0600, its folders 0700. Raises Invalid if the name or an endpoint is not valid, or if the
-    file cannot be edited safely; then nothing has changed.
+    Atomic. The file gets mode 0600, its folder 0700 if that is new. Raises Invalid if the name or an endpoint is not
+    valid, if only one key is given, or if the file cannot be edited safely; then nothing has changed.
     """
     check_name(name)
     table: dict[str, Any] = {"endpoints": [normal_url(url) for url in endpoints]}
@@ -100,10 +101,11 @@ def remove_profile(name: str) -> None:
 
 
 def set_default(name: str | None, *, only_if: str | None = None) -> bool:
-    """Choose the default profile; None removes the default. With `only_if`, do so only if that profile is the default now.
+    """Choose the default profile; None removes the default. With `only_if`, do so only if that profile is the default
+    now.
 
     Returns whether the file was changed. Raises NotFound if there is no profile of that name. With `only_if`, which
-    restores an earlier default, the default is removed instead.
+    restores an earlier default, a missing profile is no error: the default is removed.
     """
     with _editing() as (path, text):
         content = parse_config(path, text)
@@ -130,7 +132,8 @@ def check_name(name: str) -> str:
 
 @contextmanager
 def _editing() -> Iterator[tuple[Path, str]]:
-    """The file's path and text. Other writers wait until the block ends."""
+    """Lock the profile file against other writers until the block ends, and yield its path and text. Creates its folder
+    if needed. Raises Invalid if the folder cannot be written."""
     path = config_path()
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -186,7 +189,7 @@ def _replace(path: Path, text: str, wanted: dict[str, Any]) -> None:
 
 
 def _put(path: Path, content: bytes) -> None:
-    """Replace a file atomically, and sync it to disk."""
+    """Replace a file atomically, with mode 0600. The content is synced to disk; the rename is not."""
     handle, part = tempfile.mkstemp(prefix=".config-", dir=path.parent)  # 0600 from its creation
     try:
         with os.fdopen(handle, "wb") as file:

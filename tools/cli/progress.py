@@ -57,7 +57,7 @@ class _Screen:
 
     @property
     def took_s(self) -> float:
-        """Seconds since the command began; never 0."""
+        """Seconds since this object was created; never 0."""
         return max(time.monotonic() - self._started, 1e-3)
 
     def say(self, text: str) -> None:
@@ -85,7 +85,8 @@ class _Screen:
             self._bars.start()
 
     def _line_due(self) -> bool:
-        """Whether to print a line about the progress: there are no bars, and the last line is long enough ago."""
+        """Whether to print a line about the progress: there are no bars, and SAY_EVERY_S has passed since the last one.
+        Returning True starts the next interval."""
         now = time.monotonic()
         with self._lock:
             if self._bars is not None or now < self._next_line:
@@ -113,7 +114,7 @@ class Transfers(_Screen):
         return bars
 
     def expect(self, files: int, size: int) -> None:
-        """Add files and bytes to the totals."""
+        """Add files and bytes to the totals. Negative numbers subtract work that is no longer needed."""
         with self._lock:
             self._files += files
             self._bytes += size
@@ -133,7 +134,8 @@ class Transfers(_Screen):
         self._count()
 
     def advance(self, task: TaskID | None, moved: int) -> None:
-        """Count transferred bytes. A negative number means that a transfer starts again."""
+        """Count transferred bytes. A negative number takes back those of a transfer that failed or starts again.
+        `task`: the file's own bar, None if it has none."""
         with self._lock:
             self.moved += moved
         if self._bars is not None:
@@ -155,7 +157,8 @@ class Transfers(_Screen):
             self._count()
 
     def summary(self, failed: int = 0, more: str = "") -> None:
-        """Print the last line: what was transferred, and how fast."""
+        """Print the last line: what was transferred, and how fast. `failed`: the number of failures. `more`: text to
+        append."""
         rate = f"{size_text(self.moved / self.took_s)}/s"
         tail = more + (f", {failed} failed" if failed else "")
         files = count_text(self.done, "object") if self.done else "nothing"

@@ -181,6 +181,8 @@ class _Plan:
     with them."""
 
     def __init__(self, sources: tuple[str, ...], key: str, recursive: bool, links: str) -> None:
+        """Raises UsageError for a folder without `recursive`, for stdin with other sources or without a whole key, and
+        for several files with a key that is not a folder. `links`: one of LINKS."""
         self._folder = f"{key}/" if key and not key.endswith("/") else key
         self._key = key
         self._sources = sources
@@ -198,7 +200,8 @@ class _Plan:
                 raise click.UsageError(f"{source} is a folder; to store its content, use -r")
 
     def totals(self) -> tuple[int, int]:
-        """Count the files and bytes, as far as they are known. Raises UsageError if two files would get the same key."""
+        """Walk the sources and return (files, bytes), without stdin. Also sets `largest`. Raises UsageError if two
+        files would get the same key, OSError if a source is missing."""
         files = size = 0
         self.largest = 0
         for number, source in enumerate(self._sources):
@@ -245,7 +248,8 @@ class _Plan:
 
 
 def store(client: Client, bucket: str, upload: Upload, manner: Manner, transfers: Transfers) -> Stored:
-    """Store one file and show its progress. Prints a message if the file changes meanwhile."""
+    """Store one file or stream and show its progress. A file that shrinks while it is read is tried up to TRIES times;
+    then Invalid is raised. If it changes in another way, the object is kept and a warning is printed."""
     changed = False
     for tries_left in reversed(range(TRIES)):
         before = _state(upload)
@@ -266,7 +270,7 @@ def store(client: Client, bucket: str, upload: Upload, manner: Manner, transfers
 
 
 def _state(upload: Upload) -> tuple[int | None, int | None]:
-    """The file's size and modification time; None for a stream. Raises OSError."""
+    """The file's size and modification time (ns since 1970) now; (None, None) for a stream. Raises OSError."""
     if upload.modified_ns is None or upload.path is None:
         return None, None
     found = upload.path.stat()

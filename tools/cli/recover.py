@@ -95,7 +95,8 @@ class _Written:
         note(clean(f"lost: {why}"))
 
     def object(self, found: Found, export: Export) -> None:
-        """Write one object completely or not at all."""
+        """Write one object completely or not at all, and add its line to the list; `file` is null there if it is lost.
+        An object whose key cannot be a path is written to UNNAMED under a number."""
         key = found.key.decode(errors="surrogateescape")
         try:
             if key.endswith("/") and not found.head.size:  # how S3 tools mark a folder
@@ -113,13 +114,14 @@ class _Written:
         self._listing.write(json.dumps(record, ensure_ascii=False) + "\n")
 
     def _make_folder(self, parts: list[str]) -> str:
-        """Create a folder and return its path below OUT. Raises Unmappable."""
+        """Create a folder, count it as an object, and return its path below OUT. Raises Unmappable."""
         self._tree.make_folder(parts)
         self.objects += 1
         return "/".join(parts) + "/"
 
     def _write(self, found: Found, parts: list[str], export: Export) -> str | None:
-        """Write an object and return its path below OUT; None if data is missing. Raises Unmappable."""
+        """Write an object, count it, and return its path below OUT. If its data is missing or damaged, report it as
+        lost and return None. Raises Unmappable if something is in the way."""
         part = self._tree.create(parts)
         size = 0
         try:
@@ -182,6 +184,7 @@ def recover_epoch(data: Path, lost: tuple[str, ...], accept_data_loss: bool) -> 
 
 
 def _show(override: Override, done: bool) -> None:
+    """Print what the override does to the ring and the data. `done`: whether it is going to be applied."""
     old, new = override.old, override.new
     survivors, lost = ([member.name for member in members] for members in (new.members, override.lost))
     record: dict[str, Any] = {

@@ -20,8 +20,8 @@ from tools.cli.session import confirm, connect, note
 def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool) -> int:
     """Remove all keys below each BUCKET/KEY/, or the content of a whole bucket. Returns the exit code.
 
-    `force`: it is no error if there is nothing below a key. `versions`: also remove old versions, so that nothing can be
-    restored.
+    `force`: it is no error if there is nothing below a key. `versions`: also remove old versions, so that nothing can
+    be restored. Asks for a confirmation for each target, and raises UnsafeRefusal without one.
     """
     code = 0
     with terminable(), connect() as client:

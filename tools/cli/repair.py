@@ -52,7 +52,8 @@ def repair_status() -> int:
 
 
 def _show(answer: dict[str, Any]) -> int:
-    """Print the workers. The exit code says whether every peer answered."""
+    """Print the workers, and the errors of peers that failed. Returns the exit code: PARTLY if there are any, else
+    0."""
     emit(answer.get("workers", []), COLUMNS, lambda row: f"{row['node'].get('name')}/{row.get('worker')}")
     failed = answer.get("failed", [])
     for one in failed:
@@ -102,5 +103,6 @@ def repair_throttle(worker: str, per_second: float, node: str | None) -> int:
 
 
 def _command(verb: str, worker: str, node: str | None, per_second: float | None = None) -> int:
+    """Send `verb` to a worker on the peer `node` (None: all peers), print the answer and return the exit code."""
     with connect() as client:
         return _show(client.command_workers(verb, worker, node=node, per_second=per_second))

@@ -131,7 +131,11 @@ def abort() -> None:
 
 
 def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | None = None) -> None:
-    """Show the plan, ask, then make the change."""
+    """Show what a change of the ring would move. Unless `plan` is set, get a confirmation and then make the change.
+
+    `ask(client, only_plan)` sends the request to the cluster. The user is asked `question`, or `agree` is called
+    instead if it is given. Raises UnsafeRefusal if the change is not confirmed.
+    """
     with connect() as client:
         planned = ask(client, True)
         if plan:
@@ -143,7 +147,8 @@ def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | Non
 
 
 def _type(name: str, typed: str | None) -> None:
-    """Raise UnsafeRefusal unless the user types the name again."""
+    """Raise UnsafeRefusal unless the user types the name again. `typed`: the value of --confirm; None: prompt for
+    it."""
     if typed is None:
         if current().no_input or not sys.stdin.isatty():
             raise UnsafeRefusal(f"cannot ask here, so nothing was done; give --confirm {name}")

@@ -107,7 +107,8 @@ class LazyGroup(click.Group):
 
 
 def load(name: str, target: str) -> click.Command:
-    """Import a command and give its options their environment variables and the --config option."""
+    """Import a command and give its options their environment variables and the --config option. `target`:
+    "module:attribute". Raises ClickException if this installation lacks the module."""
     module, _, attribute = target.partition(":")
     try:
         command = getattr(import_module(module), attribute)

@@ -51,8 +51,8 @@ def connect(settings: Settings | None = None) -> Client:
     """A client for the cluster that the options name.
 
     With `--endpoint` it uses only that peer; otherwise a profile says where the cluster is. Keys come from
-    --credentials-file, then from ATOLL_ACCESS_KEY with its secret, then from the profile. Raises NotFound (code
-    NoSuchProfile) if there is neither an endpoint nor a profile, Invalid for options that are not valid.
+    --credentials-file, then from --access-key or ATOLL_ACCESS_KEY with its secret, then from the profile. Raises
+    NotFound (code NoSuchProfile) if there is neither an endpoint nor a profile, Invalid for options that are not valid.
     """
     settings = settings or current()
     profile = resolve(settings)
@@ -70,7 +70,9 @@ def connect_async(settings: Settings) -> AsyncClient:
 
 
 def resolve(settings: Settings) -> Profile:
-    """Endpoints and keys, from options, environment and profiles."""
+    """The profile to connect with. An endpoint, keys or a CA file from options or the environment replace the stored
+    ones; such keys also displace the session token. Without --endpoint, warns if others can read the profile file.
+    Raises the errors listed at `connect`."""
     keys = given_keys(settings)
     if settings.endpoint is None:
         profile = load_profile(settings.profile)
@@ -87,9 +89,10 @@ def resolve(settings: Settings) -> Profile:
 
 
 def _profile_of_endpoint(endpoint: str) -> Profile:
-    """The profile that has this endpoint, or else one with the same host.
+    """A profile with only this endpoint. Its credentials are those of a stored profile that has the endpoint, or else
+    of one with the same host at any port. Among several, the default profile wins.
 
-    So the keys of another cluster are never sent to an address that was given by hand.
+    If none matches, the result has no name and no keys, so stored keys are not sent to an unknown host.
     """
     url = normal_url(endpoint)
     with suppress(AtollError):  # a broken profile file must not matter if it is not needed
@@ -107,8 +110,9 @@ def _host(url: str) -> str:
 
 
 def given_keys(settings: Settings) -> tuple[str, str] | None:
-    """The access key and the secret key from options and environment; None if neither is given. Raises Invalid if one is
-    missing."""
+    """The access key and the secret key from options and environment; None if neither is given, or only
+    ATOLL_SECRET_KEY. --credentials-file has priority. Raises Invalid if one of the two is missing otherwise, or a file
+    cannot be read."""
     if settings.credentials_file is not None:
         return keys_in(settings.credentials_file)
     secret = os.environ.get("ATOLL_SECRET_KEY")
@@ -124,7 +128,8 @@ def given_keys(settings: Settings) -> tuple[str, str] | None:
 
 
 def read_secret(name: str) -> str:
-    """Read the secret from a file, or from stdin for `-`. White space around it is removed. Raises Invalid."""
+    """Read the secret from the file `name`, or one line from stdin for `-`. White space around it is removed. Raises
+    Invalid if it is empty or cannot be read."""
     try:
         text = text_of(sys.stdin.buffer.readline(), "stdin") if name == "-" else read_text(Path(name))
     except OSError as problem:

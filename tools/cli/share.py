@@ -88,7 +88,11 @@ def create(
 
 
 def _meant(client: Client, bucket: str, key: str, version: str | None) -> dict[str, Any]:
-    """Whether the target is an object or a folder. If both exist, it is the object."""
+    """The argument for `Client.share`: {"key": ...} for an object, {"prefix": ...} for a folder or a whole bucket.
+
+    For a key without a final `/` and without `version`, the cluster is asked which exists. The object wins if both do;
+    NotFound is raised if neither does.
+    """
     if not key or key.endswith("/"):
         return {"prefix": key}
     if version is None:

@@ -127,7 +127,8 @@ def health(peer: str | None) -> int:
 
 
 def _health_of_a_peer(client: Client, what: str) -> int:
-    """Check a single peer: whether it is "alive" or "ready". Returns the exit code."""
+    """Check and print whether a single peer is `what`: "alive" or "ready". Returns 0 if it is, otherwise DOWN. An error
+    response counts as alive; for "ready" it is raised. Unavailable always gives DOWN."""
     try:
         reasons = list(client.ready())  # any answer means that the peer is alive
     except Unavailable as problem:
@@ -145,7 +146,8 @@ def _health_of_a_peer(client: Client, what: str) -> int:
 
 
 def _ask(client: Client) -> tuple[str, dict[str, object], list[str]]:
-    """The verdict, its record and the reasons. Without keys only the verdict, which every peer gives to anyone."""
+    """Fetch the verdict, its JSON record, and lines about redundancy, reasons and warnings. Unavailable is raised.
+    After any other error, such as missing keys, fetch only the verdict, which every peer gives to anyone."""
     try:
         info = client.cluster()
     except Denied:

@@ -131,6 +131,7 @@ class _Sync:
     def __init__(
         self, way: Way, manner: Manner, transfers: Transfers, jobs: int, stop: Callable[[], None]
     ) -> None:
+        """`stop` aborts the requests in progress when the run gives up or is interrupted."""
         self._way = way
         self._manner = manner
         self._transfers = transfers
@@ -147,7 +148,8 @@ class _Sync:
         self._unmapped = 0
 
     def run(self) -> int:
-        """Run the command and return its exit code."""
+        """Run the command and return its exit code. Nothing is deleted if a transfer has failed. If the source is
+        empty, deleting needs a confirmation; UnsafeRefusal is raised without one."""
         self._compare()
         if self._surplus and not self._sources:
             with self._transfers.paused():
@@ -182,13 +184,15 @@ class _Sync:
                 self._transfers.expect(1, step.size)
 
     def _steps(self) -> Iterator[_Step]:
-        """All differences once more."""
+        """The differences that `_compare` has kept. If there were too many, the trees are compared again."""
         return iter(self._found) if self._found_all else self._differences(lambda _: None, lambda: None)
 
     def _differences(
         self, refused: Callable[[Unmappable], None], unchanged: Callable[[], None]
     ) -> Iterator[_Step]:
-        """Compare both sides once and yield the differences."""
+        """Compare both sides once and yield the differences. Names that only the target has are yielded only with
+        --delete. Calls `refused` for each source entry that cannot be transferred, and `unchanged` for each that need
+        not be. Adds the number of source entries to `_sources`."""
         protected = Protected()
 
         def refuse(problem: Unmappable) -> None:
@@ -216,7 +220,7 @@ class _Sync:
                     yield _Step(new, old, sure=not alike)
 
     def _refuse(self, problem: Unmappable) -> None:
-        """Count a source entry that cannot exist at the target, and print the reason."""
+        """Count an entry that cannot be read, written or deleted, and print the reason."""
         self._unmapped += 1
         self._transfers.say(f"atoll: {problem}")
 
@@ -249,7 +253,8 @@ class _Sync:
         return True
 
     def _is_same(self, step: _Step) -> bool:
-        """Whether the contents are the same although size and time left that open."""
+        """Whether a step needs no transfer after all. Entries of equal size are compared by content, or by time if that
+        is not possible. Equal contents also change the target: `Way.adopt` gives it the source's modification time."""
         if step.sure or step.new is None or step.old is None:
             return False
         same = self._way.same_bytes(step.new, step.old)

@@ -54,11 +54,12 @@ class Way(Protocol):
         """Whether both have the same content; None if that cannot be told without transferring it."""
 
     def adopt(self, new: Entry, old: Entry) -> None:
-        """Store the new entry's modification time with the old one, as both have the same content. Does nothing if that is
-        expensive."""
+        """Give the target's entry `old` the modification time of the source's entry `new`, as both have the same
+        content. Failures are ignored. Does nothing between buckets."""
 
     def move(self, entry: Entry, transfers: Transfers) -> None:
-        """Transfer the entry to the target."""
+        """Copy the entry to the target; the source keeps it. Raises Unmappable if something in a target folder is in
+        the way."""
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
         """Remove entries from the target. Returns the error of each, None if there was none."""
@@ -122,7 +123,7 @@ class Up:
         return _same_bytes(self._client, new, old)
 
     def adopt(self, new: Entry, old: Entry) -> None:
-        """Give an object, whose contents are equal, the file's time. The next run then need not compare the
+        """Copy the object onto itself with the file's time in its metadata. The next run then need not compare the
         contents."""
         assert isinstance(old.origin, ObjectInfo)
         here = self._place.bucket, old.origin.key
@@ -204,7 +205,8 @@ class Down:
         return errors
 
     def _remove(self, parts: list[str]) -> None:
-        """Remove a file, and each folder above it that is then empty and not marked."""
+        """Remove a file if it exists, and each folder above it that is then empty and has no folder object at the
+        source. The root folder stays."""
         with suppress(FileNotFoundError):
             self._tree.remove(parts)
         while len(parts) > 1 and not self._is_marked(parts := parts[:-1]):
@@ -249,6 +251,7 @@ class Across:
         return False
 
     def same_bytes(self, new: Entry, old: Entry) -> bool | None:
+        """Whether the ETags are equal. Equal contents with different ETags count as different."""
         assert isinstance(new.origin, ObjectInfo) and isinstance(old.origin, ObjectInfo)
         return new.origin.etag == old.origin.etag  # if the ETags differ, a copy is cheap enough
 

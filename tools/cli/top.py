@@ -75,11 +75,11 @@ async def _run(source: Source, readonly: bool, theme: str, plain: bool) -> None:
 
 @contextmanager
 def _ending(end: Callable[[], object]) -> Iterator[None]:
-    """End the screen like the key q on SIGTERM, SIGHUP or if the terminal is gone.
+    """Within the block, call `end` on SIGTERM, on SIGHUP or if the terminal is gone. `end` should quit like the key q.
 
-    Otherwise, a process ended by a signal would leave the terminal in a mode where mouse movements type characters, and one
-    that has lost its terminal would run on for ever. If the end takes longer than `LEAVE_S`, for example as the terminal
-    accepts no output, SIGALRM ends the process.
+    Otherwise, a process ended by a signal would leave the terminal in a mode where mouse movements type characters, and
+    one that has lost its terminal would run on for ever. If the end takes longer than `LEAVE_S`, for example as the
+    terminal accepts no output, SIGALRM ends the process.
     """
     loop = asyncio.get_running_loop()
     terminal = sys.__stdout__.fileno() if sys.__stdout__ is not None else 1

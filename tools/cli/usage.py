@@ -43,6 +43,7 @@ def usage(everybody: bool) -> None:
 
 
 def _used(row: Row) -> str:
-    """How much of the limit is used, for bytes or objects, whichever is nearer to its limit."""
+    """How much of the limit is used, for bytes or objects, whichever is nearer to its limit. "-" if there is no
+    limit."""
     share = UsageInfo.from_json(row["kind"], row, complete=True).used
     return "-" if share is None else f"{100 * share:.0f} %"

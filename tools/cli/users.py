@@ -199,7 +199,7 @@ def _set_state(names: Sequence[str], state: str) -> None:
 
 
 def _password(file: str | None, prompt: str) -> str:
-    """The password from a file, from the environment, or from a prompt."""
+    """The password from `file`, else from ATOLL_PASSWORD, else from a prompt. Raises UsageError if it cannot prompt."""
     import os
 
     if file is not None:

@@ -58,7 +58,7 @@ def _line(one: VersionInfo, with_key: bool) -> str:
 
 
 def _of_object(client: Client, bucket: str, key: str) -> list[VersionInfo]:
-    """All versions of one object. Raises NotFound if there are none."""
+    """All versions and delete markers of one object, newest first. Raises NotFound if there are none."""
     found = list(takewhile(lambda one: one.key == key, client.versions(bucket, key)))
     if not found:
         raise NotFound(
@@ -108,7 +108,8 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
 
 
 def _last(versions: Iterable[VersionInfo]) -> str | None:
-    """The newest version that is not a delete marker."""
+    """The id of the newest version that is not a delete marker; None if there is none. `versions` must be newest
+    first."""
     return next((one.version for one in versions if not one.marker), None)
 
 
@@ -125,10 +126,10 @@ def _restore_tree(client: Client, target: str, jobs: int) -> int:
 
 
 def _bring_back(client: Client, bucket: str, key: str, version: str) -> Stored:
-    """Restore a deleted object. Raises Conflict if a client has stored one under its key meanwhile.
+    """Restore a deleted object by copying `version` to its key. Raises Conflict if the first try finds the key in use.
 
-    If an answer is lost, check whether the object exists, and try again if not. The copy requires a free key, so at most
-    one try succeeds.
+    If an answer is lost, return the object that now has the key, even if another client stored it. If there is none,
+    try again; UnknownOutcome is raised after TRIES tries. The copy requires a free key, so at most one try succeeds.
     """
     for tries_left in reversed(range(TRIES)):
         try:
@@ -146,7 +147,8 @@ def _bring_back(client: Client, bucket: str, key: str, version: str) -> Stored:
 
 
 def _deleted(versions: Iterable[VersionInfo]) -> Iterator[tuple[str, str]]:
-    """The deleted keys, each with its newest version that is not a delete marker."""
+    """The deleted keys, each with its newest version that is not a delete marker. Keys with only markers are left out.
+    `versions` must be ordered by key, then newest first."""
     key, deleted = None, False
     for one in versions:
         if one.key != key:

@@ -23,10 +23,11 @@ _WHOLE = ("state", "workers")
 
 
 def watch(settings: Settings, pace_s: float) -> None:
-    """Follow the cluster that the options name until an error ends it.
+    """Follow the cluster that the options name until an error ends it. `pace_s`: the shortest interval between two
+    lines about the same progress.
 
-    Raises the error with which the cluster refuses, such as Denied, BrokenPipeError if the reader of stdout is gone, and
-    KeyboardInterrupt.
+    Raises the error with which the cluster refuses, such as Denied, BrokenPipeError if the reader of stdout is gone,
+    and KeyboardInterrupt.
     """
     asyncio.run(_watch(settings, pace_s))
 
@@ -41,7 +42,8 @@ async def _watch(settings: Settings, pace_s: float) -> None:
 async def tell(
     events: AsyncIterator[Event], changes: Changes, form: Callable[[Change, datetime], Iterable[str]]
 ) -> None:
-    """Write changes in the given form until there are no more events or the reader of stdout is gone."""
+    """Apply each event to `changes`, and print the lines that `form` makes of each change, until the events end. Raises
+    BrokenPipeError if the reader of stdout is gone."""
     loop = asyncio.get_running_loop()
     async with aclosing(events) as following:  # type: ignore[type-var]
         coming: asyncio.Future[Event] | None = None
