@@ -51,8 +51,10 @@ class Copier:
         """Store the version as the current one of its key. A delete marker deletes the key. Returns the ETag of the new
         version, "" after a deletion. Raises AtollError.
 
-        `replaces`: the ETag of the target's current version, "" if there is none. If a client has changed the key since,
-        nothing is stored, and the error's code is one of `CHANGED` in `taking`.
+        `replaces`: the ETag of the target's current version, "" if there is none. If a client has changed the key
+        since, nothing is stored, and the error's code is one of `CHANGED` in `taking`. A deletion with `replaces` "" is
+        unconditional. `progress` is called with each number of bytes read, and with a negative one if the copy starts
+        again.
         """
         into = {"Bucket": self._into, "Key": version.key}
         if version.marker:
@@ -87,6 +89,9 @@ class Copier:
 
         If the ETag would differ, store nothing and return "". Either the source computes ETags in its own way, or bytes
         were damaged. `any_etag`: store the object even then.
+
+        `first` is the source's response for part 1, and `body` its bytes. `into` (bucket and key), `described` (see
+        `_described`) and `condition` (IfMatch or IfNoneMatch) are arguments for the target. An error aborts the upload.
         """
         algorithm = _sum_in(first)
         if algorithm:
@@ -123,8 +128,11 @@ class Copier:
         return bool(metadata.get(ETAG) == etag)
 
     def is_same(self, source: Version, target: Version) -> bool:
-        """Whether the target's version has the same content and metadata as the source's, or both are delete markers.
-        Raises AtollError."""
+        """Whether the target's version is an up-to-date copy of the source's, or both are delete markers.
+
+        With equal sizes and ETags, it is enough that the target's is newer. Otherwise both stores are asked, and the
+        source's ETag, user metadata and content type must match. Tags and locks are not compared. Raises AtollError.
+        """
         if (source.marker, source.size) != (target.marker, target.size) or source.marker:
             return source.marker and target.marker
         if source.etag == target.etag and source.modified < target.modified:
@@ -139,7 +147,8 @@ class Copier:
         return same and kept == source.etag
 
     def is_taken_over(self, target: Version) -> bool:
-        """Whether the target's version was stored by an import. Raises AtollError."""
+        """Whether the target's version was stored by an import: it has the metadata entry ETAG. False for a delete
+        marker. Raises AtollError."""
         return (
             not target.marker
             and ETAG in self._target.ask("head_object", **_named(self._into, target))["Metadata"]
@@ -148,12 +157,14 @@ class Copier:
     # --- one body
 
     def _read(self, version: Version, part: int | None) -> Json:
-        """Request a version or one part of it from the source, provided that it still has the same ETag."""
+        """Request a version or one part of it from the source, provided that it still has the same ETag. `part` counts
+        from 1; None: the whole object. The response's body is not read yet."""
         asked = {"PartNumber": part} if part else {}
         return self._source.ask("get_object", **_named(self._bucket, version), **asked, IfMatch=version.etag)
 
     def _body(self, answer: Json, version: Version, progress: Progress) -> _Body:
-        """Read the body of a response. Raises Corrupt if it is too short, Unavailable if the connection breaks."""
+        """Read the body of a response into a `_Body`, which the caller must close. Raises Corrupt if its length is not
+        the announced one, Unavailable if boto3 fails while reading or the source was stopped."""
         body = _Body()
         try:
             for block in answer["Body"].iter_chunks(BLOCK):
@@ -173,8 +184,9 @@ class Copier:
         return body
 
     def _described(self, answer: Json, version: Version, body: _Body) -> Json:
-        """The headers, metadata, tags and lock for the request that stores the version. Raises Corrupt if the bytes do not
-        match an ETag that is their MD5."""
+        """The headers, metadata, tags and lock for the request that stores the version. Fetches the tags from the
+        source, and adds the entries ETAG and MTIME as `with_entry` does. Raises Corrupt if the bytes do not match an
+        ETag that is their MD5."""
         fields = {name: answer[name] for name in DESCRIBING if name in answer}
         metadata = dict(answer.get("Metadata") or {})
         if "PartsCount" not in answer and body.md5 != version.etag:

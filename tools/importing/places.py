@@ -54,7 +54,8 @@ class Place:
         ]
 
     def stop(self) -> None:
-        """Make calls in progress end soon, with Unavailable."""
+        """Make `ask` and `check` raise Unavailable until `go_on`, and end any back-off. A request that boto3 is already
+        handling is not aborted."""
         self._stopped.set()
 
     def go_on(self) -> None:
@@ -82,7 +83,8 @@ class Place:
             pause_s, left_s = pause_s * 2, left_s - max(pause_s, 1.0)
 
     def _ask(self, operation: str, arguments: Json) -> Json:
-        """Call the operation at the first address that answers. Raises AtollError, Unavailable if none answers."""
+        """Call the operation at the first address that answers. An address that does not answer is tried last from then
+        on. A `Body` is rewound for each address. Raises AtollError, Unavailable if none answers."""
         for client in self._clients:
             if "Body" in arguments:
                 arguments["Body"].seek(0)

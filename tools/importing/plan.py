@@ -46,7 +46,8 @@ def buckets_of(source: Place) -> list[str]:
 
 
 def need_another(source: Place, target: Place, buckets: Sequence[tuple[str, str, str]]) -> None:
-    """Raises Invalid if a bucket would be copied into itself, because source and target are the same store."""
+    """Raises Invalid if a bucket would be copied into itself, because source and target are the same store. `buckets`:
+    (name, into, prefix) of each. The stores count as the same if `_owner` gives the same id for both."""
     if any(name == into for name, into, _ in buckets) and _owner(source) == _owner(target) != "":
         raise Invalid(
             "--from is the address of this cluster itself; name another store, or another bucket as INTO"
@@ -54,8 +55,8 @@ def need_another(source: Place, target: Place, buckets: Sequence[tuple[str, str,
 
 
 def _owner(place: Place) -> str:
-    """The id of the account that owns the buckets; "" if the store does not tell. Two addresses with the same id belong to
-    the same store."""
+    """The id of the account that owns the buckets; "" if the store does not tell. Two addresses with the same id are
+    assumed to belong to the same store."""
     try:
         return str(place.ask("list_buckets").get("Owner", {}).get("ID", ""))
     except AtollError:
@@ -82,8 +83,8 @@ def _planned(source: Place, target: Place, bucket: tuple[str, str, str]) -> Plan
 
 
 def is_there(target: Place, bucket: str) -> bool:
-    """Whether the target has this bucket. Raises AtollError if the name is not allowed or the bucket belongs to another
-    user."""
+    """Whether the target has this bucket. Raises AtollError for any other answer than "not found", for example if the
+    name is not allowed or the bucket belongs to another user."""
     try:
         target.ask("get_bucket_location", Bucket=bucket)  # an error of HEAD has no message
     except NotFound:

@@ -39,9 +39,11 @@ class Prepared(NamedTuple):
 
 
 def prepare(source: Place, target: Place, bucket: str, into: str, *, versions: bool | None) -> Prepared:
-    """Create the target bucket if it is missing, with versioning and object lock as the source has them.
+    """Create the target bucket `into` if it is missing, and return what can be copied into it.
 
-    `versions` None: copy old versions if the source has ever kept them. Raises AtollError.
+    `versions`: whether to copy old versions; None: if the source has ever kept them. If they are to be copied, a new
+    bucket gets object lock if the source has it, and a new or empty unversioned bucket gets versioning. Raises
+    AtollError.
     """
     kept = _asked(source, "get_bucket_versioning", bucket).get("Status")
     versions = bool(kept) if versions is None else versions
@@ -97,7 +99,8 @@ def take_settings(source: Place, target: Place, bucket: str, into: str) -> list[
 
 
 def _granted(source: Place, bucket: str) -> list[str]:
-    """The grants in the bucket's ACL to others than its owner, for the report: ACLs are not copied."""
+    """The grants in the bucket's ACL to others than its owner, for the report: ACLs are not copied. If the ACL cannot
+    be read, the only entry is that error."""
     try:
         acl = _asked(source, "get_bucket_acl", bucket)
     except AtollError as error:
@@ -111,12 +114,13 @@ def _granted(source: Place, bucket: str) -> list[str]:
 
 
 def _grantee(grantee: Json) -> str:
-    """A user's id, or the name of a group such as AllUsers."""
+    """A user's id or e-mail address, or the name of a group such as AllUsers."""
     return str(grantee.get("ID") or grantee.get("EmailAddress") or grantee.get("URI", "").rpartition("/")[2])
 
 
 def _asked(source: Place, operation: str, bucket: str) -> Json:
-    """The source's response; {} if it has no such setting or does not support the operation. Raises AtollError."""
+    """Read a bucket's setting with `operation`; `source` may be either store. Returns {} if the bucket has no such
+    setting or the store does not support the operation. Raises AtollError, also if the bucket is missing."""
     try:
         answer: Json = source.ask(operation, Bucket=bucket)
     except AtollError as error:

@@ -60,8 +60,9 @@ class Taking:
         self._seen: IO[str] | None = None
 
     def run(self, transfers: Transfers, tally: Tally, *, counted: bool = False) -> bool:
-        """Run one pass. Returns False if it gave up because a store has stopped answering. `counted`: `transfers` already
-        expects all current objects of the bucket, so unchanged ones are subtracted."""
+        """Run one pass. Returns False if it gave up because a store has stopped answering. `counted`: `transfers`
+        already expects all current objects of the bucket, so unchanged ones are subtracted. Errors of single keys go to
+        `tally`. Raises AtollError if a listing fails."""
 
         def same(at_source: list[Version]) -> None:
             transfers.unchanged()
@@ -97,7 +98,12 @@ class Taking:
             self._seen.close()
 
     def _tasks(self, same: Callable[[list[Version]], None]) -> Iterator[Task]:
-        """The keys that may differ. For every other key, call `same` with the source's versions."""
+        """Yield the keys that may differ, and those that the source has deleted since the last pass. Other keys that
+        only the target has are ignored.
+
+        Calls `same` with the source's versions of each key that needs no copy. That includes a key that was deleted at
+        the target and is unchanged at the source. Once exhausted, it replaces `_seen` with the keys of this pass.
+        """
         name, into, prefix, versions, _ = self._bucket
         source = histories(self._source, name, prefix, versions=versions)
         target = histories(self._target, into, prefix, versions=versions)
@@ -122,8 +128,8 @@ class Taking:
         self._seen = seen
 
     def _bring(self, task: Task, progress: Callable[[int], None]) -> int:
-        """Copy what the target lacks of a key, starting again if the key changes meanwhile. Returns how many versions were
-        copied. Raises AtollError."""
+        """Run `_copy` and return its result. If the key changes meanwhile, list it again and retry, up to TRIES tries
+        in all. Raises AtollError."""
         for _ in range(TRIES - 1):
             try:
                 return self._copy(task, progress)
@@ -143,8 +149,9 @@ class Taking:
         return task._replace(source=sides[0], target=sides[1])
 
     def _copy(self, task: Task, progress: Callable[[int], None]) -> int:
-        """Copy the versions that the target lacks, or delete what the source has deleted. Returns the number of versions
-        copied. Raises AtollError, with a code of CHANGED if the key has changed meanwhile."""
+        """Copy the versions that the target lacks, or delete the key if the source has deleted it and the target still
+        has the imported copy. Returns the number of versions copied; a deletion counts as 1. Raises AtollError, with a
+        code of CHANGED if the key has changed meanwhile."""
         at_source, at_target = task.source, task.target
         if not at_source:
             if (
@@ -167,8 +174,9 @@ class Taking:
     def _missing(
         self, at_source: list[Version], at_target: list[Version], known: str | None
     ) -> list[Version]:
-        """The source's versions that are newer than the target's. Old versions that the source has removed since they were
-        copied do not matter. Raises Conflict if a client has stored the target's current version."""
+        """The source's versions after the last one that the target has, oldest first like both arguments. Old versions
+        that the source has removed since they were copied do not matter. `known`: see `Task.known`. Raises Conflict if
+        versions are missing and a client has stored the target's current version."""
         same, is_same = 0, True
         for version in at_target:
             is_same = same < len(at_source) and self._copier.is_same(at_source[same], version)
@@ -182,8 +190,9 @@ class Taking:
         return missing
 
     def _is_of_client(self, at_target: Version, at_source: Version, known: str | None) -> bool:
-        """Whether a client has stored the target's version: it is newer than the source's, or no import stored it. Compares
-        whole seconds, as some stores give no more."""
+        """Whether a client has stored the target's version: it is newer than the source's, or no import stored it.
+        Compares whole seconds, as some stores give no more. Always False if its ETag is `known`, that of the source in
+        the last pass."""
         if at_target.etag == known:
             return False
         newer = at_target.modified.replace(microsecond=0) > at_source.modified
@@ -191,7 +200,8 @@ class Taking:
 
 
 def _plainly_same(at_source: list[Version], at_target: list[Version]) -> bool:
-    """Whether the listings alone show that both sides have the same versions."""
+    """Whether the listings alone show that both sides have the same versions: ETags, sizes and delete markers match,
+    and each version at the target is newer than its original."""
     return len(at_source) == len(at_target) and all(
         (one.etag, one.size, one.marker) == (other.etag, other.size, other.marker)
         and one.modified < other.modified
