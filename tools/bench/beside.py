@@ -36,7 +36,8 @@ class Beside:
 async def measure(
     names: Sequence[str], target: Target, bucket: str, plan: Plan, progress: Progress
 ) -> list[Beside]:
-    """Compare these operations in `plan.rounds` turns each, after one turn to warm up. Raises BenchError."""
+    """Compare the workloads `names`, which must be among `workloads.COMPARED`, in `plan.rounds` turns each, after one
+    turn to warm up. Raises BenchError."""
     found = []
     async with bare_server() as bare:
         runner = Runner(target, Bodies(bucket, target.chunk_bytes), plan, progress)

@@ -24,7 +24,7 @@ CONNECT_S = 5.0
 
 class LargeClient:
     """One connection to one peer, with one request at a time. An OSError closes the connection and is raised; the next
-    request opens a new one."""
+    request opens a new one. `deadline_s` limits each wait of the socket, not a whole request."""
 
     def __init__(self, endpoint: Endpoint, heads: Heads, bodies: Bodies, deadline_s: float) -> None:
         self._endpoint = endpoint
@@ -94,8 +94,9 @@ class LargeClient:
         return self._socket
 
     def _head(self, link: socket.socket) -> tuple[int, int, int]:
-        """Read the response's head. Returns the status, the Content-Length, and how many bytes of the body were read with
-        it; those are at the beginning of the buffer."""
+        """Read the response's head. Returns the status, the Content-Length, and how many bytes of the body were read
+        with it; those are at the beginning of the buffer. Raises ConnectionError if the peer closes first, or if the
+        head is too long, is not HTTP or has no length."""
         got = b""
         while (end := got.find(b"\r\n\r\n")) < 0:
             data = link.recv(MAX_HEAD_BYTES)
@@ -123,7 +124,8 @@ class LargeClient:
             left -= got
 
     def _compare(self, link: socket.socket, name: str, size: int, have: int) -> str:
-        """Read the rest of the body and compare it. `have`: bytes of it that are in the buffer already."""
+        """Read the rest of the body. Returns "" if it is the object's body, otherwise "wrong bytes". `have`: bytes of
+        it that are in the buffer already. Raises ConnectionError if the peer closes first."""
         body = memoryview(bytearray(size))
         body[:have] = self._buffer[:have]
         while have < size:
@@ -146,8 +148,12 @@ class LargeLoad:
         self._stopped = threading.Event()
 
     def run(self, act: Act, names: Sequence[Sequence[str]], size: int) -> Round:
-        """Call `act` for every name: client i takes `names[i]`. All start together; the measured time ends with the last
-        response."""
+        """Call `act` for every name: client i takes `names[i]`. All start together; the measured time ends with the
+        last response.
+
+        `act` returns "" or what went wrong. Each success counts as `size` bytes moved. An OSError is counted, not
+        raised.
+        """
         start = threading.Barrier(len(self._clients) + 1)
         with ThreadPoolExecutor(len(self._clients), "bench-large") as pool:
             works = [
@@ -164,6 +170,7 @@ class LargeLoad:
         return total
 
     def stop(self) -> None:
+        """Close all connections, which fails the requests in progress. The remaining names are skipped."""
         self._stopped.set()
         for client in self._clients:
             client.close()
@@ -171,7 +178,8 @@ class LargeLoad:
     def _one(
         self, client: LargeClient, act: Act, names: Sequence[str], size: int, start: threading.Barrier
     ) -> Round:
-        """Call `act` for one client's names, and count latencies and errors."""
+        """Wait at the barrier `start`, then call `act` for one client's names. Returns its latencies, bytes and
+        errors."""
         mine = Round()
         start.wait()
         for name in names:

@@ -23,7 +23,8 @@ class Bodies:
         self._block = memoryview(random.Random(seed).randbytes(self.piece))
 
     def stamp(self, name: str, number: int) -> bytes:
-        """The `STAMP` bytes at the beginning of this piece of this object; no other piece begins with them."""
+        """The `STAMP` bytes at the beginning of piece `number` of the object `name`. They are unique as long as the
+        seed, the number and the name fit into them."""
         return f"{self._seed} {number} {name}".encode()[:STAMP].ljust(STAMP, b".")
 
     def small(self, name: str, size: int) -> bytes:

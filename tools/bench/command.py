@@ -127,7 +127,8 @@ def bench(
 
 def run_and_print(options: Options) -> None:
     """Run the bench and print the report. Ctrl-C and SIGTERM stop the temporary cluster, delete the bucket and raise
-    KeyboardInterrupt."""
+    KeyboardInterrupt. Raises NoPeerAnswers if no peer gives the cluster's state, ClickException if the bench fails in
+    another way."""
     import asyncio
     import signal
 

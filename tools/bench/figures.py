@@ -20,7 +20,8 @@ Results = Mapping[str, Result]
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """One row of the table. `higher`: whether higher values are better. `at_least` and `aim` are None if no bound is set.
+    """One row of the table. `higher`: whether higher values are better. `at_least` is the required value, a maximum if
+    lower is better. `aim` is the goal. Each is None if it is not set.
 
     `floor` names the measurement of the bare machine (floor.py) that the figure is compared with, in the same unit.
     """
@@ -35,7 +36,7 @@ class Figure:
 
 
 def of(workload: str, figure: str) -> Callable[[Results], float | None]:
-    """A function that takes one number from one workload's result; None if it was not measured."""
+    """A function that returns the field `figure` of this workload's `Result`, or None if it was not measured."""
 
     def measure(results: Results) -> float | None:
         result = results.get(workload)
@@ -45,7 +46,8 @@ def of(workload: str, figure: str) -> Callable[[Results], float | None]:
 
 
 def times_slower(faster: str, slower: str) -> Callable[[Results], float | None]:
-    """A function that computes how many times more CPU an operation of `slower` uses than one of `faster`."""
+    """A function that computes how many times more CPU an operation of `slower` uses than one of `faster`. It returns
+    None unless both were measured."""
 
     def measure(results: Results) -> float | None:
         a, b = of(faster, "ops_per_cpu_s")(results), of(slower, "ops_per_cpu_s")(results)
@@ -95,7 +97,8 @@ FIGURES: tuple[Figure, ...] = (
 
 
 def judge(figure: Figure, value: float | None) -> str:
-    """ "aim", "enough", "below", "reported" (no bound is set) or "missing" (not measured)."""
+    """Rate a measured value: "aim" (it reaches `aim`), "enough" (it reaches `at_least`), "below" (it does not),
+    "reported" (`at_least` is not set) or "missing" (`value` is None)."""
     if value is None:
         return "missing"
 

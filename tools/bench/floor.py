@@ -43,7 +43,8 @@ class Floor:
 
 
 def group_commit(directory: Path, seconds: float) -> Floor:
-    """Commit rows of 4 KiB in groups of 64, with WAL and synchronous=FULL. Blocks. Deletes its files. Raises OSError."""
+    """Commit rows of 4 KiB in groups of 64, with WAL and synchronous=FULL, and return the rate. Blocks for `seconds`.
+    Deletes its files. Raises sqlite3.Error or OSError."""
     path = directory / "floor.db"
     body = os.urandom(ROW_BYTES)
     rows = 0
@@ -69,7 +70,8 @@ def group_commit(directory: Path, seconds: float) -> Floor:
 
 
 def segment_append(directory: Path, seconds: float) -> Floor:
-    """Append blocks of 4 MiB with O_DIRECT, with fdatasync after each. Blocks. Deletes its file. Raises OSError."""
+    """Write blocks of 4 MiB in sequence to a preallocated file of 1 GiB, with fdatasync after each, and return the
+    rate. Uses O_DIRECT if the file system allows it. Blocks for `seconds`. Deletes its file. Raises OSError."""
     path = directory / "floor.segment"
     flags, note = os.O_CREAT | os.O_RDWR, ""
     try:
@@ -124,7 +126,8 @@ async def bare_server() -> AsyncIterator[Target]:
 
 
 async def http_server(clients: int, seconds: float, deadline_s: float) -> list[Floor]:
-    """Measure put and get of 4 KiB against a bare aiohttp server. Raises BenchError."""
+    """Measure put and get of 4 KiB against a bare aiohttp server, each for `seconds`. A request may take `deadline_s`.
+    Raises BenchError."""
     async with bare_server() as target:
         return await _measure_http(target, clients, seconds, deadline_s)
 
@@ -160,8 +163,8 @@ async def _measure_http(target: Target, clients: int, seconds: float, deadline_s
 
 
 async def measure(directory: Path, clients: int, seconds: float, deadline_s: float) -> list[Floor]:
-    """Run all measurements, one after the other. Files are written to `directory`, which should be on the same disk as the
-    peers' data."""
+    """Run all measurements, one after the other, each for `seconds`. An HTTP request may take `deadline_s`. Files are
+    written to `directory`, which should be on the same disk as the peers' data."""
     disk = [
         await asyncio.to_thread(group_commit, directory, seconds),
         await asyncio.to_thread(segment_append, directory, seconds),

@@ -44,7 +44,7 @@ async def get_large(request: web.Request) -> web.Response:
 
 
 async def page(request: web.Request) -> web.Response:
-    """A page of 1,000 keys. Every page names a next one."""
+    """Answer every listing with the same 1,000 keys and a `next` marker, so that the listing never ends."""
     body = json.dumps({"objects": PAGE, "prefixes": [], "next": "list/000000999"})
     return web.Response(body=body.encode(), headers={"Content-Type": "application/json"})
 

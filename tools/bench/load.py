@@ -35,10 +35,13 @@ class Source(Protocol):
         """The parts of the next request, or None if there are no more."""
 
     def judge(self, status: int, length: int, body: bytes) -> str:
-        """ "" if the answer is right, otherwise what is wrong, in a word or two."""
+        """Return "" if the answer to the last request is right, otherwise what is wrong, in a word or two. A listing
+        also advances to its next page here. `length`: the answer's Content-Length. `body` is b"" unless `keep` is
+        set."""
 
     def weigh(self, length: int) -> tuple[int, int]:
-        """(bytes moved, units) of the request that `judge` has just accepted."""
+        """(bytes moved, keys listed or deleted) for the request that `judge` has just accepted. `length`: as for
+        `judge`."""
 
 
 class Client:
@@ -65,7 +68,8 @@ class Client:
                 connection.close()
 
     def sweep(self, now: float, deadline_s: float) -> None:
-        """Close the connection of a request that is older than the deadline."""
+        """If the request in progress is older than `deadline_s`, close its connection, which counts as an error. `now`
+        is a value of `time.perf_counter`."""
         if self._waiting is not None and now - self._asked_at > deadline_s:
             self._waiting.close("deadline")
 
@@ -86,8 +90,8 @@ class Client:
         connection.request(parts, keep=self._source.keep, head_only=self._source.head_only)
 
     async def _dial(self) -> None:
-        """Connect to the endpoint whose turn it is, then send the next request. After an error, try again in
-        REDIAL_S."""
+        """Connect to the endpoint whose turn it is, then send the next request. A failure is counted as an error, and
+        retried after REDIAL_S unless the time is up."""
         turn = self._turn
         try:
             connection = await connect(self._endpoints[turn], self._answered, self._lost, DIAL_S)
@@ -118,7 +122,8 @@ class Client:
         self._send()
 
     def _lost(self, reason: str) -> None:
-        """Forget a closed connection. It counts as an error only if a request was waiting on it."""
+        """Forget a closed connection. If a request was waiting on it, count an error and continue with the next
+        endpoint after REDIAL_S."""
         for index, connection in enumerate(self._connections):
             if connection is not None and connection.closing:
                 self._connections[index] = None
@@ -129,13 +134,14 @@ class Client:
                     self._again(REDIAL_S)
 
     def _again(self, delay_s: float) -> None:
-        """Go on after a pause, unless the time is up."""
+        """Send the next request after `delay_s`. If the round's time is up, end the client instead."""
         if not self._run.open:
             self._finish()
         else:
             asyncio.get_running_loop().call_later(delay_s, self._send)
 
     def _finish(self) -> None:
+        """Stop the client and report its end to the round. Idempotent."""
         if not self.done:
             self.stop()
             self._run.finished()
@@ -154,10 +160,11 @@ class Load:
     async def run(
         self, sources: Sequence[Source], spread: Sequence[Sequence[Endpoint]], seconds: float | None
     ) -> Round:
-        """Run the round. The requests of `sources[i]` go to the endpoints `spread[i]`. `seconds` None: until every source
-        is empty.
+        """Run the round. The requests of `sources[i]` go to the endpoints `spread[i]`. `seconds` None: until every
+        source is empty.
 
-        Every request that was sent is awaited, up to the deadline, and counted. The measured time includes the last answer.
+        Every request that was sent is awaited, up to the deadline, and counted. The measured time includes the last
+        answer. Python's garbage collector is off during the round.
         """
         clients = [Client(self, source, ends) for source, ends in zip(sources, spread, strict=True)]
         self._left = len(clients)
@@ -188,16 +195,19 @@ class Load:
         return total
 
     def spawn(self, work: Coroutine[None, None, None]) -> None:
+        """Run `work` as a task that is cancelled when the round ends."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def finished(self) -> None:
+        """Record that one client has ended. After the last one, `run` returns."""
         self._left -= 1
         if self._left == 0:
             self._ended.set()
 
     def _close(self) -> None:
+        """Mark the time as up: clients send no new requests. Those in progress are still awaited."""
         self.open = False
 
     async def _sweep(self, clients: Sequence[Client]) -> None:

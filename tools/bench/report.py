@@ -36,7 +36,7 @@ class Report:
     beside: list[Beside] = field(default_factory=list)
 
     def document(self) -> dict[str, Any]:
-        """The report as JSON. Names end in the unit of a time; MB are 10^6 bytes; null means not measured."""
+        """The report as JSON. Names of times end in their unit; MB are 10^6 bytes; null means not measured."""
         document: dict[str, Any] = {
             "cluster": self.cluster,
             "plan": self.plan,
@@ -115,7 +115,8 @@ def number(value: float | None) -> str:
 
 
 def _table(title: str, first: str, numbers: Sequence[str], *words: str) -> Table:
-    """An empty table with a first column, right-aligned columns for numbers, and columns for words."""
+    """An empty table. The headings are `first`, then `numbers` for right-aligned columns, then `words` for left-aligned
+    ones."""
     table = Table(title=title, title_justify="left", box=None, pad_edge=False, header_style="bold")
     table.add_column(first, no_wrap=True)
     for heading in numbers:

@@ -53,8 +53,11 @@ class Options:
 
 
 async def run(options: Options, access: Access | None, progress: Progress) -> Report:
-    """Measure, then delete what was stored. Raises BenchError, or tools.devlayout.DevError if the temporary cluster cannot
-    start."""
+    """Measure a temporary cluster if `options.start` is set, otherwise the cluster of `access`. With neither, no
+    workload runs. What was stored is deleted; `options.keep` leaves the bucket in an existing cluster.
+
+    Raises BenchError, or tools.devlayout.DevError if the temporary cluster cannot start.
+    """
     writes = options.floor or options.start
     with _directory(options.scratch) if writes else nullcontext(options.scratch) as directory:
         floors = await _floor(options, directory, progress) if options.floor else []
@@ -72,7 +75,11 @@ async def run(options: Options, access: Access | None, progress: Progress) -> Re
 
 
 async def _measure(options: Options, access: Access, progress: Progress, *, leave: bool) -> Report:
-    """Run all workloads in a new bucket. The bucket is deleted at the end unless `leave` is set."""
+    """Run all workloads in a new bucket. The bucket is deleted at the end unless `leave` is set.
+
+    If one of several workloads fails, its error becomes a note in the report, except with `options.beside`. Other
+    failures raise BenchError.
+    """
     bucket = f"bench-{secrets.token_hex(4)}"
     target = await find_target(
         access.endpoints, access.access_key, access.secret_key, bucket, pinned=access.pinned, tls=access.tls

@@ -60,15 +60,15 @@ class Screen:
         self._seen = b""
 
     def until(self, words: bytes) -> float:
-        """Wait for these words on the screen. Returns the seconds since the start. Raises ClickException after
-        DEADLINE_S."""
+        """Wait for these words on the screen. Returns the seconds since the start. Raises ClickException if the command
+        ends first, or DEADLINE_S after its start."""
         while words not in ESCAPES.sub(b"", self._seen):
             if time.monotonic() - self.began_s > DEADLINE_S or not self.read(0.5):
                 raise click.ClickException(f"top did not show {words.decode()!r}: {self._seen[-500:]!r}")
         return time.monotonic() - self.began_s
 
     def read(self, for_s: float) -> bool:
-        """Read output for at most `for_s` seconds. Returns False if the command has ended."""
+        """Wait at most `for_s` seconds for output, and read it once. Returns False if the command has ended."""
         if select.select([self._terminal], [], [], for_s)[0]:
             try:
                 self._seen = (self._seen + os.read(self._terminal, READ_BYTES))[-4 * READ_BYTES :]
@@ -91,6 +91,7 @@ class Screen:
         return used
 
     def end(self) -> None:
+        """Kill the command and wait for its exit."""
         os.kill(self.pid, signal.SIGKILL)
         os.close(self._terminal)
         os.waitpid(self.pid, 0)

@@ -96,6 +96,8 @@ class S3Heads(Heads):
 
 @lru_cache(20_000)
 def _read_head(heads: S3Heads, method: str, path: str, endpoint: Endpoint, _: float) -> bytes:
+    """The signed head of a request without a body, cached. The last argument numbers the period of REPEATED_S, so that
+    each period gets a new signature."""
     return heads.signed(method, path, "", endpoint)
 
 
@@ -249,7 +251,8 @@ class List(_Source):
         return ""
 
     def _whole(self, body: bytes) -> str:
-        """Parse a whole page: the last one of a listing, or every one with `verify`."""
+        """Parse a whole page and advance the listing. Returns "", or what is wrong: the page is malformed, its keys are
+        out of order (only with `verify`), or the listing ends with another number of keys than `total`."""
         try:
             page = json.loads(body)
             keys = [entry["key"] for entry in page["objects"]]

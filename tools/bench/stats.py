@@ -30,7 +30,8 @@ class Round:
         return len(self.latencies_s)
 
     def add(self, other: Round) -> None:
-        """Add what another client measured in the same round. The times of this round stay as they are."""
+        """Add what another client measured in the same round. The elapsed time and the CPU times of this round stay as
+        they are."""
         self.latencies_s.extend(other.latencies_s)
         self.moved_bytes += other.moved_bytes
         self.units += other.units
@@ -49,7 +50,8 @@ def percentile(values: Sequence[float], part: float) -> float | None:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """Medians over the rounds of one workload; None if not measured."""
+    """Medians over the rounds of one workload; None if not measured. `ops` and `errors` are totals. `ops_s`, `mb_s` and
+    `units_s` are rates per second."""
 
     name: str
     clients: int

@@ -28,7 +28,7 @@ class NobodyAnswersError(BenchError):
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """One peer: its addresses, and its pid if it runs on this machine."""
+    """One peer: its addresses, and its pid if it is reached at a loopback address."""
 
     name: str
     endpoint: Endpoint
@@ -47,19 +47,21 @@ class Target:
     version: str
 
     async def request(self, method: str, path: str, body: bytes = b"", at: int = 0) -> tuple[int, Any]:
-        """Send one request outside the measurement. Returns the status and the JSON body, None if there is none. Raises
-        BenchError."""
+        """Send one request outside the measurement, to endpoint number `at` of `under_load`, modulo their count.
+        Returns the status and the JSON body, None if the body is not JSON. Raises BenchError only if there is no
+        answer."""
         endpoint = self.under_load[at % len(self.under_load)]
         return await _json(self.heads, endpoint, method, path, body)
 
     async def make_bucket(self) -> None:
+        """Create the bench's bucket. Raises BenchError."""
         status, answer = await self.request("PUT", self.heads.base)
         if status not in (200, 201):
             raise BenchError(f"cannot create the bucket {self.heads.bucket}: {_reason(status, answer)}")
 
     async def remove_bucket(self, clients: int, deadline_s: float) -> int:
-        """Delete every object of the bucket, then the bucket. A request may take `deadline_s`. Returns how many objects
-        were deleted. Raises BenchError."""
+        """Delete every object of the bucket, `clients` at a time, then the bucket. A missing bucket is no error. A
+        request may take `deadline_s`. Returns how many objects were deleted. Raises BenchError."""
         total = 0
         while True:
             status, page = await self.request("GET", f"{self.heads.base}/objects?limit=1000", at=total)
@@ -107,7 +109,8 @@ class Target:
         return None if any(one is None for one in used) else sum(one for one in used if one is not None)
 
     async def _cpu_of(self, peer: Peer) -> float | None:
-        """The CPU seconds of one peer: as it reports them, otherwise by its pid. None if both fail."""
+        """The CPU seconds that one peer has used. If its answer lacks them, they are read from /proc by its pid. None
+        if the peer does not answer, or if neither source has them."""
         try:
             status, node = await _json(self.heads, peer.endpoint, "GET", "/v1/cluster/nodes/self")
         except BenchError:
@@ -198,6 +201,7 @@ async def _json(
 
 
 def _endpoint(url: str, tls: ssl.SSLContext | None) -> Endpoint:
+    """Like `Endpoint.of`, but raises BenchError."""
     try:
         return Endpoint.of(url, tls)
     except ValueError as error:
@@ -205,7 +209,8 @@ def _endpoint(url: str, tls: ssl.SSLContext | None) -> Endpoint:
 
 
 def _pid(node: Any, endpoint: Endpoint) -> int | None:
-    """The peer's pid if it runs on this machine. The pid of a peer elsewhere would be that of some other process here."""
+    """The pid in a peer's JSON `node` if `endpoint` is 127.0.0.1, ::1 or localhost; otherwise None. The pid of a peer
+    elsewhere would be that of some other process here."""
     process = node.get("process") if isinstance(node, dict) else None
     if endpoint.host not in ("127.0.0.1", "::1", "localhost") or not isinstance(process, dict):
         return None

@@ -78,8 +78,8 @@ class Connection(asyncio.Protocol):
             self._lost(str(error) if error else "closed by the peer")
 
     def request(self, parts: Sequence[Part], *, keep: bool = False, head_only: bool = False) -> None:
-        """Send one request. The previous one must have been answered. `head_only`: the request is a HEAD, so the answer has
-        no body."""
+        """Send one request. The previous one must have been answered. `keep`: pass the answer's body to `answered`
+        instead of dropping it. `head_only`: the request is a HEAD, so the answer has no body."""
         assert not self.busy
         self.busy, self._keep, self._head_only = True, keep, head_only
         if self._transport is None:
@@ -123,7 +123,9 @@ class Connection(asyncio.Protocol):
         self._take_head(data, end)
 
     def _take_head(self, data: bytes, end: int) -> None:
-        """Read the head of an answer, and what has come of its body. `end`: where the head ends in `data`."""
+        """Read the head of an answer, and what has come of its body. `end`: where the head ends in `data`. Calls
+        `answered` if the answer is complete. Closes the connection if the answer is unexpected, is not HTTP or is too
+        long."""
         if not self.busy:
             self.close("an answer to no request")
             return
@@ -155,7 +157,8 @@ class Connection(asyncio.Protocol):
             self.close("more bytes than the answer's Content-Length")
 
     def _no_length(self, head: bytes, rest: bytes) -> None:
-        """Handle an answer without Content-Length: it has no body, or a chunked one."""
+        """Handle an answer without Content-Length: it has no body, or a chunked one. Any other answer closes the
+        connection. `rest`: the bytes received after the head."""
         self._length = 0
         if self._head_only or self._status in (204, 304):
             self._finish()
@@ -166,6 +169,8 @@ class Connection(asyncio.Protocol):
             self.close("an answer without a length")
 
     def _take_chunks(self, data: bytes) -> None:
+        """Add bytes of a chunked body. Calls `answered` once it is complete; closes the connection if it is
+        malformed."""
         assert self._chunks is not None
         try:
             done = self._chunks.feed(data)
@@ -180,6 +185,7 @@ class Connection(asyncio.Protocol):
             self._finish()
 
     def _finish(self) -> None:
+        """Free the connection for the next request, then pass the complete answer to `answered`."""
         body = b"".join(self._body) if self._keep else b""
         self._body.clear()
         self.busy = False

@@ -119,7 +119,8 @@ class Runner:
         return rounds
 
     async def turn(self, workload: Workload) -> Round:
-        """Run a single round, for workloads that are measured in turns. Prepares the workload first if needed."""
+        """Run a single round, for workloads that are measured in turns. Prepares the workload first if needed. With
+        large objects, each client transfers one, however long that takes."""
         await self._prepare(workload)
         if workload.large:
             return await self._large_round(workload, self.clients_of(workload), 1)
@@ -141,7 +142,7 @@ class Runner:
         return rounds
 
     async def _round(self, workload: Workload, seconds: float) -> Round:
-        """Run one round for so many seconds, with the CPU time that the peers used."""
+        """Run one round for `seconds`. The result includes the CPU time that the peers used."""
         clients, target = self.clients_of(workload), self._target(workload)
         sources = self._sources(workload, clients, target.heads)
         before = await self.target.cpu_s()
@@ -196,7 +197,9 @@ class Runner:
         return rounds
 
     async def _large_round(self, workload: Workload, clients: int, each: int) -> Round:
-        """Each client transfers `each` objects, so all end at about the same time."""
+        """Run one round in which every client transfers `each` objects, so all end at about the same time. A cold round
+        ignores `each`: it drops the peers' files from the page cache, then divides the stored objects among the
+        clients."""
         size, verify, target = workload.size, self.plan.verify, self._target(workload)
         if workload.kind == "put":
             names = [[name for name, _ in zip(self._fresh(workload.name), range(each), strict=False)]
@@ -282,8 +285,8 @@ def forget_files(pids: Iterator[int | None] | Sequence[int | None]) -> int:
 
 
 def _open_files(pid: int | None) -> list[str]:
-    """The regular files that a process has open, and all segment files in their directories: the peer may open those only
-    while it reads."""
+    """The regular files that a process has open. If one is in a `segments` directory, also all other files there, as
+    the peer may open those only while it reads. [] if `pid` is None or the process cannot be inspected."""
     if pid is None:
         return []
     found: set[str] = set()
