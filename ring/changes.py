@@ -32,8 +32,9 @@ class ChangeRefused(ValueError):
 
 
 def joined(base: Epoch, member: Member) -> Epoch:
-    """Add a member, which gets its share of the partitions. Refused if its id is in the ring with another name or
-    address, or its name with another id."""
+    """Add a member, which gets its share of the partitions. If it is in the ring already, return `base`, even if its
+    zone or weight differs. Refused if its id is in the ring with another name or address, or its name with another
+    id."""
     known = base.member(member.id)
     if known is not None:
         if replace(known, state=ACTIVE, zone=member.zone, weight=member.weight) == member:
@@ -61,7 +62,8 @@ def replaced(base: Epoch, old_id: str, member: Member) -> Epoch:
 
 def returned(base: Epoch, old_id: str, member: Member) -> Epoch:
     """Put `member` in the place of `old_id`, with the weight, zone and state of `old_id`. For a peer that lost its
-    database and comes back under a new id."""
+    database and comes back under a new id. If `old_id` is no member, or `member` is one already, this is the same as
+    `replaced`."""
     old = base.member(old_id)
     if old is None or base.member(member.id) is not None:
         return replaced(base, old_id, member)
@@ -71,8 +73,10 @@ def returned(base: Epoch, old_id: str, member: Member) -> Epoch:
 def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same: bool) -> Epoch:
     """Repeat an aborted change, with `member` in the place of `old_id`, which died during it.
 
-    `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. With `same`, `member` is the
-    peer that was `old_id`, back under a new id, and keeps the weight, zone and state of `old_id`.
+    `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. With `same`, `member` is
+    the peer that was `old_id`, back under a new id, and keeps the weight, zone and state of `old_id`.
+
+    Return `base` if `old_id` is not a member of both epochs, or if `member` is in `base` already.
     """
     old = joint.member(old_id)
     if old is None or base.member(old_id) is None or base.member(member.id) is not None:
@@ -84,7 +88,9 @@ def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same:
 
 
 def drained(base: Epoch, member_id: str, *, leave: bool = False) -> Epoch:
-    """Take all partitions from a member. The member serves them until they have moved. With `leave`, it is then removed."""
+    """Take all partitions from a member, which serves them until they have moved. Its state becomes DRAINING, or with
+    `leave` LEAVING, which marks it for a later `removed`. Refused if it is no member, or if it is active and fewer
+    active members than replicas would be left."""
     member, state = _member(base, member_id), LEAVING if leave else DRAINING
     if member.state == state:
         return base
@@ -105,7 +111,8 @@ def undrained(base: Epoch, member_id: str) -> Epoch:
 
 
 def removed(base: Epoch, member_id: str) -> Epoch:
-    """Remove a member that is dead, or that holds no partition any more."""
+    """Remove a member; return `base` if it is none. The caller checks that it is dead or holds no partition any more.
+    Refused if it is active and fewer active members than replicas would be left."""
     if base.member(member_id) is None:
         return base
     member = _member(base, member_id)
@@ -132,7 +139,7 @@ def redone_without(base: Epoch, joint: Epoch, member_id: str) -> Epoch:
 
 
 def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: str | None = None) -> Epoch:
-    """Set another capacity (`Member.weight`, in bytes) or zone for a member."""
+    """Set another capacity (`Member.weight`, in bytes) or zone for a member. None keeps the present value."""
     member = _member(base, member_id)
     wanted = replace(
         member,
@@ -173,7 +180,8 @@ def upgraded(base: Epoch, level: int) -> Epoch:
 
 
 def rebalanced(base: Epoch) -> Epoch:
-    """Bring the table one step nearer to balance. Some changes take several steps (RING-5)."""
+    """Bring the table one step nearer to balance. Some changes take several steps (RING-5). Return `base` if no owner
+    would change. Unlike the other changes, this does not refuse a joint `base`."""
     wanted = _next(base, base.members)
     return base if same_owners(base.table, wanted.table) else wanted
 
@@ -271,7 +279,8 @@ def _refuse_too_few(base: Epoch, members: Sequence[Member], what: str) -> None:
 
 
 def _next(base: Epoch, members: Sequence[Member], replicas: int | None = None) -> Epoch:
-    """The final epoch after `base` with these members and the table that suits them."""
+    """The epoch after `base` with these members, and a table placed over the active ones. `replicas` None keeps the
+    present number. Raises ValueError if no member is active."""
     copies = base.replicas if replicas is None else replicas
     active = [member for member in members if member.state == ACTIVE]
     return replace(

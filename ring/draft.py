@@ -84,7 +84,8 @@ class Draft:
         )
 
     def add(self, partition: int, member: int) -> None:
-        """Add an owner to a partition that has too few."""
+        """Add an owner to a partition that has too few. Its replica is fresh, unless it is the member that was away;
+        then none is away any more (DRAFT-2)."""
         self.rows[partition].append(member)
         if self.away[partition] == member:
             self.away[partition] = None
@@ -101,7 +102,8 @@ class Draft:
         self.surplus[member] -= 1
 
     def exchange(self, partition: int, leaver: int, taker: int) -> None:
-        """Make `taker` an owner of the partition instead of `leaver`."""
+        """Make `taker` an owner of the partition instead of `leaver`. Unless the replica was fresh, `leaver` is then
+        away (DRAFT-2). The exchange must be `movable`; the bounds for zones are not checked."""
         assert self.movable(partition, leaver, taker) and taker not in self.rows[partition], (
             "DRAFT-1 and DRAFT-2"
         )
@@ -116,9 +118,9 @@ class Draft:
     def spread(self, partition: int) -> bool:
         """Move one replica so that the zones of a partition come closer to their bounds (SHARE-2).
 
-        The replica moves from a zone with too many to a zone with too few. The owner with the largest surplus gives it,
-        and the member with the smallest gets it. Return whether a replica was moved. Call it again until it returns
-        False.
+        The replica moves out of a zone with too many, or into a zone with too few, or both. The owner with the largest
+        surplus gives it, and the member with the smallest gets it. Return whether a replica was moved. Call it again
+        until it returns False.
         """
         goal, row = self.goal, self.rows[partition]
         counts = [0] * len(goal.low)

@@ -48,8 +48,8 @@ class Epoch:
     """One decided state of the ring. Raises ValueError if its parts contradict each other.
 
     `members` and `previous_members` are sorted by id. `members` has every owner in `table`. An owner in `previous` may
-    be missing there, as it may have left the ring, but is one of `previous_members`. `chunk_bytes` is the cluster's
-    chunk size.
+    be missing there, as it may have left the ring, but is one of `previous_members`, unless these are empty (not
+    known). `chunk_bytes` is the cluster's chunk size.
     """
 
     generation: int
@@ -112,12 +112,12 @@ class Epoch:
         return self.generation, self.number
 
     def member(self, member_id: str) -> Member | None:
-        """The member of that id, or None."""
+        """The member with this id; None if there is none. `previous_members` are not searched."""
         return next((member for member in self.members if member.id == member_id), None)
 
     @property
     def everybody(self) -> tuple[Member, ...]:
-        """All members that may hold data, by id: those of the epoch and, if it is joint, the previous ones."""
+        """All members that may hold data, sorted by id: those of the epoch and, if it is joint, the previous ones."""
         if self.previous is None:
             return self.members
         known = {member.id: member for member in (*self.previous_members, *self.members)}
@@ -155,6 +155,8 @@ class Epoch:
         return packed
 
     def _pack_previous(self) -> Any:
+        """The field `previous` of the encoding: [table, members], only the table if its members are not known, or None
+        in a final epoch."""
         if self.previous is None or not self.previous_members:
             return None if self.previous is None else self.previous.encode()
         return [self.previous.encode(), [_pack_member(member) for member in self.previous_members]]
@@ -237,6 +239,7 @@ def _pack_member(member: Member) -> tuple[Any, ...]:
 
 
 def _unpack_members(packed: Any) -> tuple[Member, ...]:
+    """Decode a list of members. Raises ValueError if it is malformed, or not strictly ascending by id."""
     if type(packed) is not list:
         raise ValueError("malformed epoch: the members must be a list")
     members = tuple(_unpack_member(member) for member in packed)
@@ -272,6 +275,7 @@ def _unpack(data: bytes) -> list[Any]:
 
 
 def _bytes(value: Any) -> bytes:
+    """Return `value` if it is bytes, else raise ValueError."""
     if type(value) is not bytes:
         raise ValueError(f"malformed epoch: bytes expected, not {type(value).__name__}")
     return value

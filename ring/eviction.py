@@ -38,6 +38,7 @@ PAUSE_S = 5.0
 least twice in this time."""
 
 TURN_S = 5.0
+"""Each living voter waits this much longer than the one before it until it proposes a removal (EVICT-6)."""
 
 
 class Sightings:
@@ -52,11 +53,15 @@ class Sightings:
         self._looked_s: float | None = None
         self._dead: dict[str, float] = {}  # member id -> since when, in seconds
         self.restarts = 0  # how often counting began again from zero
-        self.apart = False  # whether a ring had no living majority at the last look
+        self.apart = False  # whether the new or the old ring had no living majority at the last update
 
     def update(self, epoch: Epoch, alive: Callable[[str], bool], now_s: float) -> None:
         """Note which members are dead now. `alive(member)` must also be false for a member that this peer has never
-        heard of."""
+        heard of.
+
+        All times start again from zero if the last call was more than PAUSE_S ago, or if this call or the last one
+        found no living majority (EVICT-1).
+        """
         if epoch is not self._epoch:
             self._epoch = epoch
             self._others = tuple(one.id for one in epoch.everybody if one.id != self._me)
@@ -73,12 +78,12 @@ class Sightings:
         self._dead = {member: self._dead.get(member, now_s) for member in sorted(dead)}
 
     def answered(self, member: str) -> None:
-        """A member that seemed dead has answered: count its time from zero."""
+        """A member that seemed dead has answered: count its time again from the last `update`."""
         if self._looked_s is not None and member in self._dead:
             self._dead[member] = self._looked_s
 
     def dead_s(self) -> dict[str, float]:
-        """Member id -> for how many seconds it had been dead at the last look."""
+        """Member id -> for how many seconds it had been dead at the last `update`."""
         return {member: (self._looked_s or 0.0) - since_s for member, since_s in self._dead.items()}
 
 
@@ -115,7 +120,8 @@ def prospects(
 
 
 def obstacles(epoch: Epoch, dead: Collection[str]) -> dict[str, str]:
-    """Dead member -> what prevents its removal, however long it has been dead; "" if nothing does (EVICT-2 to EVICT-4)."""
+    """Dead member -> what prevents its removal, however long it has been dead; "" if nothing does (EVICT-2 to EVICT-4).
+    Ids that the epoch does not know are left out."""
     known = [member for member in epoch.everybody if member.id in dead]
     if not known:
         return {}
@@ -133,7 +139,8 @@ def turn_s(epoch: Epoch, me: str, dead: Collection[str]) -> float | None:
 
 
 def waits_for(joint: Epoch, member_id: str) -> bool:
-    """Whether a change cannot complete without this member, as it is a new owner of a partition whose owners change."""
+    """Whether a change cannot complete without this member: in the new table it owns a partition whose owners change.
+    False for a final epoch."""
     return member_id in _awaited(joint)
 
 
@@ -162,7 +169,8 @@ def duration_text(seconds: float) -> str:
 
 
 def _awaited(epoch: Epoch) -> frozenset[str]:
-    """The new owners of partitions whose owners change."""
+    """All owners, in the new table, of the partitions whose owners change, including owners that stay. Empty for a
+    final epoch."""
     if epoch.previous is None:
         return frozenset()
     changing = differing(epoch.previous, epoch.table)
@@ -170,7 +178,8 @@ def _awaited(epoch: Epoch) -> frozenset[str]:
 
 
 def _obstacle(epoch: Epoch, member: Member, awaited: Collection[str], for_all: str) -> str:
-    """What prevents the removal of one member. `for_all` is what prevents the removal of every member."""
+    """What prevents the removal of one member; "" if nothing does. `awaited` is the result of `_awaited`. `for_all` is
+    the obstacle under EVICT-3, or ""; it does not apply to a member that is only joining."""
     if epoch.previous is not None:
         if member.id not in awaited:
             return "the ring is being changed; that must end first"
@@ -183,7 +192,8 @@ def _obstacle(epoch: Epoch, member: Member, awaited: Collection[str], for_all: s
 
 
 def _too_few(members: Collection[Member], gone: str, replicas: int) -> str:
-    """Why too few members would be left without `gone`; "" if enough are left, or if `gone` owns nothing."""
+    """Why too few active members would be left without `gone`; "" if enough are left, or if `gone` is draining or
+    leaving."""
     if any(one.id == gone and one.state != ACTIVE for one in members):
         return ""
     return too_few_for((one for one in members if one.id != gone), replicas)

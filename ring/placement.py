@@ -42,7 +42,8 @@ FEW_MEMBERS = 16
 
 
 def place(previous: Table | None, members: Sequence[Member], replicas: int, partition_power: int) -> Table:
-    """The balanced table for these members that is closest to `previous` (None: there is none yet).
+    """The next table for these members: as balanced as one step allows (RING-5), and close to `previous` (None: there
+    is none yet). Each member gets its share, whatever its `state`.
 
     Pure: it uses only integers, exact fractions and sorted ids. Raises ValueError if there are no members, if two have
     the same id, if `replicas` or `partition_power` is out of range, or if the previous table has another partition
@@ -100,7 +101,8 @@ class _Step:
                 draft.drop(partition, max(spare or row, key=lambda m: (crowded[m] > 0, draft.surplus[m], m)))
 
     def fill(self) -> None:
-        """Give each missing replica to the first member of the walk that is below its target and whose zone may take one."""
+        """Give each missing replica to the first member of the walk that is below its target and whose zone may take
+        one. If there is none, a member at or above its target gets it (`_burden`)."""
         hungry = {member for member, surplus in enumerate(self.draft.surplus) if surplus < 0}
         for partition, row in enumerate(self.draft.rows):
             if len(row) < self.width:
@@ -117,6 +119,7 @@ class _Step:
         reserved = sum(max(0, need - count) for need, count in zip(low, counts, strict=True))
 
         def take(member: int) -> None:
+            """Make the member an owner, and update `counts`, `reserved` and `hungry`."""
             nonlocal reserved
             zone = zone_of[member]
             reserved -= counts[zone] < low[zone]
@@ -126,6 +129,8 @@ class _Step:
                 hungry.discard(member)
 
         def welcome(member: int) -> bool:
+            """Whether the member may become an owner: it is none yet, its zone has room, and it takes no place that
+            another zone needs for its minimum."""
             zone = zone_of[member]
             if member in row or counts[zone] >= high[zone]:
                 return False
@@ -153,14 +158,15 @@ class _Step:
         return iter([index[member_id] for member_id in few])
 
     def respread(self) -> None:
-        """After zones came or went, bring the replicas of each partition back into the bounds for zones."""
+        """After zones came or went, bring the replicas of each partition back into the bounds for zones, as far as one
+        step allows (RING-5)."""
         for partition in range(len(self.draft.rows)):
             while self.draft.spread(partition):
                 pass
 
     def balance(self) -> None:
-        """Exchange owners until every member has its target. Exchanges that copy data are made only for members outside
-        their tolerance."""
+        """Exchange owners to bring the members towards their targets. Exchanges that copy data are made only for
+        members outside their tolerance."""
         self._give(free_only=True)
         while self._relay_free():
             pass
@@ -219,7 +225,8 @@ class _Step:
 
 
 def _survivors(previous: Table | None, index: dict[str, int], partitions: int) -> list[list[int]]:
-    """The owners in the previous table that are still members, for each partition, as indexes of the new members."""
+    """The owners in the previous table that are still members, for each partition, as indexes of the new members.
+    `index` maps their ids to these indexes. Without a previous table all rows are empty."""
     if previous is None:
         return [[] for _ in range(partitions)]
     return [
@@ -228,7 +235,8 @@ def _survivors(previous: Table | None, index: dict[str, int], partitions: int) -
 
 
 def _goal(members: tuple[Member, ...], held: Sequence[int], replicas: int, partitions: int) -> Goal:
-    """The goal of a step: whole targets, the tolerated range around each fair share, and the bounds for zones."""
+    """The goal of a step: whole targets, the tolerated range around each fair share, and the bounds for zones. `held`
+    is the number of partitions that each member owns now."""
     names = sorted({member.zone for member in members})
     number = {name: at for at, name in enumerate(names)}
     zone_of = tuple(number[member.zone] for member in members)

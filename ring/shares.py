@@ -117,6 +117,9 @@ def whole_targets(
 ) -> list[int]:
     """The number of partitions that each member should hold: its share rounded up or down, so that the sum is exact.
 
+    The sequences have one entry for each member, sorted by id: its fair share, the index of its zone, and the number of
+    partitions that it owns now.
+
     Zones are rounded first, then the members of each. Rounding up favours members that hold the additional partition
     already, so that rounding moves nothing; then the largest remainders, then the lowest ids.
     """
@@ -135,7 +138,8 @@ def whole_targets(
 
 def _rounded(exact: Sequence[Fraction], held: Sequence[int], total: int) -> list[int]:
     """Each number rounded up or down so that they add up to `total`. `total` must lie between the sums of all rounded
-    down and all rounded up."""
+    down and all rounded up. Numbers whose entry in `held` is above their floor are rounded up first, then those with
+    the largest remainders."""
     floors = [int(value) for value in exact]
     candidates = [at for at, value in enumerate(exact) if value != floors[at]]
     candidates.sort(key=lambda at: (held[at] <= floors[at], floors[at] - exact[at], at))

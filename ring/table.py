@@ -70,7 +70,7 @@ class Table:
 
     @property
     def all_owners(self) -> tuple[tuple[str, ...], ...]:
-        """The owners of every partition, by its number."""
+        """The owners of every partition, indexed by partition."""
         return self._owners
 
     def partitions_of(self, member_id: str) -> int:
