@@ -1,7 +1,7 @@
 """Local health: how far this member trusts its own view (Lifeguard, section IV-A).
 
 A member that is short of CPU time, or that receives nothing, misses answers and would accuse healthy members. So each
-member keeps a score, and a higher score lengthens its probe interval. The score rises when relays do not even answer
+member keeps a score, and a higher score gives each probe more time. The score rises when relays do not even answer
 with a Nack, when the member has to refute an accusation, and when its own process was paused. Each answered probe lowers
 it.
 """
@@ -23,5 +23,5 @@ class Awareness:
         self.score = max(0, min(self._most, self.score + points))
 
     def stretch(self, duration_s: float) -> float:
-        """The duration multiplied by 1 (healthy) to `most` + 1."""
+        """The duration multiplied by `score` + 1."""
         return duration_s * (self.score + 1)

@@ -13,7 +13,8 @@ _LOOK = 16
 
 
 class Broadcasts:
-    """Encoded messages, by the member that they are about. News about `own`, this member, always go first.
+    """Encoded messages, keyed by the member that they are about, at most `most` of them. News about `own`, this member,
+    always go first.
 
     Only a member's own answer ends an accusation against it, so that answer must not wait behind other news.
     """
@@ -78,7 +79,8 @@ class Broadcasts:
         return taken
 
     def _move_up(self, number: int, member: str, limit: int) -> None:
-        """Count a message as sent once more, and remove it after `limit` times."""
+        """Count the message about `member`, sent `number` times so far, as sent once more. Remove it after `limit`
+        times."""
         message = self._tiers[number].pop(member)
         number += 1
         if number >= limit:

@@ -90,6 +90,7 @@ def encode(message: Message) -> bytes:
 
 
 def _fields(message: Message) -> tuple[Any, ...]:
+    """The array that encodes a message: its kind, then its fields."""
     if type(message) is Claim:
         member, accuser = bytes.fromhex(message.member), bytes.fromhex(message.accuser)
         return _CLAIM, message.state, member, message.boot, message.incarnation, accuser

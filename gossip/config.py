@@ -36,7 +36,7 @@ class Config:
     # among 1,000 members, reminders and telling the accused first divide false deaths by sixteen (tools/gossip_sim.py).
     reminders: int = 3
 
-    # The highest score of `awareness`, for the worst local health: at 7 this member probes every 8 s.
+    # The highest score of `awareness`, for the worst local health: at 7 an unanswered probe fails after 8 s.
     awareness_max: int = 7
 
     # News go to three random members five times a second. Each member sends each message 4 * ceil(log10(n + 1)) times.
@@ -85,7 +85,8 @@ class Config:
         return self.suspicion_s(members)[0] / (self.reminders + 1)
 
     def confirmations_wanted(self, members: int) -> int:
-        """How many accusers besides the first shorten the time to refute; 0 if the cluster is too small to have so many."""
+        """How many accusers besides the first shorten the time to refute; 0 if the cluster is too small to have so
+        many. With 0 the shortest time applies from the start."""
         return self.confirmations if members - 2 >= self.confirmations else 0
 
     def retransmits(self, members: int) -> int:

@@ -49,7 +49,8 @@ class Content(NamedTuple):
 def encode_state(
     cluster_id: str, sender: str, kind: int, entries: Iterable[tuple[bytes, int, int, int]]
 ) -> bytes:
-    """Encode a membership. The entries are (encoded record, boot, incarnation, state)."""
+    """Encode a membership; `kind` is STATE or STATE_REPLY. The entries are (encoded record, boot, incarnation,
+    state)."""
     return bytes(msgpack.packb((_FORMAT, cluster_id, bytes.fromhex(sender), kind, list(entries))))
 
 

@@ -77,10 +77,10 @@ class Host(Protocol):
         """Probe a member over TCP. If it answers, `acknowledged_by_tcp` is called with the sequence."""
 
     def merge(self, sender: str, entries: list[Entry]) -> None:
-        """Adopt each belief of another member that overrules this member's own."""
+        """Adopt each belief of `sender` that overrules this member's own; `Swim.merge` names the exceptions."""
 
     def own_entry(self) -> tuple[bytes, int, int, int]:
-        """This member, as an entry of an exchange."""
+        """This member, as an entry of an exchange: (encoded record, boot, incarnation, state)."""
 
     def acknowledged_by_tcp(self, sequence: int, member: str) -> None:
         """A member answered `probe_by_tcp`."""

@@ -42,7 +42,8 @@ class Keyring:
         self.replace(keys)
 
     def replace(self, keys: Sequence[bytes]) -> None:
-        """Use these keys from now on. Datagrams sealed with any other key then raise Stranger."""
+        """Use these keys, and a new salt, from now on. `open` then raises Stranger for datagrams sealed with any other
+        key. Raises ValueError if there are no keys, or if one does not have 32 bytes."""
         if not keys or any(len(key) != KEY_BYTES for key in keys):
             raise ValueError(f"a keyring needs one or more keys of {KEY_BYTES} bytes")
         self._keys = tuple(keys)

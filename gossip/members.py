@@ -36,7 +36,7 @@ class Member:
         self.belief: Belief = (record.boot, record.incarnation, ALIVE)
         self.suspicion: Suspicion | None = None
         self.heard_at = now  # when it last sent a datagram or an exchange
-        self.index = -1
+        self.index = -1  # its position in the roster that lists it
         self.due = inf  # when `Swim._on_due` acts on it next
         self.timer: Timer | None = None  # armed for `due` or earlier
 
@@ -79,8 +79,8 @@ class Members:
         return len(self.living) + 1
 
     def add(self, record: Record, raw: bytes, now: float) -> Member | None:
-        """Add a new member, as alive. If there is no room, a member that is dead or has left is forgotten for it. None
-        if there is none."""
+        """Add a new member, as alive, and return it. `raw` is the encoded record. At `max_members`, a member that is
+        dead or has left is forgotten for it; if there is none, count the refusal and return None."""
         if len(self.known) >= self._most:
             leaver = self.gone.pick() or self.recent.pick()
             if leaver is None:
@@ -93,7 +93,12 @@ class Members:
         return member
 
     def believe(self, member: Member, belief: Belief) -> bool:
-        """Adopt a belief, which must overrule the present one (GOSSIP-1). Return whether the member's state has changed."""
+        """Adopt a belief, which must overrule the present one (GOSSIP-1). Return whether the member's state has
+        changed.
+
+        This clears its `suspicion` and `due`. It moves to the roster `recent` when it stops living, and back to
+        `living` when it returns.
+        """
         assert belief > member.belief, "GOSSIP-1"
         before, state = member.belief[2], belief[2]
         if (before <= SUSPECT) != (state <= SUSPECT):

@@ -7,7 +7,7 @@ One probe, by the awake clock (`timers.py`):
     + probe_timeout       no answer: ask three others to ping it, and probe it over TCP
     + probe_interval      still no answer: accuse it
 
-The interval is longer while this member's own health is bad (`awareness`).
+The time until the accusation is longer while this member's own health is bad (`awareness`).
 
 Without TCP and at a loss of p per datagram, a probe of a healthy member fails with probability
 (1 - (1-p)^2) * (1 - (1-p)^4)^3, because a direct probe takes two datagrams, and one through a relay takes four.
@@ -63,7 +63,8 @@ class Prober:
         host.timers.at(host.timers.now + host.rng.random() * host.config.probe_interval_s, self._begin)
 
     def _begin(self, _: object) -> None:
-        """Begin the next probe. If no other member is living, try again after an interval."""
+        """Begin the next probe. If no other member is living, try again after an interval. Once this member is leaving,
+        probing ends."""
         host, now = self._host, self._host.timers.now
         self._probe = None
         if host.leaving:
@@ -85,7 +86,8 @@ class Prober:
         host.send(target.address, *parts)
 
     def _ask_others(self, _: object) -> None:
-        """The target has not answered in time: ask relays to ping it, and probe it over TCP."""
+        """The target has not answered in time: ask relays to ping it, probe it over TCP if `tcp_probe` is set, and set
+        the timer for `_fail`."""
         host, probe = self._host, self._probe
         assert probe is not None
         target = probe.target
@@ -107,7 +109,9 @@ class Prober:
         return max(0.0, probe.started + interval - self._host.timers.now)
 
     def _fail(self, _: object) -> None:
-        """The target has not answered at all: accuse it, and begin the next probe."""
+        """The target has not answered at all: accuse it, unless the belief about it has changed or it was forgotten.
+        Raise the awareness score by one for each relay that sent no Nack (by one if none was asked). Begin the next
+        probe."""
         host, probe = self._host, self._probe
         assert probe is not None
         host.stats.probes_failed += 1
@@ -119,7 +123,8 @@ class Prober:
         self._begin(None)
 
     def acknowledged(self, ack: Ack) -> None:
-        """`ack.member` has answered a ping. It belongs to this member's own probe, or to one that it relays."""
+        """Handle an Ack. The first for this member's own probe ends it, lowers the awareness score and schedules the
+        next probe. One for a relayed probe is forwarded to the member that asked. Any other is ignored."""
         host, probe = self._host, self._probe
         if probe is not None and ack.sequence == probe.sequence:
             if not probe.answered and ack.member == probe.target.id:
@@ -135,13 +140,15 @@ class Prober:
             host.send(relay.asker, encode(Ack(relay.sequence, ack.member)))
 
     def nacked(self, nack: Nack) -> None:
-        """A relay reports that it has no answer from the target yet."""
+        """Count a relay's Nack if it belongs to the current probe. `_fail` judges this member's own health by the
+        count."""
         probe = self._probe
         if probe is not None and nack.sequence == probe.sequence:
             probe.nacks = min(probe.nacks + 1, probe.relays_asked)
 
     def relay(self, request: PingRequest, asker: Address) -> None:
-        """Ping a member for another one, whose address is `asker`."""
+        """Ping a member for another one, whose address is `asker`. If `max_relays` such probes are running, the request
+        is counted and gets no answer."""
         host = self._host
         if len(self._relays) >= host.config.max_relays:
             host.stats.relays_refused += 1
@@ -154,8 +161,8 @@ class Prober:
         host.send((request.host, request.port), encode(Ping(sequence, request.target)))
 
     def _relay_waits(self, sequence: int) -> None:
-        """Send a Nack after most of the timeout. An interval later, forget the probe: the asker does not wait for it any
-        more."""
+        """The timer of a relayed probe fired. The first time, after most of the timeout, send a Nack. The second time,
+        an interval later, forget the probe: the asker no longer waits. Does nothing if the target has answered."""
         host, relay = self._host, self._relays.get(sequence)
         if relay is None:
             return

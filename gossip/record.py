@@ -74,10 +74,12 @@ class Record:
 
     @property
     def address(self) -> tuple[str, int]:
+        """(host, peer port)."""
         return self.host, self.peer_port
 
     @property
     def life(self) -> tuple[int, int]:
+        """(boot, incarnation), which orders the records of one member."""
         return self.boot, self.incarnation
 
 
@@ -137,10 +139,12 @@ def read_number(value: object, most: int) -> int:
 
 
 def _text(what: str, value: str, limit: int) -> None:
+    """Raise ValueError unless `value` is text of 1 to `limit` bytes. `what` names the field in the message."""
     if type(value) is not str or not 0 < len(value.encode()) <= limit:
         raise ValueError(f"{what} {value!r} is not 1 to {limit} bytes of UTF-8")
 
 
 def _number(what: str, value: int, most: int, least: int = 0) -> None:
+    """Raise ValueError unless `value` is an integer from `least` to `most`. `what` names the field in the message."""
     if type(value) is not int or not least <= value <= most:
         raise ValueError(f"{what} {value!r} is not a whole number from {least} to {most}")

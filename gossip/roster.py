@@ -58,7 +58,8 @@ class Roster(Generic[T]):
         item.index = -1
 
     def draw(self) -> T | None:
-        """The next item of this round, in random order; None if the roster is empty."""
+        """The next item of this round, in random order; None if the roster is empty. The item stays in the roster. When
+        all have been drawn, a new round begins."""
         if not self._items:
             return None
         if self._boundary >= len(self._items):
@@ -70,7 +71,7 @@ class Roster(Generic[T]):
         return self._items[self._boundary - 1]
 
     def pick(self) -> T | None:
-        """A random item; None if the roster is empty."""
+        """A random item, regardless of the round of `draw`; None if the roster is empty."""
         return self._items[int(self._rng.random() * len(self._items))] if self._items else None
 
     def sample(self, count: int, accept: Callable[[T], bool]) -> list[T]:

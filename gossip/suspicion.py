@@ -10,7 +10,11 @@ import math
 
 
 class Suspicion:
-    """An accusation that is not refuted yet. At `deadline` the member is declared dead (`Swim._on_due`)."""
+    """An accusation that is not refuted yet. At `deadline` the member is declared dead (`Swim._on_due`).
+
+    The deadline is `longest_s` after `started` at first, and `shortest_s` after it once `wanted` further accusers have
+    confirmed; with `wanted` 0, from the start. Times are awake seconds (`timers.py`).
+    """
 
     __slots__ = ("_longest_s", "_shortest_s", "_wanted", "accusers", "deadline", "started")
 

@@ -75,7 +75,8 @@ class Swim:
     # Events
 
     def receive(self, clock: float, packet: Packet, source: Address) -> None:
-        """A datagram has arrived from `source`. Answers go to that address."""
+        """Handle a datagram: note that its sender was heard, apply its records and claims, and answer its probes.
+        Answers go to `source`."""
         self._observe(clock)
         sender = self.members.known.get(packet.sender)
         if sender is not None:
@@ -119,13 +120,14 @@ class Swim:
         return self.timers.next_clock()
 
     def serve(self, clock: float, payload: bytes) -> bytes:
-        """The reply to an exchange that another member began. Raises Malformed or Stranger; then nothing has changed."""
+        """Return the reply to an exchange that another member began: a probe, or a membership, which is merged first.
+        Raises Malformed or Stranger; then no belief has changed."""
         self._observe(clock)
         return self._sync.serve(payload)
 
     def answered(self, clock: float, token: int, reply: bytes | None) -> None:
-        """The reply to an `Exchange` of `outbox`, or None if there was none. Raises Malformed or Stranger for a bad
-        reply."""
+        """End the `Exchange` of `outbox` that has this token, with its reply or with None if there was none
+        (`Sync.answered`). Raises Malformed or Stranger for a bad reply."""
         self._observe(clock)
         self._sync.answered(token, reply)
 
@@ -135,15 +137,16 @@ class Swim:
         return self._sync.request()
 
     def joined(self, clock: float, reply: bytes) -> str:
-        """Take the reply to `join_request`, and return the id of the member that sent it. Raises Malformed or Stranger;
-        then nothing has changed."""
+        """Merge the membership in the reply to `join_request`, and return the id of the member that sent it. Raises
+        Malformed or Stranger; then no belief has changed."""
         self._observe(clock)
         return self._sync.merge_reply(reply)
 
     def update(
         self, clock: float, *, epoch: tuple[int, int] | None = None, flags: frozenset[str] | None = None
     ) -> None:
-        """Spread a change of this member's epoch or flags. Does nothing if neither has changed."""
+        """Set this member's epoch or flags (None keeps the value), raise its incarnation and spread the new record.
+        Does nothing if neither has changed, or if this member is leaving."""
         self._observe(clock)
         record = replace(
             self.me,
@@ -169,12 +172,14 @@ class Swim:
 
     @property
     def announced(self) -> bool:
-        """Whether the latest news about this member have been sent as often as all news are."""
+        """Whether no news about this member wait to be sent any more. It stays False while there is no member to send
+        them to."""
         return self.me.id not in self._broadcasts
 
     def learn(self, clock: float, records: Iterable[bytes]) -> None:
-        """Add members that are known from elsewhere. They count as alive until probes fail, and are not passed on as
-        news."""
+        """Add members that are known from elsewhere, by their encoded records; known ones are skipped. They count as
+        alive until probes fail, and appear neither in `changes` nor in the news. Raises Malformed at the first bad
+        record."""
         self._observe(clock)
         for raw in records:
             record = decode_record(raw)
@@ -182,8 +187,8 @@ class Swim:
                 self.members.add(record, raw, self.timers.now)
 
     def _observe(self, clock: float) -> None:
-        """Advance the clock. After a pause of this process, trust the own view less, and after a long one fetch the
-        whole membership."""
+        """Advance the clock. If this process was paused and is later than `probe_timeout_s`, raise the awareness score;
+        if later than `resync_after_s`, begin to fetch the whole membership."""
         late = self.timers.observe(clock)
         if late > 0.0:
             self.stats.pauses += 1
@@ -195,7 +200,13 @@ class Swim:
     # Beliefs about others
 
     def _introduce(self, record: Record, raw: bytes) -> None:
-        """Take a member's record, in which it states that it is alive in this boot and incarnation."""
+        """Apply a record, in which a member states that it is alive in this boot and incarnation. `raw` is its
+        encoding.
+
+        An unknown member is added, and a newer record replaces the known one; both are listed in `changes`. The record
+        is passed on if the member is new or the present belief is overruled. One with this member's id goes to
+        `_defend`.
+        """
         member = self.members.known.get(record.id)
         # The usual case: cached decoding gives the same object for equal bytes.
         if member is not None and member.record is record:
@@ -223,7 +234,9 @@ class Swim:
             self.changes.append(member)
 
     def _hear(self, claim: Claim) -> None:
-        """Take a claim that a member is suspect or dead, or has left."""
+        """Apply a claim that a member is suspect or dead, or has left: adopt it if it overrules the present belief, or
+        count its accuser if it repeats the present suspicion. A claim about this member goes to `_defend`. Older
+        claims, and those about unknown members, are only counted."""
         state, about, boot, incarnation, accuser = claim
         if about == self.me.id:
             self._defend(state, boot, incarnation)
@@ -242,7 +255,8 @@ class Swim:
             self.stats.stale += 1
 
     def accuse(self, member: Member) -> None:
-        """Accuse `member`, because this member's own probe of it failed."""
+        """Accuse `member`, because this member's own probe of it failed. An alive member becomes suspect; for a suspect
+        this is a confirmation. The accusation is also sent to the member directly."""
         self.stats.accusations += 1
         boot, incarnation, state = member.belief
         if state == ALIVE:
@@ -253,15 +267,17 @@ class Swim:
         self.send(member.address, encode(Claim(SUSPECT, member.id, boot, incarnation, self.me.id)))
 
     def _confirm(self, member: Member, accuser: str) -> None:
-        """Another member accuses a suspect, too. If that is news, its deadline may come nearer, and the news are passed
-        on."""
+        """Count `accuser`, which may be this member, against a suspect. If it is a new accuser and more were wanted,
+        the deadline comes nearer and the claim is passed on."""
         assert member.suspicion is not None
         if member.suspicion.confirm(accuser):
             self._set_due(member, min(member.due, member.suspicion.deadline))
             self._spread(member.id, self._claim(member, accuser))
 
     def _believe(self, member: Member, belief: Belief, accuser: str) -> None:
-        """Adopt a belief that overrules the present one, set its timer, and pass it on."""
+        """Adopt a belief that overrules the present one and pass it on; list the member in `changes` if its state
+        changed. Unless it is now alive, set its timer and name `accuser` in the claim. For a suspect a new `Suspicion`
+        begins."""
         now, state = self.timers.now, belief[2]
         if self.members.believe(member, belief):
             self.changes.append(member)
@@ -284,7 +300,11 @@ class Swim:
         return encode(Claim(state, member.id, boot, incarnation, accuser))
 
     def merge(self, sender: str, entries: list[Entry]) -> None:
-        """Take the beliefs that another member sent in an exchange. Each is adopted if it overrules the present one."""
+        """Adopt each belief from an exchange that overrules the present one, and note that `sender` was heard.
+
+        There are two exceptions. A member that is dead there but living here becomes only suspect. An unknown member
+        that is dead or has left is not added.
+        """
         for entry in entries:
             if entry.state in (ALIVE, SUSPECT):
                 self._introduce(entry.record, entry.raw)
@@ -303,7 +323,13 @@ class Swim:
     # This member
 
     def _defend(self, state: int, boot: int, incarnation: int) -> None:
-        """Another member made this claim about this member: refute it if it is wrong."""
+        """Handle a claim about this member, or a record with its id (`state` ALIVE).
+
+        A later boot belongs to another process and sets `superseded`. An earlier boot sets `_owe_record`, so that
+        `receive` answers with the present record. Within this boot, unless this member is leaving: every accusation
+        sets `_owe_record`, one that is not outdated also raises the incarnation and the awareness score, and a record
+        of a higher incarnation is overruled by a still higher one.
+        """
         if boot != self.me.boot:
             # After a claim about an earlier boot, the sender gets the present record. A later boot belongs to another
             # process.
@@ -333,7 +359,7 @@ class Swim:
         self._spread(self.me.id, encode(Alive(self.me, self.raw)))
 
     def own_entry(self) -> tuple[bytes, int, int, int]:
-        """This member, as an entry of an exchange."""
+        """This member, as an entry of an exchange: (encoded record, boot, incarnation, ALIVE or LEFT)."""
         return (self.raw, *self.me.life, LEFT if self.leaving else ALIVE)
 
     # Time
@@ -352,8 +378,9 @@ class Swim:
         member.timer = self.timers.at(due, self._on_due, member)
 
     def _on_due(self, member: Member) -> None:
-        """The member's timer fired. Remind a suspect that it is accused, or declare it dead at its deadline. Forget a
-        member that has been dead, or has left, for long."""
+        """The member's timer fired. Remind a suspect that it is accused, or declare it dead at its deadline. Move a
+        member that is dead or has left from `recent` to `gone`, and forget it the next time. If `member.due` has been
+        put off, only arm the timer for it."""
         member.timer = None
         if member.due > self.timers.now:
             if member.due != float("inf"):
@@ -392,7 +419,7 @@ class Swim:
         self._sync.probe(member, sequence, timeout_s)
 
     def acknowledged_by_tcp(self, sequence: int, member: str) -> None:
-        """The member answered the probe over TCP."""
+        """The member answered the probe over TCP: treat that as its Ack."""
         self._prober.acknowledged(Ack(sequence, member))
 
     def _spread(self, about: str, message: bytes) -> None:
@@ -403,7 +430,8 @@ class Swim:
             self._gossip_timer = self.timers.at(self.timers.now + wait, self._gossip)
 
     def _gossip(self, _: object) -> None:
-        """Send news to a few members. No timer runs while there are no news."""
+        """Send news to up to `gossip_fanout` living members, and perhaps tell one recently dead member that it was
+        declared dead. Set the timer again only while there are news, and members in `living` or `recent`."""
         for member in self.members.living.sample(self.config.gossip_fanout, lambda member: True):
             if not self._broadcasts:
                 break

@@ -58,7 +58,8 @@ class Sync:
         host.timers.at(host.timers.now + host.rng.random() * interval, self._push_pull)
 
     def _push_pull(self, _: object) -> None:
-        """Exchange memberships with a random member, and set the timer for the next time."""
+        """Begin to exchange memberships with a random living member, and set the timer for the next time. Does neither
+        once this member is leaving."""
         host = self._host
         if host.leaving:
             return
@@ -67,8 +68,9 @@ class Sync:
         self._ask_someone()
 
     def _reconnect(self, _: object) -> None:
-        """Try a dead member with probability d / n, for d dead and n living members. So each dead member is tried about
-        once per interval by some living one."""
+        """Compare memberships with a dead member, with probability d / n for d dead or left and n living members. So
+        each dead member is tried about once per interval by some living one. Set the timer for the next time. Does
+        neither once this member is leaving."""
         host = self._host
         if host.leaving:
             return
@@ -83,7 +85,8 @@ class Sync:
                 self.compare(member.address)
 
     def resync(self) -> None:
-        """Fetch a membership now. If a member does not answer, try others, a few times."""
+        """Begin to compare memberships with a random living member now. If that fails, up to `_RESYNC_TRIES` more tries
+        follow."""
         self._resync_tries = _RESYNC_TRIES
         self._ask_someone()
 
@@ -119,7 +122,8 @@ class Sync:
         return self._state(STATE)
 
     def serve(self, payload: bytes) -> bytes:
-        """The reply to another member's request. Raises Malformed or Stranger; then nothing has changed."""
+        """Answer another member's request: a probe with this member's id, a membership by merging it and returning the
+        merged one. Raises Malformed or Stranger; then nothing has changed."""
         content = decode(self._cluster_id, payload)
         if content.kind == PROBE:
             return encode_probe(self._cluster_id, self._host.me.id, PROBE_REPLY, self._host.me.id)
@@ -129,7 +133,9 @@ class Sync:
         return self._state(STATE_REPLY)
 
     def answered(self, token: int, reply: bytes | None) -> None:
-        """An exchange has ended with a reply, or with None. Raises Malformed or Stranger for a bad reply."""
+        """End the exchange with this token: merge the membership in the reply, or acknowledge the probe. An unknown
+        token is ignored. No reply (None) or a bad one counts as failed (`_failed`); a bad one also raises Malformed or
+        Stranger."""
         if token not in self._pending:
             return
         sequence = self._pending.pop(token)
@@ -153,14 +159,16 @@ class Sync:
         return content.sender
 
     def _failed(self, sequence: int | None) -> None:
-        """Count a failed exchange. If it was a comparison after a pause, try another member."""
+        """Count a failed exchange. If it was a comparison (`sequence` is None) and `resync` has tries left, ask a
+        random living member again."""
         self._host.stats.exchanges_failed += 1
         if sequence is None and self._resync_tries > 0:
             self._resync_tries -= 1
             self._ask_someone()
 
     def _reply(self, payload: bytes, kind: int) -> Content:
-        """Decode an answer. Raises Malformed if it is not of this kind."""
+        """Decode a reply. Raises Malformed if it is malformed or not of this kind, and Stranger if it is from another
+        cluster."""
         content = decode(self._cluster_id, payload)
         if content.kind != kind:
             raise Malformed("a reply of the wrong kind")

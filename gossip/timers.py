@@ -21,7 +21,8 @@ _ROUNDING_S = 1e-6
 
 
 class Timers:
-    """A heap of timers. All methods but `observe` and `next_clock` use awake time in seconds."""
+    """A heap of timers. All methods but `observe` and `next_clock` use awake time in seconds. `clock` is the caller's
+    clock at the start. A timer that is overdue by more than `late_s` seconds means that the process was paused."""
 
     __slots__ = ("_armed", "_forgave", "_heap", "_late_s", "_slept_s", "now")
 
@@ -36,8 +37,9 @@ class Timers:
         self._forgave = False
 
     def observe(self, clock: float) -> float:
-        """Set the time to `clock` seconds on the caller's monotonic clock. Return by how many seconds the process is
-        late, 0 if it is not."""
+        """Advance `now` to `clock`, the caller's monotonic seconds, less all pauses. If the earliest timer is overdue
+        by more than `late_s`, leave that pause out, too, and return by how many seconds it is overdue. Otherwise return
+        0."""
         awake = clock - self._slept_s
         heap = self._heap
         late = 0.0
@@ -54,8 +56,8 @@ class Timers:
         return late
 
     def at(self, deadline: float, action: Callable[[Any], None], argument: object = None) -> Timer:
-        """Have the first `pop_due` at or after `deadline` return a timer with this action and argument, which the caller
-        runs."""
+        """Arm a timer and return it, for `cancel`. From `deadline` on `pop_due` returns it, and the caller of that runs
+        `action(argument)`."""
         self._armed += 1
         timer: Timer = [deadline, self._armed, action, argument]
         heapq.heappush(self._heap, timer)
@@ -82,6 +84,7 @@ class Timers:
         return self._heap[0][0] + self._slept_s if self._heap else float("inf")
 
     def _drop_cancelled(self) -> None:
+        """Remove cancelled timers from the top of the heap only."""
         heap = self._heap
         while heap and heap[0][2] is None:
             heapq.heappop(heap)
