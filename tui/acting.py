@@ -48,10 +48,13 @@ class Acting(Confirm, TellsTroubles):
         self.run_worker(self._plan(), exit_on_error=False)
 
     def allowed(self) -> bool:
+        """Whether a yes is accepted now: the plan is shown, the action has not begun, and the name is typed if it must
+        be."""
         return self._planned and super().allowed()
 
     async def _plan(self) -> None:
-        """Ask the server for the plan, show it, and allow a yes from then on."""
+        """Show what the action would do, and allow a yes from then on. For a change of the ring, ask the server for its
+        plan first; if that fails, show the error instead."""
         plan: Json = {}
         try:
             if self._action.ring:
@@ -65,6 +68,7 @@ class Acting(Confirm, TellsTroubles):
         self.changed()
 
     def accept(self) -> None:
+        """If `allowed()`, start the action in a worker of the app. The dialog stays open meanwhile."""
         if not self.allowed():
             super().accept()  # shows what is missing
             return
@@ -74,7 +78,8 @@ class Acting(Confirm, TellsTroubles):
         self._top.run_worker(self._do(), name=title(self._action, self._peer), exit_on_error=False)
 
     async def _do(self) -> None:
-        """Request the action, and write the result to the journal. Closes the dialog if it is still open."""
+        """Request the action, and write the result to the journal. A dialog that is still open closes, or shows the
+        error if the request failed."""
         words = title(self._action, self._peer)
         self._top.say(f"{words}: requested")
         try:

@@ -1,6 +1,6 @@
-"""What an operator may do to a peer, or to the repair on all peers: one table, and the texts before and after. Pure.
+"""What an operator may do to a peer, or to the repair on all peers: one table, and the texts before and after.
 
-The dialog first shows the plan of the peer that answers, and then the result.
+Only `ask` does I/O. The dialog first shows the plan of the peer that answers, and then the result.
 """
 
 from __future__ import annotations
@@ -64,7 +64,8 @@ ACTIONS: Mapping[str, Action] = {
 
 
 async def ask(client: AsyncClient, action: Action, peer: Peer | None, *, plan: bool) -> Json:
-    """Request the action, or only its plan, which changes nothing. Raises AtollError if the server refuses."""
+    """Request the action, or with `plan` only its plan, which changes nothing. Only changes of the ring have a plan,
+    and they need a peer; for other actions `peer` None means all peers. Raises AtollError if the request fails."""
     if action.ring:
         assert peer is not None
         return await client.change_node(peer.id, action.name, plan=plan)
@@ -125,7 +126,8 @@ def _fuller(peer: Peer | None, more: int) -> str:
 
 
 def _afterwards(cluster: Cluster, peer: Peer) -> list[str]:
-    """How many copies may fail once the action is complete: a majority of them must remain."""
+    """One line on the cluster without `peer`: how many peers keep how many copies, and how many copies may fail while a
+    majority remains. Empty if the number of replicas is not known."""
     staying = [
         one
         for one in cluster.peers
@@ -140,7 +142,8 @@ def _afterwards(cluster: Cluster, peer: Peer) -> list[str]:
 
 
 def _waiting(repair: Json | None, peer: Peer | None) -> list[str]:
-    """How many items wait for repair now, and how many of its workers are already paused."""
+    """One line: how many items wait for repair on `peer` (None: on all), and how many workers are paused. Empty if no
+    worker is known."""
     mine = workers(repair, None if peer is None else peer.id)
     if not mine:
         return []
@@ -173,4 +176,5 @@ def _failures(answer: Json) -> Sequence[str]:
 
 
 def _count(answer: Json, name: str) -> int:
+    """The integer in the field `name`; 0 if it is missing or no number."""
     return as_int(answer.get(name)) or 0

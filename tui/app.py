@@ -58,6 +58,7 @@ class TopApp(Top, TellsTroubles):
         panel: lines shown on the overview, as `(heading, text)` (`atoll dev` adds them).
         clock: monotonic seconds.
         redraw_s: seconds between two drawings; 0: draw only when `redraw` is called (tests).
+        state: the state to begin with; None: an empty one.
     """
 
     CSS_PATH = "top.tcss"
@@ -125,7 +126,8 @@ class TopApp(Top, TellsTroubles):
         self.call_after_refresh(self._begin)
 
     def _begin(self) -> None:
-        """The first picture is on the screen. Start what takes longer to load."""
+        """After the first picture: set the event `shown`, draw, focus the page, and start to receive the source's
+        events."""
         self.shown.set()
         self.redraw()
         self.page.take_focus()
@@ -163,6 +165,7 @@ class TopApp(Top, TellsTroubles):
         return self._pages[self._at]
 
     def _redraw_soon(self) -> None:
+        """Schedule a drawing in `SOON_S`, unless one is scheduled, `redraw_s` is 0 or the app is not running."""
         if self.redraw_s and self._soon is None and self.is_running:
             self._soon = asyncio.get_running_loop().call_later(SOON_S, self._redraw_now)
 
@@ -171,8 +174,8 @@ class TopApp(Top, TellsTroubles):
         self.redraw()
 
     def redraw(self) -> None:
-        """Draw the header and the current page. While paused draw only the header, so that the age of the data keeps
-        growing."""
+        """Draw the header, the current page and the newest lines of the journal. While paused draw only the header, so
+        that the age of the data keeps growing."""
         if not self.is_running or not self.screen_stack:
             return
         base = self.screen_stack[0]
@@ -196,7 +199,8 @@ class TopApp(Top, TellsTroubles):
         return [*super().get_line_filters(), self._filter]
 
     def redraw_page(self) -> None:
-        """Draw the current page at once, because the user changed something on it."""
+        """Draw the current page at once with the newest state, even while paused, and note when its data was
+        reported."""
         self._drawn_at = self.state.reported_at
         self.page.show(self.state)
 
@@ -210,6 +214,7 @@ class TopApp(Top, TellsTroubles):
     # --- pages
 
     def _made(self, number: int) -> Page:
+        """Create the page with this number and keep it in `_pages`. The caller mounts it."""
         page = self._pages[number] = PAGES[number].load()(id=f"page-{number}")
         return page
 
@@ -263,6 +268,7 @@ class TopApp(Top, TellsTroubles):
     # --- keys
 
     def action_pause(self) -> None:
+        """Freeze the view, or let it continue. Events are still applied to the state meanwhile."""
         self.paused = not self.paused
         self.redraw()
 
@@ -319,4 +325,5 @@ class TopApp(Top, TellsTroubles):
             self.page.take_focus()
 
     def _close_filter(self) -> None:
+        """Hide the line of the filter. The filter stays in effect."""
         self.query_one("#filter", Input).display = False

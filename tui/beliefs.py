@@ -76,7 +76,8 @@ def beliefs_of(views: Json) -> Beliefs:
 
 
 def _observer(member: str, name: str, view: Json | None) -> Observer:
-    """One peer's view from its part of the answer, `view`; unknown if the peer did not answer."""
+    """One peer's view from its part of the answer, `view`; `believes` is None if the peer did not answer or reported no
+    view."""
     view = view or {}
     answers, believes = view.get("answers") is True, view.get("believes")
     if not answers or not isinstance(believes, Mapping):
@@ -124,6 +125,7 @@ def differing(beliefs: Beliefs) -> Differing:
 
 
 def _place(state: str) -> int:
+    """The index of a state in STATES, where the best comes first. Any other state comes last."""
     return STATES.index(state) if state in STATES else len(STATES)
 
 
@@ -178,8 +180,8 @@ def _agreement(beliefs: Beliefs, found: Differing) -> str:
 
 
 def _disputes(beliefs: Beliefs, found: Differing) -> list[str]:
-    """The differences as sentences. An observer that is cut off explains many at once: it comes first, and its
-    differences are not listed one by one."""
+    """The differences as at most SENTENCES_MOST sentences. An observer that is cut off explains many at once: it comes
+    first, and its differences are not listed one by one."""
     sentences: list[str] = []
     explained: set[str] = set()
     for one in _cut_off(beliefs, found):
@@ -236,7 +238,12 @@ def _dispute(
     opinions: Mapping[str, Sequence[Observer]],
     reported: set[frozenset[str]],
 ) -> str:
-    """One sentence about a member on which opinions differ; "" if the same pair was reported from its other end already."""
+    """One sentence about `subject`, called `name`, on which opinions differ. `opinions` maps a state to the observers
+    that believe it.
+
+    Two peers that consider each other gone are added to `reported` as a pair of ids. If the pair is there already, the
+    result is "".
+    """
     parts = sorted(opinions.items(), key=lambda item: (len(item[1]), -_place(item[0])))
     state, few = parts[0]
     if len(few) == 1 and state not in UP and subject.believes is not None:
@@ -252,7 +259,8 @@ def _dispute(
 
 
 def _clauses(name: str, parts: Sequence[tuple[str, Sequence[Observer]]]) -> str:
-    """ "peer-3 considers peer-1 dead, the others alive"."""
+    """The opinions of the peer `name` in words: "peer-3 considers peer-1 dead, the other 4 alive". `parts` are (state,
+    observers), the smallest group first."""
     first_state, first = parts[0]
     verb = "considers" if len(first) == 1 else "consider"
     words = [f"{names([one.name for one in first])} {verb} {name} {first_state}"]
@@ -264,7 +272,8 @@ def _clauses(name: str, parts: Sequence[tuple[str, Sequence[Observer]]]) -> str:
 
 
 def _guess(state: str, parts: Sequence[tuple[str, Sequence[Observer]]], name: str) -> str:
-    """The likely cause, after a colon; "" where there are many."""
+    """The likely cause of the differing opinions of `name`, after a colon; "" if no single cause is likely. `parts` are
+    as for `_clauses`, and `state` is that of the first."""
     states = {found for found, _ in parts}
     if states <= {"alive", "suspect"}:
         return ": a suspicion, to be confirmed or refuted within seconds"
@@ -276,7 +285,7 @@ def _guess(state: str, parts: Sequence[tuple[str, Sequence[Observer]]], name: st
 
 
 def names(some: Iterable[str]) -> str:
-    """ "a", "a and b", "a, b, c and 5 more"."""
+    """The names as a list in words: "a", "a and b", "a, b, c and 5 more"; "nobody" if there are none."""
     some = list(some)
     if len(some) > NAMES_MOST:
         return f"{', '.join(some[: NAMES_MOST - 1])} and {len(some) - NAMES_MOST + 1} more"

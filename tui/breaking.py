@@ -30,8 +30,9 @@ FOR_ALL: Final = {
 
 
 async def states(top: Top) -> dict[str, str]:
-    """Each peer's state by name. Empty if `atoll dev` does not run the cluster, if the peers are too old to say, or if
-    the UI is read-only."""
+    """Ask the cluster for its deliberate failures: peer name -> state, which is "runs" without a failure. Empty if the
+    UI is read-only or has no client, or if the request fails, as it does if `atoll dev` does not run the cluster or the
+    peers are too old."""
     client = top.source.client()
     if client is None or top.readonly:
         return {}
@@ -43,7 +44,8 @@ async def states(top: Top) -> dict[str, str]:
 
 
 def commands(top: Top, known: Mapping[str, str]) -> Iterator[tuple[str, str, Callable[[], object]]]:
-    """(name, explanation, callback) of each command."""
+    """(name, explanation, callback) of each command: the failures for a peer that runs, "Bring back" for any other,
+    then those of FOR_ALL. `known` is the result of `states`; if it is empty, there are no commands."""
     for name, state in known.items():
         ways = WAYS if state == "runs" else {"start": BACK}
         for verb, (words, says) in ways.items():
@@ -53,12 +55,14 @@ def commands(top: Top, known: Mapping[str, str]) -> Iterator[tuple[str, str, Cal
 
 
 def _begin(top: Top, verb: str, name: str | None) -> None:
+    """Run `_do` in a worker, without asking the user. Does nothing without a client."""
     if (client := top.source.client()) is not None:
         top.run_worker(_do(top, client, verb, name), name=verb, exit_on_error=False)
 
 
 async def _do(top: Top, client: AsyncClient, verb: str, name: str | None) -> None:
-    """Request the failure `verb` of a peer (None: of the cluster), and write the answer to the journal."""
+    """Send `verb` (a key of WAYS or FOR_ALL, or "start") for the peer `name` (None: for the cluster), and write the
+    answer or the error to the journal."""
     try:
         top.say(clean(await client.break_peer(verb, name)), "warning")
     except AtollError as error:

@@ -71,7 +71,8 @@ def draw(
     braille: bool,
 ) -> Drawing:
     """The ring in `width` × `height` cells. `health` is the class of the partitions at equal distances, clockwise from
-    the top. `middle` are short lines written in the centre."""
+    the top. `middle` are short lines written in the centre. Without `braille` the band is made of labels, and `health`
+    is not drawn."""
     cells = [[Cell() for _ in range(width)] for _ in range(height)]
     if width < 3 or height < 3:
         return cells
@@ -120,7 +121,8 @@ def _dot(
     bounds: Sequence[tuple[float, float]],
     health: Sequence[str],
 ) -> str | None:
-    """The colour of a dot; None where nothing is drawn."""
+    """The colour of the dot at (x, y), whose offset from the centre is (dx, dy); None where nothing is drawn. All
+    lengths are in dots."""
     distance = hypot(dx, dy)
     turn = (atan2(dx, -dy) % TURN) / TURN
     if BAND_INNER * radius <= distance <= radius and arcs:

@@ -134,6 +134,7 @@ class Confirm(Dialog[bool]):
         self.dismiss(False)
 
     def accept(self) -> None:
+        """Close with True if `allowed()`; else stay open and say that the typed word is wrong."""
         if not self.allowed():
             self.refuse(f"That is not {self._word}: nothing was done.")
         else:
@@ -171,6 +172,7 @@ class Ask(Dialog[str | None]):
         self.dismiss(None)
 
     def accept(self) -> None:
+        """Close with the typed text if `check` finds nothing wrong; else stay open and show the problem."""
         answer = self.query_one("#dialog-input", Input).value
         if problem := self._check(answer):
             self.refuse(problem)

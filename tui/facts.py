@@ -36,8 +36,8 @@ class Facts(Static):
 
 
 def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
-    """The lines of `KEEP` that are known, by their labels, in the order of display. Sums include only peers whose
-    numbers are known."""
+    """Label (one of `KEEP`) -> its line, in the order of display. Until the cluster is known there are only the
+    sparklines. Sums include only peers whose numbers are known."""
     found: dict[str, Text] = {}
     if state.cluster is not None:
         found["stored"] = _stored(state.cluster, width, unicode=unicode)
@@ -112,7 +112,9 @@ def _rate(
     unicode: bool,
     bad: bool = False,
 ) -> Text:
-    """A sparkline of the sum of `rates`, one value a second, with the newest value and the peak of those shown."""
+    """A sparkline of the sum of `rates`, one value a second, with the newest value and the peak of those shown. `rates`
+    are keys of `State.history`, `width` is that of the whole line, and `words` formats a value. With `bad`, values
+    above zero make it red."""
     room = max(0, width - LABEL - NUMBERS)
     values = [_sum(each) for each in zip(*(state.recent(rate, max(room, 1)) for rate in rates), strict=False)]
     newest = values[-1] if values else None
@@ -124,6 +126,7 @@ def _rate(
 
 
 def _sum(values: Sequence[float | None]) -> float | None:
+    """The sum; None if any value is unknown."""
     known = [value for value in values if value is not None]
     return sum(known) if len(known) == len(values) else None
 
@@ -143,4 +146,5 @@ def _percent(part: float) -> str:
 
 
 def _colour(part: float) -> str:
+    """The colour for this used part of a capacity, 0 to 1."""
     return next(colour for least, colour in FULLNESS if part >= least)

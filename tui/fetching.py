@@ -41,7 +41,8 @@ class Fetching:
         return "" if self._transfer is None else f"x cancels {self._transfer.words(now_s)}"
 
     def begin(self, client: AsyncClient, info: ObjectInfo) -> None:
-        """Ask for the target and download the object, unless another download is running."""
+        """Start a worker that asks for the target and downloads the object. If another download is running, only write
+        a warning."""
         if self.under_way:
             self._page.top.say("a download is already running; x cancels it", "warning")
             return
@@ -84,7 +85,8 @@ class Fetching:
                 self._changed()
 
     async def _where(self, info: ObjectInfo) -> tuple[Path, bool] | None:
-        """The file, and whether to overwrite it; None if the user cancels."""
+        """Ask the user for the file, and for a yes if it exists. Return it and whether to overwrite it; None if the
+        user cancels or declines."""
         page = self._page
         ask = Ask(
             "Download",

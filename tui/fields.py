@@ -36,6 +36,7 @@ def as_float(value: object) -> float | None:
 
 
 def as_int(value: object) -> int | None:
+    """The value without its fraction if it is a finite number, else None."""
     number = as_float(value)
     return None if number is None else int(number)
 
@@ -53,5 +54,6 @@ def as_epoch(value: object) -> tuple[int, int] | None:
 
 
 def as_line(value: object) -> str:
-    """A text without line ends, which would move the lines below."""
+    """The value as text, with each run of white space as one blank, as line ends would move the lines below. "" for
+    None, 0 and other false values. Other control characters stay (see `clean`)."""
     return " ".join(str(value or "").split())

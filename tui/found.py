@@ -38,7 +38,7 @@ class Chunk:
 @dataclass(frozen=True, slots=True)
 class Found:
     """`reports_chunks`: False if the peer that answered is too old to report chunks. `size`: None if there is no such
-    object. `next`: where the list of chunks continues; None at its end."""
+    object, or if chunks are not reported. `next`: where the list of chunks continues; None at its end."""
 
     bucket: str
     key: str | None
@@ -113,7 +113,8 @@ def summary(found: Found, *, unicode: bool) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class FoundRow:
-    """A row of the table: an owner of the key's partition, or a chunk with its copies."""
+    """A row of the table: an owner of the key's partition, or a chunk with its copies. `key` identifies the row;
+    `exists`: whether the object is known to exist."""
 
     key: str
     what: str
@@ -159,7 +160,7 @@ def _copies(row: FoundRow) -> Cell:
 
 
 def _holder(one: Holder, row: FoundRow) -> str:
-    """A peer's state and name, and whether it has its copy."""
+    """A peer's state and name, and, if the object exists, whether it has its copy."""
     look = LOOKS.get(one.state, LOOKS["unknown"])
     words = [f"{look.glyph if row.unicode else look.plain} {one.name}"]
     if one.state != "alive":
@@ -170,7 +171,8 @@ def _holder(one: Holder, row: FoundRow) -> str:
 
 
 def _colour(holders: Sequence[Holder]) -> str:
-    """Green if every copy is known to be there, red if certainly none is, else yellow."""
+    """Green if every holder has its copy and is alive, draining or suspect. Yellow if only some are like that, or if a
+    copy is unknown. Otherwise red."""
     there = [one.holds is True and one.state in ("alive", "draining", "suspect") for one in holders]
     if there and all(there):
         return "green"

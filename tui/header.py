@@ -41,7 +41,8 @@ def view_line(
 
 
 def verdict_line(state: State, now: float, *, unicode: bool) -> Text:
-    """The verdict and how many more failures are tolerated; during an outage, that no peer answers."""
+    """The verdict and how many more failures are tolerated. Or why there is none: the view is no longer updated, no
+    peer answers, or the first answer has not come yet."""
     if state.refused:
         words = f"{'✗' if unicode else 'X'} THE VIEW IS NO LONGER UPDATED; q quits"
         return Text(words, style="bold red")
@@ -56,7 +57,8 @@ def verdict_line(state: State, now: float, *, unicode: bool) -> Text:
 
 
 def _outage_line(outage: Outage, now: float, *, unicode: bool, had_data: bool) -> Text:
-    """How long no peer has answered. During a start this is no alarm yet."""
+    """How long no peer has answered. If the cluster was never reported (`had_data` is False), the first STARTING_S are
+    no alarm."""
     down_s = now - outage.since
     if not had_data and down_s < STARTING_S:
         return Text(f"waiting for a peer to answer, {age_words(down_s)}", style="yellow")
@@ -92,6 +94,8 @@ class Header(Static):
         titles: Mapping[int, str],
         at: int,
     ) -> None:
+        """Draw `view_line`, `verdict_line` and `page_line`. `at` is the number of the current page, a key of
+        `titles`."""
         width = max(20, self.size.width - 2)
         lines = [
             view_line(title, state, now, reported_at=reported_at, paused=paused, width=width),

@@ -28,6 +28,7 @@ class Fit:
         return -(-self.partitions // self.per_cell)
 
     def cell_of(self, partition: int) -> int:
+        """The index of the cell that contains a partition."""
         return partition // self.per_cell
 
     def within(self, cell: int) -> range:
@@ -79,7 +80,8 @@ def worst_in(ranks: bytes, within: range) -> int:
 
 
 def next_trouble(ranks: bytes, after: int) -> int | None:
-    """The next partition that is not full, searching around the ring; None if all are full."""
+    """The first partition after the partition `after` that is not full, wrapping around and ending with `after` itself;
+    None if all are full."""
     order = (*range(after + 1, len(ranks)), *range(min(after + 1, len(ranks))))
     return next((partition for partition in order if class_of(ranks[partition]) != FULL), None)
 
@@ -110,7 +112,7 @@ def colour_of(rank: int) -> str:
 
 
 def sign_of(rank: int) -> str:
-    """The sign of the partition's class if it has one, else the number of live replicas."""
+    """The sign of the partition's class if it has one, else the number of live replicas, at most 9."""
     return SIGNS.get(class_of(rank)) or str(min(live_of(rank), 9))
 
 

@@ -41,15 +41,15 @@ class Entry:
 
     @property
     def text(self) -> str:
-        """Everything in one line, as it is copied."""
+        """The entry as it is copied: time in UTC, level, peer, kind and message in one line."""
         return (
             f"{self.at.strftime('%Y-%m-%dT%H:%M:%SZ')} {self.level} {self.node} {self.kind}: {self.message}"
         )
 
 
 def entry_of(data: Mapping[str, Any]) -> Entry:
-    """The data of an event `log` as an entry. Missing fields become empty, and an invalid time becomes the beginning of
-    1970."""
+    """The data of an event `log` as an entry. Missing fields become empty (the level: "info"), and an invalid time
+    becomes the beginning of 1970."""
     node = data.get("node")
     try:
         at = datetime.fromisoformat(str(data.get("time")))
@@ -81,7 +81,8 @@ class Journal:
         self.added = 0  # grows with every entry, so that a page knows whether to draw again
 
     def add(self, entry: Entry) -> bool:
-        """Add the entry unless one with its id is known. Returns whether it was added."""
+        """Add the entry unless one with its id is known. Returns whether it was added. Beyond `KEPT` entries the oldest
+        is dropped."""
         if entry.id in self._ids:
             return False
         insort(self._entries, entry)

@@ -72,6 +72,7 @@ class Listing:
             self.items.append(Item("bucket", bucket.name, shown, unicode, bucket=bucket))
 
     def add_page(self, page: Page, *, unicode: bool) -> None:
+        """Append the objects and prefixes of a page, and set `next` to where the following page begins."""
         from peer.client import ObjectInfo
 
         for entry in page.entries():
@@ -82,6 +83,7 @@ class Listing:
         self.next = page.next
 
     def _shown(self, name: str, unicode: bool) -> str:
+        """The name without the current prefix, escaped; ITSELF if nothing is left."""
         return clean_name(name[len(self.prefix) :], unicode=unicode) or ITSELF
 
     def visible(self) -> Sequence[Item]:
@@ -130,6 +132,7 @@ def _of_bucket(words: Callable[[BucketInfo], str]) -> Callable[[Item], Cell]:
 
 
 def local_words(moment: datetime) -> str:
+    """Date and time of day in the local time zone."""
     return moment.astimezone().strftime("%Y-%m-%d %H:%M:%S")
 
 

@@ -123,6 +123,7 @@ class Log(Page):
         self.query_one("#log-state", Static).update(text, layout=False)
 
     def _show_entry(self) -> None:
+        """Show the entry under the cursor in full, below the table."""
         current = self.query_one(LogRows).current
         text = Text()
         for words, style in detail_words(current.entry if current is not None else None):
@@ -132,6 +133,7 @@ class Log(Page):
     # --- following
 
     def on_rows_moved(self) -> None:
+        """Show the entry under the cursor. Follow the end if that is the last row, else stop following."""
         rows = self.query_one(LogRows)
         self._follow(rows.current is not None and rows.current == rows.rows[-1])
         self._show_entry()

@@ -22,7 +22,8 @@ class Lookup:
     """A question and the latest answer to it. `age_s`: seconds since that answer."""
 
     def __init__(self, page: Page, answered: Callable[..., None]) -> None:
-        """`answered(first=...)` is called after each answer; `first` is True for the first answer to a question."""
+        """`answered(first=...)` is called after each answer or failed request; `first` is True if `found` was None
+        before the request."""
         self._page = page
         self._answered = answered
         self._at = 0
@@ -50,7 +51,8 @@ class Lookup:
         return self.found is not None and (self.found.next is not None or self._at > 0)
 
     def ask(self, words: str) -> None:
-        """Ask where `bucket/key` is stored, or a bucket."""
+        """Drop the previous question and answer, and begin to ask where `words` is stored: `bucket/key`, or a
+        bucket."""
         self.forget()
         self.asked = words.removeprefix("/")
         self._ask()
@@ -75,7 +77,8 @@ class Lookup:
         )
 
     async def _answer(self) -> None:
-        """Wait for the answer and keep it, or the problem if there is none."""
+        """Make the request, set `found` or `problem`, and call `answered`. NotFound also clears `found`; other errors
+        leave the last answer."""
         client = self._page.top.source.client()
         bucket, _, key = self.asked.partition("/")
         first = self.found is None
@@ -95,7 +98,8 @@ class Lookup:
 
 
 async def _asked(client: AsyncClient, bucket: str, key: str | None, after: int) -> Mapping[str, Any]:
-    """Ask with chunks. An older peer rejects that as invalid; then ask for the owners alone."""
+    """Look up the owners and the chunks; `after` is 0 or the `next` of the previous answer. An older peer rejects that
+    as invalid; then ask for the owners alone. Raises AtollError."""
     try:
         return await client.lookup(bucket, key, chunks=True, after=after)
     except NotFound:

@@ -123,11 +123,13 @@ class MapView(Widget, can_focus=True):
 
     @property
     def _axis(self) -> int:
+        """The width of the row labels in columns; 0 if the widget is too narrow for them."""
         return AXIS if self.size.width >= AXIS_FROM else 0
 
     @property
     def cursor(self) -> int | None:
-        """The partition that the page describes: the one that was asked for if `exact`, else the worst of the cell."""
+        """The partition that the page describes: the one that was asked for if `exact`, else the worst of the cell.
+        None while the map is empty."""
         if not self._ranks:
             return None
         return self._cursor if self.exact else worst_in(self._ranks, self.under)
@@ -138,7 +140,8 @@ class MapView(Widget, can_focus=True):
         return self.fit.within(self.fit.cell_of(self._cursor)) or range(self._cursor, self._cursor + 1)
 
     def go(self, partition: int, *, exact: bool) -> None:
-        """Put the cursor on a partition if `exact`, else on the worst partition of its cell."""
+        """Put the cursor on a partition if `exact`, else on the worst partition of its cell. Posts `Moved`, even if it
+        was there already. Does nothing while the map is empty."""
         if not self._ranks:
             return
         self._cursor, self.exact = max(0, min(partition, len(self._ranks) - 1)), exact
@@ -235,14 +238,17 @@ class MapView(Widget, can_focus=True):
     # --- keys and mouse
 
     def action_move(self, across: int, down: int) -> None:
+        """Move the cursor by so many cells and rows. A move beyond the first or the last cell does nothing."""
         cell = self.fit.cell_of(self._cursor) + across + down * self.fit.columns
         if 0 <= cell < self.fit.cells:
             self.go(self.fit.within(cell).start, exact=False)
 
     def action_end(self, which: int) -> None:
+        """Move the cursor to the first cell if `which` is negative, else to the last."""
         self.go(0 if which < 0 else len(self._ranks) - 1, exact=False)
 
     def action_step(self, by: int) -> None:
+        """Move the cursor by so many partitions, not cells."""
         self.go((self.cursor or 0) + by, exact=True)
 
     def on_click(self, event: events.Click) -> None:

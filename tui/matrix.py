@@ -165,7 +165,7 @@ class Matrix(ScrollView, can_focus=True):
         return Strip(segments).adjust_cell_length(width, surface)
 
     def _seen(self, shown: Shown) -> range:
-        """The columns that are visible now."""
+        """The columns that are visible now, as indices into `shown.columns`."""
         first = max(0, self.scroll_offset.x // self._step)
         most = max(0, (self._room.width - self._side) // self._step)
         return range(first, min(first + most, len(shown.columns)))
@@ -186,7 +186,8 @@ class Matrix(ScrollView, can_focus=True):
         return cells
 
     def _row(self, shown: Shown, number: int) -> list[tuple[str, str]]:
-        """A row, as (words, style): mark, label and name of the observer, then its opinions."""
+        """Row `number` of `shown.rows`, as (words, style): mark, label and name of the observer, then its opinions in
+        the visible columns, or why they are not known."""
         member = shown.rows[number]
         one = shown.beliefs.observers[member]
         odd = any((one.id, other) in shown.found.odd for other in shown.found.disputed)
@@ -229,9 +230,11 @@ class Matrix(ScrollView, can_focus=True):
         self._go(self._at[0] + by * max(1, self._room.height - self._head - 1), self._at[1])
 
     def action_sideways(self, by: int) -> None:
+        """Move the cursor by so many screen widths to the right; negative: to the left."""
         self._go(self._at[0], self._at[1] + by * max(1, (self._room.width - self._side) // self._step - 1))
 
     def action_end(self, which: int) -> None:
+        """Move the cursor to the top left cell if `which` is negative, else to the bottom right one."""
         far = 1 << 30
         self._go(0 if which < 0 else far, 0 if which < 0 else far)
 
@@ -248,7 +251,7 @@ class Matrix(ScrollView, can_focus=True):
         self.refresh()
 
     def _go(self, row: int, column: int) -> None:
-        """Move the cursor, within the matrix, and scroll it into view."""
+        """Move the cursor, within the matrix, and scroll it into view. Posts `Moved` if it moved."""
         if self._shown is None or not self._shown.rows or not self._shown.columns:
             return
         row = max(0, min(row, len(self._shown.rows) - 1))

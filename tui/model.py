@@ -132,6 +132,7 @@ class Cluster:
         return VERDICTS.get(self.verdict, VERDICTS["unknown"])
 
     def count(self, state: str) -> int:
+        """The number of peers in this state."""
         return sum(peer.state == state for peer in self.peers)
 
 
@@ -159,7 +160,8 @@ def cluster_of(document: Json) -> Cluster:
 
 
 def _peer(node: Json, index: int, newest: tuple[int, int] | None) -> Peer:
-    """One entry of `nodes` as a row. `newest` is the cluster's epoch, by which a peer may be behind."""
+    """One entry of `nodes` as a row. `index`, its position in the table, chooses label and colour. An alive peer takes
+    its state on the ring if that is one of LEAVING. `newest` is the cluster's epoch, by which a peer may be behind."""
     flags = tuple(str(flag) for flag in as_list(node.get("flags")))
     state = str(node.get("state") or "unknown")
     if state == "alive" and node.get("ring") in LEAVING:
@@ -237,7 +239,8 @@ def headline(cluster: Cluster) -> str:
 
 
 def tolerance(failures: int | None, verdict: str) -> str:
-    """How many more failures the cluster tolerates, in words that follow "it"."""
+    """How many more failures the cluster tolerates, in words that begin with "tolerates". A whole clause instead if
+    `failures` is None (not known), or if it is 0 and the verdict is "unavailable"."""
     if failures is None:
         return "how many failures it tolerates is not known"
     if failures > 0:
@@ -248,7 +251,8 @@ def tolerance(failures: int | None, verdict: str) -> str:
 
 
 def partition_words(cluster: Cluster) -> list[tuple[str, str]]:
-    """(words, colour) for each class of partitions. Degraded and unavailable are left out if there are none."""
+    """(words, colour) for the full, degraded and unavailable partitions. The last two are left out if there are none;
+    an unknown count is a dash."""
     found = []
     for key, colour in (("full", "green"), ("degraded", "yellow"), ("unavailable", "red")):
         count = cluster.partitions[key]
@@ -301,7 +305,8 @@ def share_words(share: float | None) -> str:
 
 
 def epoch_words(epoch: tuple[int, int] | None, kind: str = "final") -> str:
-    """Generation and number, followed by the kind if it is not final: "joint" while owners change."""
+    """Generation and number, such as "1.7", followed by the kind unless it is final or unknown: "joint" while owners
+    change. A dash for None."""
     if epoch is None:
         return DASH
     return f"{epoch[0]}.{epoch[1]}" + ("" if kind in ("final", "unknown") else f" {kind}")

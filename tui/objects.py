@@ -48,6 +48,7 @@ class Endless(Rows[Item]):
 
     @property
     def is_near(self) -> bool:
+        """Whether at most AHEAD rows are left below the visible ones."""
         return self.scroll_offset.y + self.size.height >= len(self.rows) - AHEAD
 
     def watch_scroll_y(self, old_value: float, new_value: float) -> None:
@@ -91,6 +92,7 @@ class Objects(Page):
 
     @property
     def place(self) -> Listing:
+        """The listing that is shown: all buckets, or one bucket or prefix."""
         return self._places[-1]
 
     @property
@@ -104,6 +106,7 @@ class Objects(Page):
     # --- drawing
 
     def show(self, state: State) -> None:
+        """Draw the path, count and age of the listing, and the progress of a download. `_show_place` draws the rows."""
         place = self.place
         where = Text(f"{place.path(unicode=self.unicode)}", style="bold", no_wrap=True, overflow="crop")
         if self.filter and place.bucket is not None:
@@ -138,7 +141,8 @@ class Objects(Page):
     # --- listings
 
     def _load(self, place: Listing) -> None:
-        """Request the first page of a place, or the next one."""
+        """Start a worker that requests the first page of a place, or the next one, and draw. A running request for a
+        listing is cancelled. Without a client, set `place.error` instead."""
         if self.client is None:
             place.error = "there is no cluster to browse yet (r tries again)"
             self._show_place()
@@ -148,7 +152,8 @@ class Objects(Page):
         self._show_place()
 
     async def _loaded(self, place: Listing) -> None:
-        """Request the next page of a place and add it. An error is shown in place of the number of entries."""
+        """Request the next page of a place and add it. An error is shown in place of the number of entries. If the
+        place is still shown, draw it and go on with `_more`."""
         client = self.client
         assert client is not None
         at, at_s = self.top.state.wall(), self.top.clock()
@@ -173,7 +178,8 @@ class Objects(Page):
             self._more()
 
     def _more(self) -> None:
-        """Request the next page if the end of the table is near."""
+        """Request the next page if there is one and the end of the table is near, unless a request is running or has
+        failed."""
         place = self.place
         if self.table.is_near and place.has_more and not place.loading and not place.error:
             self._load(place)
@@ -182,7 +188,8 @@ class Objects(Page):
         self._more()
 
     def _go(self, place: Listing) -> None:
-        """Enter a bucket or a prefix."""
+        """Enter a bucket or a prefix, without a filter, and request its first page. The cursor's row is remembered for
+        the way back. If the places above hold more than ALL_KEPT entries, the outermost drop theirs."""
         self.place.cursor = self.table.current.name if self.table.current is not None else ""
         self._places.append(place)
         total = sum(len(each.items) for each in self._places)
@@ -195,7 +202,8 @@ class Objects(Page):
         self._load(place)
 
     def action_reload(self) -> None:
-        """Request the listing again. The cursor stays on its row if that is on the first page."""
+        """Request the listing again from its first page, and the details if they are open. The cursor returns to the
+        first row."""
         self.place.forget()
         self._load(self.place)
         if self._details is not None:
@@ -219,7 +227,8 @@ class Objects(Page):
     # --- filter
 
     def set_filter(self, words: str) -> None:
-        """Filter the buckets here, as all are loaded. Below a bucket request only the names with this beginning."""
+        """Filter the buckets here, as all are loaded. Below a bucket request only the names with this beginning. A
+        changed filter closes the details."""
         if words == self.filter:
             return
         self.filter = words
@@ -269,7 +278,8 @@ class Objects(Page):
             )
 
     async def _detailed(self, client: AsyncClient, info: ObjectInfo) -> None:
-        """Request what a listing does not contain: user metadata, partition, owners."""
+        """After TYPING_S, request and show what a listing does not contain: user metadata, partition, owners. An
+        AtollError is shown among the details. The version that the peer reports becomes the `chosen` object."""
         await asyncio.sleep(TYPING_S)
         head, lookup = await asyncio.gather(
             client.stat(info.bucket, info.key),
@@ -335,6 +345,7 @@ class Objects(Page):
             self._fetching.begin(client, info)
 
     def action_cancel(self) -> None:
+        """Cancel the running download."""
         self._fetching.cancel()
 
     def action_delete(self) -> None:
@@ -345,7 +356,8 @@ class Objects(Page):
             self.run_worker(self._delete(client, info), group="delete", exit_on_error=False)
 
     async def _delete(self, client: AsyncClient, info: ObjectInfo) -> None:
-        """Delete the object after a yes, unless another version has replaced it since it was shown."""
+        """Delete the object after a yes, unless another version has replaced it since it was shown. Write the result to
+        the journal. After success, remove its row and close its details."""
         name = f"{info.bucket}/{clean_name(info.key, unicode=self.unicode)}"
         shown = Text(name, style="bold", overflow="fold")
         lines: list[str | Text] = [

@@ -71,8 +71,8 @@ class Overview(ActsOnPeers):
 
     @property
     def low(self) -> bool:
-        """Whether the terminal has few rows. Reasons are shortened then, and the latest events appear only in the line below
-        the page."""
+        """Whether the terminal has few rows. The four answers are hidden then, reasons are shortened, and the latest
+        events appear only in the line below the page."""
         return self.app.size.height < (LOW_WITH_PANEL if self.top.panel else LOW)
 
     def show(self, state: State) -> None:
@@ -88,7 +88,8 @@ class Overview(ActsOnPeers):
             self.query_one(Newest).show(state.journal)
 
     def _peers(self, state: State) -> None:
-        """Show all peers; where the table has too few rows for them, those with trouble first."""
+        """Divide the height between the table of peers and what is above it, and show all peers; where the table has
+        too few rows for them, those with trouble first."""
         peers = state.cluster.peers if state.cluster is not None else ()
         body, rows = self.query_one("#body"), self.query_one("#overview-peers", Rows)
         height, wide = body.size.height, self.screen.has_class("-wide")
@@ -125,8 +126,8 @@ class Overview(ActsOnPeers):
         panel.update(text)
 
     def copied(self) -> str:
-        """What the key for copying puts into the clipboard: verdict, reasons, facts, peers and the last 50 events, as
-        text."""
+        """What the key for copying puts into the clipboard: verdict, answers, reasons, facts, peers and the last 50
+        events, as text."""
         state = self.top.state
         parts = [headline(state.cluster)] if state.cluster is not None else []
         if state.cluster is not None:

@@ -44,7 +44,7 @@ class Page(Container, TellsTroubles):
         raise NotImplementedError
 
     def set_filter(self, words: str) -> None:
-        """The text in the line of the filter changed."""
+        """Set the filter and draw the page. Called whenever the text in the line of the filter changes."""
         self.filter = words
         self.top.redraw_page()
 
@@ -68,6 +68,7 @@ class Page(Container, TellsTroubles):
 
 
 def matches(words: str, *texts: str) -> bool:
-    """Whether every word occurs in at least one of the texts, in upper or lower case."""
+    """Whether each of the blank-separated `words` is a substring of at least one of the texts, ignoring case. True if
+    there are no words."""
     lower = [text.lower() for text in texts]
     return all(any(word in text for text in lower) for word in words.lower().split())

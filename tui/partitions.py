@@ -65,10 +65,12 @@ class Table:
 
     @property
     def power(self) -> int:
+        """The partition power: there are 2**power partitions."""
         return max(0, self.partitions - 1).bit_length()
 
     def owners(self, partition: int, *, before: bool = False) -> list[tuple[str, str]]:
-        """(id, name) of the partition's owners in order of preference; [] if they are not known."""
+        """(id, name) of the partition's owners in order of preference; [] if they are not known. With `before`, the
+        owners before the current change; [] if there is no change."""
         table = self.before if before else self.now
         if table is None or not 0 <= partition < len(table.rows):
             return []
@@ -100,11 +102,13 @@ def table_of(ring: Json, known: Table | None = None) -> Table:
 
 
 def _differ(one: object, other: object) -> bool:
+    """Whether two rows have different owners. Their order does not count."""
     return one != other and sorted(map(str, as_list(one))) != sorted(map(str, as_list(other)))
 
 
 def _owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
-    """Read a table of owners. `ids`: the members' ids, by the indices in the rows."""
+    """Read a table of owners. `ids`: the members' ids, by the indices in the rows. A row is `bad` unless it has as many
+    distinct, valid indices as the first row has entries, from 1 to WIDTH_MOST."""
     width = len(as_list(rows[0])) if rows else 0
     held = [array("I") for _ in ids]
     bad = []
@@ -123,12 +127,13 @@ def _owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
 
 
 def _index(value: object, count: int) -> bool:
+    """Whether `value` is a valid index into `count` items."""
     return isinstance(value, int) and 0 <= value < count
 
 
 def pending_in(ring: Json, partitions: int) -> list[int]:
-    """The partitions of which a new owner has still to fetch its copy (`pending`: partition p is bit p & 7 of byte p >>
-    3)."""
+    """The partitions of which a new owner has still to fetch its copy; [] also if the field `pending` is missing or
+    invalid. It is a bitmap in base64: partition p is bit p & 7 of byte p >> 3."""
     pending = ring.get("pending")
     try:
         bits = b64decode(pending, validate=True) if isinstance(pending, str) else b""
@@ -152,8 +157,8 @@ class Standing:
 
 
 def standing_of(cluster: Cluster | None) -> Standing:
-    """A member that serves requests (alive, suspect or leaving) votes. It counts as a copy unless it was reported as not
-    whole."""
+    """A member that serves requests (alive, suspect, draining, drained or leaving) votes. It counts as a copy unless it
+    was reported as not whole."""
     peers: Iterable[Peer] = cluster.peers if cluster is not None else ()
     voting = [peer for peer in peers if peer.state in SERVING]
     return Standing(
@@ -164,7 +169,8 @@ def standing_of(cluster: Cluster | None) -> Standing:
 
 def ranks_of(table: Table, standing: Standing) -> bytes:
     """One byte for each partition; greater is worse. The upper three bits are the class, the lower five grow as fewer
-    replicas live."""
+    replicas live. A partition whose owners change gets the worse rank of its two sets of owners, and at least MOVED;
+    `with_pending` adds MOVING."""
     ranks = _ranks(table.now, standing)
     if table.before is not None:
         former = _ranks(table.before, standing)
@@ -183,15 +189,18 @@ def with_pending(ranks: bytes, pending: Collection[int]) -> bytes:
 
 
 def _at_least(found: int, rank: int) -> int:
+    """The rank with its class raised to `found`, unless it is worse already."""
     return max(rank, _rank(found, live_of(rank)))
 
 
 def _rank(found: int, live: int) -> int:
+    """The rank of a partition of the class `found` with `live` live replicas."""
     return found << 5 | WIDTH_MOST - live
 
 
 def _ranks(owners: Owners, standing: Standing) -> bytearray:
-    """The rank of each partition by one table of owners."""
+    """The rank of each partition by one table of owners: UNKNOWN if its row is invalid, UNAVAILABLE if no majority of
+    its owners votes, FULL if all count as a copy, else DEGRADED."""
     live, half = _count(owners, standing.whole), owners.width // 2
     votes = live if standing.voting == standing.whole else _count(owners, standing.voting)
     full, most = owners.width, WIDTH_MOST
@@ -222,8 +231,9 @@ def counts_of(ranks: bytes) -> Counts:
 
 
 def agreed(counts: Counts, cluster: Cluster | None) -> tuple[Counts, int]:
-    """The counts corrected by those of the peer that answers, wherever these are worse, and how many partitions fewer are
-    full than the map shows. The peer knows of some faults that it does not report by partition."""
+    """The counts corrected by those of the peer that answers, wherever these are worse, and how many partitions fewer
+    are full than the map shows. The peer knows of some faults that it does not report by partition. Returns (`counts`,
+    0) if the peer reports another total, or none."""
     reported = cluster.partitions if cluster is not None else {}
     total = sum(counts.values())
     if reported.get("total") != total:

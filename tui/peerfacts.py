@@ -53,7 +53,8 @@ TITLES: Mapping[str, str] = {"name": "", "self": "", "host": ""}
 def page_of(
     fields: Json, workers: Iterable[Json], entries: Sequence[Entry], load: Json, width: int
 ) -> list[Text]:
-    """The whole page. `fields`: the peer's fields; `load`: the peer's part of the event `requests`."""
+    """The whole page. `fields`: the peer's fields; `load`: the peer's part of the event `requests`. `entries`: its part
+    of the journal, of which the last ENTRIES are shown."""
     facts = [(label, _words(name, fields[name])) for name, label in FACTS.items() if name in fields]
     lines = _columns(facts, width, LABEL)
     lines += _section("Clients, a second", _load(load), width)
@@ -69,7 +70,8 @@ def page_of(
 
 
 def flattened(value: object, prefix: str = "") -> Iterator[Fact]:
-    """A tree of counters as a list of facts. A value that is no mapping becomes one fact."""
+    """A tree of counters as (label, value), each label with `prefix` and the names of its groups in front. Fields
+    called "name" are left out. A value that is no mapping becomes one fact."""
     if isinstance(value, Mapping):
         for name, inner in value.items():
             if isinstance(inner, Mapping):
@@ -81,7 +83,8 @@ def flattened(value: object, prefix: str = "") -> Iterator[Fact]:
 
 
 def _words(name: str, value: object) -> str:
-    """The value in the unit that its name ends with."""
+    """The value of the field `name` as text; a dash if it is None or empty. The name decides whether numbers are
+    written as bytes, a duration, a percentage or an epoch."""
     if value is None or value == "":
         return DASH
     if isinstance(value, bool):
@@ -131,7 +134,8 @@ def _section(title: str, facts: Sequence[Fact], width: int) -> list[Text]:
 
 
 def _columns(facts: Sequence[Fact], width: int, label: int) -> list[Text]:
-    """Facts in columns, to be read downwards. A fact that is too long for a column has a line of its own at the end."""
+    """Facts in columns, to be read downwards. A fact that is too long for a column has a line of its own at the end.
+    `width` is that of the page and `label` that of a label, in characters."""
     long = [fact for fact in facts if label + len(fact[1]) >= CELL or len(fact[0]) >= label]
     short = [fact for fact in facts if fact not in long]
     across = max(1, width // CELL)
@@ -151,7 +155,7 @@ def _columns(facts: Sequence[Fact], width: int, label: int) -> list[Text]:
 
 
 def _workers(workers: Iterable[Json]) -> list[Text]:
-    """One line for each worker of this peer."""
+    """A heading, and one line for each worker of this peer; nothing if there are none."""
     listed = list(workers)
     if not listed:
         return []

@@ -72,6 +72,7 @@ def _used(peer: Peer) -> str:
 
 
 def _behind(peer: Peer) -> str:
+    """The style of the epoch: yellow if the peer's is older than the cluster's."""
     return "yellow" if peer.behind else ""
 
 
@@ -92,6 +93,7 @@ def _skew(peer: Peer) -> str:
 
 
 def _skewed(peer: Peer) -> str:
+    """The style of the skew: yellow beyond SKEW_S in either direction."""
     return "yellow" if peer.clock_skew_s is not None and abs(peer.clock_skew_s) > SKEW_S else ""
 
 
@@ -126,7 +128,8 @@ SORTS: Mapping[str, Callable[[Peer], Any]] = {
 
 
 def ordered(peers: Sequence[Peer], by: str, *, backwards: bool = False) -> list[Peer]:
-    """The peers in one of the orders of `SORTS`. Equal ones stay sorted by name."""
+    """The peers sorted by `by`, a key of `SORTS`. Equal ones keep the given order; `backwards` reverses the whole
+    result."""
     found = sorted(peers, key=SORTS[by])
     return found[::-1] if backwards else found
 
@@ -154,7 +157,8 @@ MEANING = (
 
 
 class Peers(ActsOnPeers):
-    """The table of all peers, sorted by any column and filtered by any word of a row; or one peer in full."""
+    """The table of all peers, sorted by a column of `SORTS` and filtered by name, state, zone, version or flags; or one
+    peer in full."""
 
     TITLE: ClassVar[str] = "Peers"
     MEANING: ClassVar[str] = MEANING
@@ -217,6 +221,7 @@ class Peers(ActsOnPeers):
             self.open(peer.id)
 
     async def action_back(self) -> None:
+        """Close the page of the peer, and return to the table or to the page from which it was opened."""
         opened, back_to = self._opened, self._from
         self._opened, self._from = "", 0
         self.query_one(PeerView).open("")
@@ -242,6 +247,7 @@ class Peers(ActsOnPeers):
     # --- orders
 
     def action_sort(self) -> None:
+        """Sort by the next column of `SORTS`."""
         by = list(SORTS)
         self._sorted(by[(by.index(self._by) + 1) % len(by)], backwards=False)
 

@@ -106,7 +106,7 @@ class PeerView(Container, TellsTroubles):
         return text
 
     def _ask(self, now: float) -> None:
-        """Request the peer's data, unless this is a recording."""
+        """Start a worker that requests the peer's data. Without a client, as in a recording, set `_problem` instead."""
         client = self._top.source.client()
         if client is None:
             self._problem = "This is a recording: there is no more data about this peer."
@@ -115,7 +115,8 @@ class PeerView(Container, TellsTroubles):
         self.run_worker(self._answer(self._peer_id), group="peer", exclusive=True, exit_on_error=False)
 
     async def _answer(self, peer_id: str) -> None:
-        """Wait for the peer's data. It is dropped if another peer was opened in the meantime."""
+        """Request the peer's data, keep it or the error, and draw the page. Both are dropped if another peer was opened
+        in the meantime."""
         client = self._top.source.client()
         assert client is not None
         try:

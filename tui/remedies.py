@@ -10,7 +10,7 @@ BY_ITSELF = "It heals by itself."
 
 def remedies(cluster: Cluster, *, paused: bool) -> list[str]:
     """What to do, the most pressing first; empty if there is nothing to do. `paused`: whether a worker of repair is
-    paused."""
+    paused. If none is, and the verdict has reasons but none with a remedy, the list begins with BY_ITSELF."""
     found = list(cluster.summary.remedies.values())
     if paused:
         found.append(PAUSED)

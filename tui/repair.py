@@ -120,7 +120,8 @@ class RepairPage(Page):
             )
 
     async def _command(self, verb: Verb, line: Line) -> None:
-        """Ask the user to confirm, send the command and report the result, or the server's error as it is."""
+        """Ask the user to confirm, send the command and report the result, or the server's error as it is. For
+        "throttle", ask for the rate first."""
         per_second = None
         if verb.verb == "throttle":
             per_second = await self._rate(line)
@@ -142,7 +143,7 @@ class RepairPage(Page):
             self.top.say(*outcome(verb, line, answer))
 
     async def _rate(self, line: Line) -> float | None:
-        """Ask the user for the limit in items a second; None if the user cancels."""
+        """Ask the user for the limit in items a second (0: no limit); None if the user cancels."""
         before = {one.per_second or 0.0 for one in line.reports}
         ask = Ask(
             f"Throttle {line.worker} {where(line, self._repair)}",

@@ -10,7 +10,8 @@ from tui.model import age_words
 
 
 def workers(repair: Json | None, peer_id: str | None = None) -> list[Json]:
-    """The valid entries of the answer: those of one peer, or of all."""
+    """The workers in the answer of GET /v1/cluster/workers: those of one peer, or of all if `peer_id` is None. Entries
+    that are no mappings are left out."""
     return [
         one
         for one in as_mappings((repair or {}).get("workers"))

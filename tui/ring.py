@@ -88,6 +88,7 @@ class Ring(Page):
     # --- what is known
 
     def show(self, state: State) -> None:
+        """Draw the state. Also repeats the lookup of a key when that is due."""
         self._lookup.refresh_if_old()
         seen = (state.changed.get("ring"), state.changed.get("cluster"), state.stale)
         if seen != self._seen:
@@ -96,7 +97,8 @@ class Ring(Page):
         self._draw(state)
 
     def _learn(self, state: State) -> None:
-        """Compute the ranks again if something they depend on has changed."""
+        """Take the peers, the table and the pending partitions from the state, and compute the ranks again if something
+        they depend on has changed. Keeps the peak of pending partitions for the progress bar."""
         if state.cluster is not None:
             self._peers = {peer.id: peer for peer in state.cluster.peers}
         if state.ring is None or state.cluster is None:
@@ -124,7 +126,8 @@ class Ring(Page):
         self._draw_found(state)
 
     def _write(self, where: str, text: Text) -> None:
-        """Show the text in as many rows as it needs; hide the widget if there is none."""
+        """Show the text in the widget with the selector `where`, in as many rows as it needs; hide the widget if it is
+        empty."""
         widget = self.query_one(where, Static)
         if widget.content != text:
             widget.display = bool(text)
@@ -155,7 +158,7 @@ class Ring(Page):
         return text
 
     def _progress(self, state: State) -> Text:
-        """How far a change of the ring is; empty if there is none."""
+        """How far a change of the ring is, or the copying that goes on after one; empty if there is neither."""
         if self._table is None or state.ring is None:
             return Text()
         joint = self._table.before is not None or self._table.kind == "joint"
@@ -213,14 +216,15 @@ class Ring(Page):
             self.top.redraw_page()
 
     def submit_filter(self, words: str) -> None:
-        """Look up `bucket/key`, or a bucket."""
+        """Look up `bucket/key`, or a bucket, and remove the mark of the selected peer. Does nothing for ""."""
         if words:
             self._whose = None
             self._lookup.ask(words)
             self.top.redraw_page()
 
     def found_anew(self, *, first: bool) -> None:
-        """The lookup has an answer. After the first one to a question, put the cursor on the partition that was found."""
+        """The lookup has an answer or has failed: draw the page. After the `first` answer to a question, put the cursor
+        on the partition that was found."""
         found = self._lookup.found
         if first and found is not None and found.partition is not None:
             self.query_one(MapView).go(found.partition, exact=True)
@@ -236,7 +240,8 @@ class Ring(Page):
             self.top.action_escape()
 
     def action_whose(self, by: int) -> None:
-        """Mark the partitions of the next peer; after the last peer mark none."""
+        """Mark the partitions of the next peer (`by` 1) or the previous one (-1); between the last peer and the first
+        mark none."""
         if self._table is None:
             return
         order: list[str | None] = [None, *(member for member, _ in self._table.members)]
@@ -245,6 +250,7 @@ class Ring(Page):
         self.top.redraw_page()
 
     def action_trouble(self) -> None:
+        """Put the cursor on the next partition that is not full, or say that all are."""
         if self._ranks and not self.query_one(MapView).go_to_trouble():
             self.top.say("every partition has all its live replicas")
 
@@ -255,6 +261,7 @@ class Ring(Page):
         self.top.redraw_page()
 
     def action_further(self) -> None:
+        """Show the next chunks of the looked-up object; after the last ones the first again."""
         self._lookup.further()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
@@ -267,7 +274,7 @@ class Ring(Page):
         yield SystemCommand("Next trouble", "the next partition that is not full (n)", self.action_trouble)
 
     def copied(self) -> str:
-        """The legend, the partition under the cursor, and the result of the lookup."""
+        """The legend, the progress of a change, the partition under the cursor, and the result of the lookup."""
         parts: Iterable[str] = (
             str(self.query_one(where, Static).content)
             for where in ("#ring-legend", "#ring-progress", "#ring-about", "#ring-found")

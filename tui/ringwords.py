@@ -30,7 +30,8 @@ SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)
 
 
 def legend(counts: Counts, fewer: int, *, blocks: bool) -> Text:
-    """Each class with its colour or sign and its count. `fewer`: how many partitions fewer are full than the map shows."""
+    """Each class with its count and its sign, or with `blocks` a block of its colour. Empty classes are left out,
+    except those of SHOWN_ALWAYS. `fewer`: how many partitions fewer are full than the map shows."""
     text = Text()
     for number, name in enumerate(CLASSES):
         if not counts[name] and number not in SHOWN_ALWAYS:
@@ -52,7 +53,8 @@ def legend(counts: Counts, fewer: int, *, blocks: bool) -> Text:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """A change of the ring, or chunks that still move after one. `pending` is None if the peer does not report it."""
+    """A change of the ring, or chunks that still move after one. `total` and `pending` count partitions; `pending` is
+    None if the peer does not report it."""
 
     total: int
     pending: int | None
@@ -143,7 +145,8 @@ def _append_owners(
 
 
 def epoch_note(table: Table, newest: tuple[int, int] | None) -> str:
-    """A sentence if the map shows an older epoch than the cluster's; else ""."""
+    """A sentence if the table's epoch differs from the cluster's, `newest`; "" if they are equal or one is not
+    known."""
     if newest is None or table.epoch is None or table.epoch == newest:
         return ""
     return f"this is the ring of epoch {epoch_words(table.epoch)}; that of {epoch_words(newest)} is not known yet"

@@ -41,7 +41,8 @@ class Column(Generic[T]):
 
 
 def fitting(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], int]]:
-    """The columns that fit `width` cells, with a blank between them, and the width of each."""
+    """The columns that fit `width` cells, with a blank between them, and the width of each. Columns with `keep` 0 stay
+    even if they do not fit."""
     chosen = list(columns)
     while sum(column.width + 1 for column in chosen) - 1 > width:
         worst = max(chosen, key=lambda column: column.keep)
@@ -57,7 +58,8 @@ def fitting(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], i
 
 
 class Rows(ScrollView, Generic[T], can_focus=True):
-    """Rows of any type. `columns` define how a row is drawn; `key` returns what identifies it."""
+    """Rows of any type. `columns` define how a row is drawn; `key` returns what identifies it. `empty` is shown while
+    there are no rows."""
 
     DEFAULT_CSS = "Rows { height: 1fr; scrollbar-size: 0 1; }"
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -129,7 +131,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
 
     @property
     def current(self) -> T | None:
-        """The row under the cursor."""
+        """The row under the cursor; None if there are no rows."""
         return self._rows[self._cursor] if 0 <= self._cursor < len(self._rows) else None
 
     @property
@@ -137,7 +139,8 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         return self._rows
 
     def choose(self, key: str) -> bool:
-        """Move the cursor to the row with this key. Returns False if there is none."""
+        """Move the cursor to the row with this key. Returns False if there is none. Unlike `action_choose`, it does not
+        post `Chosen`."""
         for number, row in enumerate(self._rows):
             if self._key(row) == key:
                 self._go(number)
@@ -208,6 +211,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         self._go(self._cursor + by * max(1, self.size.height - 2))
 
     def action_end(self, which: int) -> None:
+        """Move the cursor to the first row if `which` is negative, else to the last."""
         self._go(0 if which < 0 else len(self._rows) - 1)
 
     def action_choose(self) -> None:
@@ -229,7 +233,8 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         self.refresh()
 
     def _go(self, number: int) -> None:
-        """Move the cursor, within the rows, and scroll it into view."""
+        """Move the cursor to the row with this index, or the nearest one, and scroll it into view. Posts `Moved` if it
+        moved."""
         number = max(0, min(number, len(self._rows) - 1))
         moved, self._cursor = number != self._cursor, number
         top, seen = self.scroll_offset.y, max(1, self.size.height - 1)

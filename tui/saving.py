@@ -14,7 +14,8 @@ NAMELESS = "object"
 
 
 def file_name(key: str) -> str:
-    """A file name for this key: a single printable name without directories."""
+    """A file name for this key: its last part, with "_" for unprintable characters, cut to NAME_BYTES. NAMELESS if that
+    is empty, "." or ".."."""
     last = key.rstrip("/").rpartition("/")[2]
     name = "".join(char if char.isprintable() else "_" for char in last)
     name = name.encode("utf-8", "replace")[:NAME_BYTES].decode("utf-8", "ignore")
@@ -22,8 +23,8 @@ def file_name(key: str) -> str:
 
 
 def target_of(typed: str, key: str) -> Path:
-    """The file that the user means. For a directory, that is a file in it, named after the key. Raises ValueError if `typed`
-    is no valid path."""
+    """The file that the user means. For a directory, or a path that ends with "/", that is a file in it, named after
+    the key. Raises ValueError if `typed` is no valid path."""
     try:
         path = Path(typed).expanduser().absolute()
         return path / file_name(key) if typed.endswith("/") or path.is_dir() else path
@@ -32,7 +33,8 @@ def target_of(typed: str, key: str) -> Path:
 
 
 def target_problem(typed: str, key: str) -> str:
-    """Why nothing can be saved there; "" if it can."""
+    """What is wrong with the typed target: it is empty or invalid, its directory is missing, or the file is a
+    directory. "" otherwise; the permission to write is not checked."""
     if not typed.strip():
         return "Enter a file or a directory."
     try:
@@ -54,6 +56,7 @@ class Transfer:
     moved: int = 0
 
     def count(self, moved: int) -> None:
+        """Add `moved` bytes to the progress; the number is negative when the download starts again."""
         self.moved += moved
 
     def words(self, now_s: float) -> str:

@@ -34,7 +34,8 @@ class Source(Protocol):
 
 
 class Live:
-    """A running cluster. `keys()` returns access key and secret key, or None until `atoll dev` has founded the cluster."""
+    """A running cluster. `keys()` returns access key and secret key, or None until `atoll dev` has founded the cluster.
+    `pinned`, and the result of `tls()`, are the `pin` and `tls` of `AsyncClient`."""
 
     def __init__(
         self,
@@ -51,7 +52,8 @@ class Live:
         self._client: AsyncClient | None = None
 
     async def events(self) -> AsyncIterator[Event]:
-        """Raises Denied when the credentials are refused."""
+        """Wait until the keys exist, then yield the cluster's events. Raises Denied when the credentials are
+        refused."""
         while (client := self.client()) is None:  # noqa: ASYNC110 (a file that another process writes)
             await asyncio.sleep(WAIT_S)
         async with aclosing(client.events()) as events:  # type: ignore[type-var]
@@ -81,7 +83,8 @@ class Recorded:
         self._speed = speed
 
     async def events(self) -> AsyncIterator[Event]:
-        """The recorded events at their pace. Does not end after the last one."""
+        """The recorded events at their pace. Does not end after the last one. Raises ValueError at an invalid line, and
+        OSError if the file cannot be read."""
         before_s = 0.0
         for at_s, event in recorded(self._path):
             if self._speed:

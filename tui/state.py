@@ -63,10 +63,12 @@ class State:
         return self.outage is not None or bool(self.refused)
 
     def age_s(self, now: float) -> float | None:
+        """Seconds since a peer last confirmed the data (VIEW-2); None if none has yet."""
         return None if self.reported_at is None else max(0.0, now - self.reported_at)
 
     def recent(self, rate: str, count: int) -> list[float | None]:
-        """The last `count` values of a rate, oldest first."""
+        """The last `count` values of `rate`, one of RATES, oldest first. There is one a second; None was not
+        reported."""
         values = self.history[rate]
         return list(islice(values, max(0, len(values) - count), None))
 
@@ -75,7 +77,8 @@ class State:
         self.journal.say(self.wall(), message, level)
 
     def apply(self, event: Event, now: float) -> None:
-        """Apply an event. Unknown kinds are ignored, as a newer peer may send more."""
+        """Apply an event that arrived at `now`, in monotonic seconds. Unknown kinds are only counted in `changed`, as a
+        newer peer may send more."""
         kind, data = event.kind, event.data
         self.changed[kind] = self.changed.get(kind, 0) + 1
         match kind:
@@ -107,7 +110,8 @@ class State:
                 self.say(f"{data.get('events')} events were skipped, because they came too fast", "warning")
 
     def _connected(self, data: Json) -> None:
-        """The client uses another peer from now on, or the same one again."""
+        """The client has connected to a peer: note its endpoint, clear `answering` and end the outage. Every connection
+        but the first is written to the journal."""
         url, before, why = str(data.get("url") or ""), data.get("before"), data.get("why")
         if self.outage is not None and before is not None:
             self.say(f"{_address(url)} answers again", "good")
@@ -120,7 +124,8 @@ class State:
         self.endpoint, self.answering, self.outage = url, "", None
 
     def _unreachable(self, data: Json, now: float) -> None:
-        """No peer answers. The outage began with the first such event."""
+        """No peer answers: set `outage` with the latest failures. The first such event begins the outage, and is
+        written to the journal."""
         failures = tuple((str(url), str(why)) for url, why in as_list(data.get("failures")))
         if self.outage is None:
             self.say("no peer answers; still trying", "error")
@@ -129,8 +134,10 @@ class State:
 
 
 def _name(data: Json) -> str:
+    """The name of the peer that sent an event; "" if it is missing."""
     return str(as_mapping(data.get("peer")).get("name") or "")
 
 
 def _address(url: str) -> str:
+    """The URL without its scheme."""
     return url.rpartition("//")[2]

@@ -30,7 +30,7 @@ class Top(App[None]):
         raise NotImplementedError
 
     def redraw_page(self) -> None:
-        """Draw the current page at once, because the user changed something on it."""
+        """Draw the current page at once with the newest state, even while paused."""
         raise NotImplementedError
 
     async def open_peer(self, peer_id: str, *, back_to: int = 0) -> None:

@@ -15,7 +15,8 @@ NAMED_MOST = 10
 
 @dataclass(frozen=True, slots=True)
 class Verb:
-    """`verb`: as in the API. `key`: on the keyboard."""
+    """`verb`: as in the API. `key`: on the keyboard. `does`: the effect, for the dialog. `did`: the past tense, for the
+    journal."""
 
     verb: str
     key: str
@@ -51,7 +52,8 @@ def where(line: Line, repair: Repair) -> str:
 
 
 def question(verb: Verb, line: Line, repair: Repair, per_second: float | None) -> tuple[str, list[str]]:
-    """The title and the lines of the dialog."""
+    """The title and the lines of the dialog. `per_second` is the new limit for "throttle" (0: no limit), and None for
+    other verbs."""
     title = f"{verb.verb.capitalize()} {line.worker} {where(line, repair)}?"
     lines = [verb.does if per_second is None else throttled(per_second) + ", also after a restart."]
     if line.peer is None and repair.silent:
@@ -90,8 +92,10 @@ def outcome(verb: Verb, line: Line, answer: Mapping[str, Any]) -> tuple[str, str
 
 
 def _peers(answer: Repair) -> str:
+    """The name of the peer if only one reported, else the number of peers."""
     return answer.reports[0].peer if answer.peers == 1 else f"{answer.peers:,} peers"
 
 
 def _more(count: int) -> str:
+    """The words for how many of `count` peers are beyond the NAMED_MOST that are named; "" if none is."""
     return f" and {count - NAMED_MOST:,} more" if count > NAMED_MOST else ""

@@ -31,7 +31,8 @@ SILENT_MOST = 8
 
 @dataclass(frozen=True, slots=True)
 class WorkerReport:
-    """One worker of one peer, as reported; None is unknown. Rates are in items a second."""
+    """One worker of one peer, as reported; None is unknown. Rates are in items a second. `rate` is the measured one,
+    `per_second` the configured limit."""
 
     worker: str
     peer_id: str
@@ -57,9 +58,11 @@ class Repair:
 
     @property
     def peers(self) -> int:
+        """The number of peers that reported a worker."""
         return len({one.peer_id for one in self.reports})
 
     def of(self, worker: str) -> tuple[WorkerReport, ...]:
+        """The reports of all peers about this worker."""
         return tuple(one for one in self.reports if one.worker == worker)
 
 
@@ -123,8 +126,9 @@ def _report(entry: Json) -> WorkerReport:
 
 
 def lines_of(repair: Repair, unfolded: Collection[str], words: str, *, unicode: bool) -> list[Line]:
-    """The rows: one for each worker, followed by one for each of its peers if it is unfolded; at the end the peers that did
-    not answer. With a filter every worker that it finds is unfolded."""
+    """The rows: one for each worker, followed by one for each of its peers if it is unfolded; at the end the peers that
+    did not answer. `words` is the filter: only matching reports are shown and summed, and their workers are
+    unfolded."""
     groups: dict[str, list[WorkerReport]] = {}
     for one in repair.reports:
         if matches(words, one.worker, one.peer, one.state, one.last_error):
@@ -143,6 +147,7 @@ def lines_of(repair: Repair, unfolded: Collection[str], words: str, *, unicode: 
 
 
 def worst(reports: Iterable[WorkerReport]) -> str:
+    """The worst state among the reports, in the order of STATES; "unknown" if there are none."""
     states = {one.state for one in reports}
     return next((state for state in STATES if state in states), "unknown")
 
@@ -154,6 +159,7 @@ def total(values: Iterable[float | None]) -> float | None:
 
 
 def oldest(reports: Iterable[WorkerReport]) -> float | None:
+    """The longest time, in seconds, that an item has waited in one of these queues; None if none was reported."""
     return max((one.oldest_s for one in reports if one.oldest_s is not None), default=None)
 
 
@@ -242,7 +248,7 @@ def _name(line: Line) -> Cell:
 
 
 def _state(line: Line) -> Cell:
-    """The worst state, and on how many of the peers the worker is in it."""
+    """The worst state, and on how many of the peers the worker is in it, unless it is on all."""
     look = line.look
     glyph = look.glyph if line.unicode else look.plain
     same = sum(one.state == look.word for one in line.reports)
@@ -251,7 +257,7 @@ def _state(line: Line) -> Cell:
 
 
 def _error(line: Line) -> Cell:
-    """The last error, preferably of a worker that is failing now."""
+    """The last error, preferably of a worker that is failing now. For a peer that did not answer: the reason."""
     failing = next((one for one in line.reports if one.last_error and one.state == "failing"), None)
     shown = failing or next((one for one in line.reports if one.last_error), None)
     if shown is None:
@@ -261,6 +267,7 @@ def _error(line: Line) -> Cell:
 
 
 def _of_ones(words: Callable[[Sequence[WorkerReport]], str]) -> Callable[[Line], Cell]:
+    """A column's cell from a function that turns a row's reports into words. A row without reports gets a dash."""
     return lambda line: (words(line.reports) if line.reports else DASH, "")
 
 
@@ -297,4 +304,5 @@ def _int(number: float | None) -> int | None:
 
 
 def _words(value: object) -> str:
+    """A string as one printable line; "" for any other value."""
     return clean(as_line(value)) if isinstance(value, str) else ""
