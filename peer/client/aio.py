@@ -131,7 +131,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         self._loop = loop
 
     async def close(self) -> None:
-        """Close all connections."""
+        """Close all connections. Later requests raise RuntimeError."""
         self._closed = True
         if self._loop is not None and self._loop.is_closed():
             return  # the connections were closed with it
@@ -304,7 +304,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
     # cluster
 
     async def cluster(self) -> ClusterInfo:
-        """The state of the cluster, as one peer sees it."""
+        """The state of the cluster, as one peer sees it. For operators. Also updates the client's list of peers."""
         info = await self._run(cluster.cluster(), learn=False)
         self._core.learn(info)
         return info
@@ -333,8 +333,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
     # inside
 
     async def _learn(self, *, transfer: bool) -> None:
-        """Ask for the peers of the cluster if that is due. If it fails, nothing is raised: the request that follows
-        would fail for the same reason."""
+        """Refresh the list of peers and the chunk size if that is due, as `Client._learn`. Raises no AtollError."""
         self._settle()
         if not self._core.should_learn(transfer=transfer):
             return
@@ -356,7 +355,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
     async def _owners(
         self, bucket: str, key: str, size: int | None, prefer_owner: bool | None
     ) -> Sequence[str]:
-        """The addresses of the peers that own a key, if it is worth asking for them; else ()."""
+        """The addresses of the peers that own a key; () if the lookup is not worth it (`Core.wants_owners`) or
+        fails."""
         if not self._core.wants_owners(size, prefer_owner):
             return ()
         try:
@@ -370,6 +370,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         """Send one request to one peer, and wait for the head of its answer. Raises AttemptError if that fails.
 
         `waiting` watches the peer meanwhile, and may give the request up, also while the body of the answer is read.
+        Raises Unavailable if no connection of this client comes free, and the body's own error if reading `body` fails.
         """
         headers = self._core.headers(request)
         data: Any = request.body
@@ -444,7 +445,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         *,
         learn: bool = True,
     ) -> T:
-        """Run one call, with retries at other peers. `preferred`: the peers to try first."""
+        """Run one call, with retries at other peers, and return its parsed answer. Arguments and errors as for
+        `Client._run`."""
         self._settle()
         if learn:
             await self._learn(transfer=False)
@@ -477,7 +479,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
             await asyncio.sleep(pause_s)
 
     async def _run_steps(self, steps: Steps[T]) -> T:
-        """Run the steps of an operation one after the other. Files are read in a thread."""
+        """Run the steps of an operation one after the other, and return its result. Steps that are functions run in a
+        thread. An AtollError of a step is thrown into the generator."""
         try:
             step = next(steps)
             while True:

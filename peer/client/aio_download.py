@@ -88,7 +88,8 @@ class AsyncDownload(DownloadBase):
         self.close()
 
     async def open(self) -> None:
-        """Send requests until a peer answers with the next bytes."""
+        """Request the missing bytes, with retries at other peers, until the head of a 200 or 206 answer arrives. Raises
+        the AtollError of a final refusal, or when the retries are used up."""
         while self._response is None:
             url = self._attempts.pick()
             self._moved = 0
@@ -108,7 +109,7 @@ class AsyncDownload(DownloadBase):
                 raise
 
     async def _accept(self, response: aiohttp.ClientResponse) -> None:
-        """Use this answer for the next bytes. Raises AttemptError, or the final error, if it has none."""
+        """Keep a 200 or 206 answer as the source of the next bytes. Raises as `Download._accept`."""
         headers = lower(response.headers)
         if response.status in (200, 206):
             try:
@@ -121,7 +122,12 @@ class AsyncDownload(DownloadBase):
         raise self._incoming.refusal(response.status, headers, await read_whole(response))
 
     async def _next(self) -> bytes:
-        """Return the next bytes, b"" after the last one."""
+        """Return the next bytes, b"" after the last one. Reports progress, and goes on at another peer if the
+        connection breaks.
+
+        Raises Corrupt instead of returning the last bytes if the ETag does not match, ValueError if the download was
+        closed early, RuntimeError on another event loop than its own, and the errors of `open`.
+        """
         while not self._incoming.complete:
             if self._response is None or self._waiting is None:
                 raise ValueError("this download is closed")
@@ -155,7 +161,7 @@ class AsyncDownload(DownloadBase):
         return b""
 
     def _finish(self) -> None:
-        """End the last attempt, and verify the bytes."""
+        """End the last attempt, and release its connection. Raises Corrupt as `Incoming.finish`."""
         response, self._response = self._response, None
         if response is not None:
             response.release()
@@ -177,7 +183,8 @@ class AsyncMetered(Metered):
         return self._any.can_repeat()
 
     async def stream(self, alive: Any) -> AsyncIterator[Bytes]:
-        """The blocks of the body. Calls `alive()` after the connection has taken a block."""
+        """Begin a new attempt, and yield the blocks of the body, counted and hashed. Calls `alive()` after the
+        connection has taken a block. An error of the source is kept in `error`, and raised."""
         self.restart()
         try:
             async for block in self._blocks():

@@ -19,8 +19,8 @@ WHY_MOST = 500
 async def stream(
     session: aiohttp.ClientSession, url: str, request: Request, headers: Mapping[str, str]
 ) -> AsyncIterator[Event]:
-    """The events of the peer at `url`. Raises Silent if the peer falls silent, or the error that it answered, such as
-    Denied."""
+    """Yield the events of the peer at `url` until it ends the stream. Raises Silent if the connection fails, breaks or
+    times out, Corrupt for a malformed event, or the error that the peer answered, such as Denied."""
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=FIRST_S, sock_read=SILENCE_S)
     target = URL(url + request.path, encoded=True)
     try:

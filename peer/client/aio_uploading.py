@@ -59,7 +59,7 @@ class AsyncUploading(UploadBase):
         return await self._send(await anext(pieces), pieces)
 
     async def _every(self) -> AsyncIterator[Piece]:
-        """All parts of the body, from its beginning."""
+        """All parts of the body, in order. A stream is consumed by this; other bodies can be cut again."""
         known = self._pieces()
         if known is not None:
             for piece in known:
@@ -84,7 +84,8 @@ class AsyncUploading(UploadBase):
             yield block
 
     async def _send(self, first: Piece, pieces: AsyncIterator[Piece]) -> Stored:
-        """Send the parts that the peers do not have, then complete the upload."""
+        """Send the parts that the peers do not have, then complete the upload. `pieces`: the parts after `first`. If a
+        part fails, the others are cancelled, and its error is raised."""
         turns = asyncio.Semaphore(self._at_once)
         try:
             async with asyncio.TaskGroup() as group:
@@ -98,7 +99,7 @@ class AsyncUploading(UploadBase):
         return await self._run_steps(self._complete())
 
     async def _send_one(self, piece: Piece, turns: asyncio.Semaphore) -> None:
-        """Send one part, unless the peers have it already."""
+        """As `Uploading._send_one`. In any case it also releases `turns`, which the caller has acquired."""
         try:
             if await asyncio.to_thread(self._assembly.has, piece):
                 self._note(piece.size)

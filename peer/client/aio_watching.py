@@ -52,7 +52,8 @@ class AsyncWatcher:
             await self._ending.aclose()
 
     def _tick(self) -> None:
-        """Probe the peers that are due, and go on while there are requests."""
+        """Give up requests that wait at silent peers, and start the probes that are due. Sets the timer again while
+        there are requests."""
         self._timer = None
         for url in self._pulse.check():
             probe = asyncio.ensure_future(self._probe(url))

@@ -85,7 +85,8 @@ class Assembly:
         self, method: str, query: Mapping[str, object], *, headers: Headers | None = None, body: bytes | None = None,
         repeat: Repeat = Repeat.FREELY, silence_s: float = wire.SILENCE_S,
     ) -> Request:  # fmt: skip
-        """Requests may be repeated freely by default, because no object changes before the upload is completed."""
+        """Build a request about uploads to this key. By default it may be repeated freely, because no object changes
+        before the upload is completed."""
         path = wire.object_path(self.bucket, self.key, route="uploads") + wire.query(query)
         return Request(method, path, self.what, repeat, headers or {}, body, silence_s=silence_s)
 
@@ -156,7 +157,8 @@ class Assembly:
         return _metadata({name.lower(): value for name, value in self._kept.items()})
 
     def matches(self, begun: Begun, *, streams: bool) -> bool:
-        """Whether an upload has the headers that this object needs. For a stream the metadata must be the same, too."""
+        """Whether an upload has the content type, HTTP headers and tags that this object needs. If the body is a stream
+        (`streams`), the user metadata must be the same, too."""
         wanted = {name.lower(): value for name, value in self._kept.items()}
         wanted.setdefault("content-type", "application/octet-stream")
         if streams:
@@ -166,7 +168,8 @@ class Assembly:
     def find(
         self, first: Piece, pieces: Callable[[], Iterator[Piece] | None], tell: Callable[[str], None]
     ) -> Steps[bool]:
-        """Look for an unfinished upload of the same bytes, and use it from now on. Returns whether there is one.
+        """Look for an unfinished upload that can be resumed (see the module's docstring), and adopt it. Returns whether
+        there is one; if not, the caller must `adopt` a new one. Rejected uploads are counted for `leftover_message`.
 
         `first` is the first part of the body. `pieces()` returns all parts again, and None for a stream.
         `tell(sentence)` is called if parts of an earlier attempt are used.
@@ -196,14 +199,15 @@ class Assembly:
         return False
 
     def _has_number(self, number: int, first: Piece, pieces: Callable[[], Iterator[Piece] | None]) -> bool:
-        """Whether the peers have the part of this number with the right bytes. False for a later part of a stream,
-        which was not read yet. The other arguments are those of `find`."""
+        """Whether the peers have the part of this number with the right bytes; if so, it is recorded as by `has`. False
+        for a later part of a stream, which was not read yet. The other arguments are those of `find`."""
         if number == first.number:
             return self.has(first)
         return any(self.has(piece) for piece in pieces() or () if piece.number == number)
 
     def adopt(self, upload: str, there: Sequence[Part], begun: Begun | None = None) -> None:
-        """Use this upload from now on. `there` are the parts that it has, `begun` describes it; None for a new upload."""
+        """Use the upload with the id `upload` from now on, and forget the parts verified so far. `there`: the parts
+        that it has. `begun`: its description if it is resumed; None for a new upload."""
         self.upload = upload
         self._renamed = begun is not None and _metadata(begun.headers) != self._own
         self._there = {part.number: part for part in there}
@@ -236,12 +240,12 @@ class Assembly:
 
     @property
     def outer_numbers(self) -> set[int]:
-        """The numbers of the first and the last part that the resumed upload had."""
+        """The numbers of the first and the last part that the resumed upload had; empty if it had none."""
         return {min(self._there), max(self._there)} if self._there else set()
 
     def has(self, piece: Piece) -> bool:
-        """Whether the peers have this part with the same bytes. Reads the part to compare it, if one of its size is
-        there."""
+        """Whether the peers have this part with the same bytes. If so, records it as stored, for `complete`. Reads and
+        hashes the part if the resumed upload has one of the same number and size."""
         if piece.number in self._etags:
             return True
         there = self._there.get(piece.number)
@@ -283,7 +287,8 @@ def is_whole(piece: Piece) -> bool:
 
 
 def joined(pieces: Iterator[Piece]) -> Iterator[Bytes]:
-    """The bytes of all parts as one stream, for peers of older versions, which take no parts."""
+    """The bytes of all parts as one stream, for peers of older versions, which take no parts. Closes each part after
+    its bytes."""
     for piece in pieces:
         yield from piece.source.blocks()
         piece.close()

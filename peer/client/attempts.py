@@ -104,7 +104,8 @@ class Attempts:
 
     @property
     def in_doubt(self) -> bool:
-        """Whether an earlier attempt's answer was lost, so that it may have been applied."""
+        """Whether this is a write that an earlier attempt may have applied: its answer was lost, or was UnknownOutcome.
+        Always False for requests with Repeat.FREELY."""
         return self._doubt
 
     @property
@@ -164,11 +165,12 @@ class Attempts:
         self._peer = None
 
     def _quiet(self) -> bool:
-        """Whether no peer that was tried accepted a connection."""
+        """Whether the latest attempt at every peer tried so far failed before the request was sent (Fate.NOT_SENT)."""
         return all(fate is Fate.NOT_SENT for fate in self._fates.values())
 
     def _exhausted(self, failure: AttemptError) -> bool:
-        """Whether the request should not be retried after this failure, because its patience has ended."""
+        """Record a failure in the retry deadline, and return whether to give up. The first failure starts the deadline;
+        one that made progress restarts it, at most MAX_RESTARTS times. Call it once for each failure."""
         now = self._clock()
         if failure.moved and self._restarts < MAX_RESTARTS:
             self._restarts += 1
@@ -189,7 +191,11 @@ class Attempts:
         )
 
     def _pause_s(self, failure: AttemptError) -> float:
-        """Seconds until the next attempt: 0 if there are untried peers, else a jittered pause that doubles each time."""
+        """Return the seconds until the next attempt: 0 while a peer that may be alive is untried in this round.
+
+        Otherwise begin a new round, and return a jittered back-off that doubles with each round, or the peer's
+        Retry-After if that is longer. The pause is cut to the patience that is left, if any is.
+        """
         if not self._tried.issuperset(self._book.promising()):
             return 0.0
         self._tried.clear()
@@ -207,7 +213,9 @@ class Attempts:
         )
 
     def _final(self, failure: AttemptError) -> AtollError:
-        """The error of a request that is not retried any more."""
+        """Return the error of a request that is not retried any more: UnknownOutcome if it is `in_doubt`, else the
+        AtollError of the last attempt if it has one, else NoPeerAnswers if no peer accepted a connection, else
+        Unavailable. If this process is out of file descriptors, Unavailable takes the place of NoPeerAnswers."""
         what = self._request.what
         if self._doubt:
             return UnknownOutcome(

@@ -63,8 +63,8 @@ class MemorySource:
 
 
 class PathSource:
-    """A file given by its path. Its size is read when the source is made. `blocks` raises Invalid if the file has become
-    shorter."""
+    """A file given by its path. Its size is read when the source is made, which raises OSError, or Invalid if it is not
+    a regular file. `blocks` raises Invalid if the file has become shorter."""
 
     def __init__(self, path: os.PathLike[str]) -> None:
         self.path = Path(path)
@@ -93,7 +93,8 @@ class Beginning:
         self._size = 0
 
     def keep(self, block: Bytes) -> None:
-        """Keep a block that was read, or drop all blocks if they become too many (KEPT_BYTES, KEPT_BLOCKS)."""
+        """Keep a copy of a block that was read. Beyond KEPT_BYTES or KEPT_BLOCKS, drop all blocks and clear `whole` for
+        good."""
         self._size += len(block)
         if self.whole and self._size <= KEPT_BYTES and len(self.blocks) < KEPT_BLOCKS:
             self.blocks.append(bytes(block))
@@ -194,7 +195,8 @@ def _checked(block: Bytes) -> int:
 
 
 def read_blocks(file: Any, size: int | None, name: str) -> Iterator[Bytes]:
-    """Read `size` bytes of a file in blocks; None: until its end. Raises Invalid if the file ends before."""
+    """Yield `size` bytes of a file in blocks, from its present position; None: until its end. Each block is valid only
+    until the next one is read. Raises Invalid, with `name` in the message, if the file ends early."""
     room = memoryview(bytearray(min(BLOCK_BYTES, size or BLOCK_BYTES)))
     left = size
     while left is None or left > 0:

@@ -17,7 +17,7 @@ class BucketOperations:
 
     @Operation
     def buckets(self, *, tenant: str | None = None) -> Steps[list[BucketInfo]]:
-        """All buckets that you may see, by name. Operators can ask for those of another tenant."""
+        """All buckets that you may see, sorted by name. Operators can ask for those of another tenant."""
         return (
             yield from every("/v1/buckets", "list buckets", "buckets", BucketInfo.from_json, tenant=tenant)
         )
@@ -136,6 +136,7 @@ class BucketOperations:
 
 
 def _change(name: str, setting: str, what: str, body: Mapping[str, Any]) -> Call[BucketInfo]:
-    """Change a setting that each shard of the bucket has to take over."""
+    """The call that changes a setting of the bucket `name`. It has a long timeout, because each shard of the bucket has
+    to apply the change."""
     path = f"{wire.bucket_path(name)}/{setting}"
     return send("PUT", path, what, body, BucketInfo.from_json, silence_s=wire.STREAM_SILENCE_S)

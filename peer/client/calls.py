@@ -39,7 +39,8 @@ A step is a call, a pause in seconds, or a function that reads files. An AtollEr
 def read(
     path: str, what: str, parse: Callable[[dict[str, Any]], T], patience_s: float | None = None
 ) -> Call[T]:
-    """A GET request whose answer is JSON, read by `parse`. `patience_s` as for Request."""
+    """Build a GET call whose answer is JSON, read by `parse`. `what` and `patience_s` as for Request. With
+    `patience_s`, each attempt also has the shorter timeout SIDE_SILENCE_S."""
     silence_s = wire.SILENCE_S if patience_s is None else wire.SIDE_SILENCE_S
     request = Request("GET", path, what, Repeat.FREELY, patience_s=patience_s, silence_s=silence_s)
     return Call(request, lambda status, headers, body: parse(parse_json(body, what)))
@@ -92,7 +93,7 @@ def send(
 
 
 def remove(path: str, what: str) -> Call[None]:
-    """A call that removes something."""
+    """Build a DELETE call. "Not found" counts as success if an earlier attempt may have been applied."""
     return Call(json_request("DELETE", path, what, None), nothing, ok=(204,), gone_is_done=True)
 
 
@@ -107,6 +108,6 @@ def given(**fields: Any) -> dict[str, Any]:
 
 
 def limits(max_bytes: int | None, max_objects: int | None) -> dict[str, Any]:
-    """The field of a request that sets limits; none if both stay as they are (None)."""
+    """The request field {"limits": ...} with the limits that are not None; {} if both are None."""
     wanted = given(bytes=max_bytes, objects=max_objects)
     return {"limits": wanted} if wanted else {}

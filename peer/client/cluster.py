@@ -45,8 +45,8 @@ class ClusterOperations:
     def lookup(
         self, bucket: str, key: str | None = None, *, chunks: bool = False, after: int = 0
     ) -> Call[dict[str, Any]]:
-        """The partition and the owners of a key, in the JSON of the API. With `chunks`, also those of the object's
-        chunks, from number `after` on."""
+        """The partition and the owners of a key, in the JSON of the API; without `key`, those of the bucket's first
+        shard. With `chunks`, also those of the object's chunks, beginning with the chunk of number `after`."""
         return lookup(bucket, key, chunks_from=after if chunks else None)
 
     @Operation
@@ -99,9 +99,9 @@ class ClusterOperations:
     def command_workers(
         self, verb: str, worker: str = "all", *, node: str | None = None, per_second: float | None = None
     ) -> Call[dict[str, Any]]:
-        """Control background workers, on every peer or on one. `verb` is "pause", "resume", "start" or "throttle",
-        which limits them to `per_second` items. `failed` in the result names the peers that did not answer. Raises
-        NotFound."""
+        """Control background workers, on every peer or only on `node`. `worker`: the name of one, or "all". `verb` is
+        "pause", "resume", "start" or "throttle", which limits them to `per_second` items. `failed` in the result names
+        the peers that did not answer. Raises NotFound."""
         query = wire.query({"node": node, "per_second": per_second})
         path = f"/v1/cluster/workers/{quote(worker, safe='')}/{quote(verb, safe='')}{query}"
         return send("POST", path, f"{verb} {worker}", None, dict[str, Any])
@@ -127,8 +127,9 @@ class ClusterOperations:
     def change_node(
         self, name: str, action: str, body: Mapping[str, Any] | None = None, *, plan: bool = False
     ) -> Call[dict[str, Any]]:
-        """Change a peer in the ring. `action` is "drain", "undrain", "remove" or "set". With `plan` nothing changes,
-        and the result has the partitions and bytes that would move. Raises NotFound, Conflict."""
+        """Change a peer in the ring. `action` is "drain", "undrain", "remove" or "set"; for "set", `body` has
+        `capacity_bytes`, `zone` or both. With `plan` nothing changes, and the result has the partitions and bytes that
+        would move. Raises NotFound, Conflict."""
         return _change_ring(f"nodes/{quote(name, safe='')}/{action}", f"{action} {name}", body, plan=plan)
 
     @Operation
@@ -154,7 +155,8 @@ def cluster(patience_s: float | None = None) -> Call[ClusterInfo]:
 
 
 def members(patience_s: float | None = None) -> Call[ClusterInfo]:
-    """What all users may know about the cluster: the peers and the chunk size. `cluster` is for operators."""
+    """What all users may know about the cluster: the peers and the chunk size. `cluster` is for operators. The result's
+    `replicas` is the number of peers, not the real setting; `verdict` and `tolerates` are only defaults."""
 
     def parse(status: int, headers: Headers, body: bytes) -> ClusterInfo:
         answer = parse_json(body, "peers")
@@ -176,7 +178,8 @@ def members(patience_s: float | None = None) -> Call[ClusterInfo]:
 def lookup(
     name: str, key: str | None, patience_s: float | None = None, chunks_from: int | None = None
 ) -> Call[dict[str, Any]]:
-    """Ask which peers own a bucket, or a key and, from the chunk number `chunks_from` on, its chunks."""
+    """The call that asks which peers own `key` in the bucket `name`; without a key, the bucket's first shard.
+    `chunks_from`: also ask for the owners of the object's chunks, from this number on."""
     what = f"owners of {name}" if key is None else f"owners of {name}/{key}"
     path = wire.lookup_path(name, key)
     if chunks_from is not None:
@@ -205,6 +208,6 @@ def ready() -> Call[list[str]]:
 
 
 def _change_ring(path: str, what: str, body: Mapping[str, Any] | None, *, plan: bool) -> Call[dict[str, Any]]:
-    """Change the ring. With `plan`, only say what would move."""
+    """The call that changes the ring; `path` is relative to /v1/cluster/. With `plan` it is a dry run."""
     path = f"/v1/cluster/{path}" + ("?plan=true" if plan else "")
     return send("POST", path, what, body, dict[str, Any], silence_s=wire.RING_SILENCE_S)

@@ -90,7 +90,8 @@ class Answer:
             self.close()
 
     def read(self, limit: int = MAX_ANSWER_BYTES) -> bytes:
-        """Return the whole body. Raises AttemptError if it is cut off, or has `limit` bytes or more."""
+        """Return the whole body, and release the connection. Raises AttemptError if it is cut off, or has `limit` bytes
+        or more."""
         self._waiting.expect()
         try:
             body = self._response.read(limit)
@@ -105,8 +106,8 @@ class Answer:
         return body
 
     def read_into(self, room: memoryview) -> int:
-        """Read the next bytes of the body into `room`. Returns their number, 0 at the end. Raises AttemptError if the
-        connection breaks."""
+        """Read the next bytes of the body into `room`. Returns their number, 0 at the end. The connection is released
+        after the last byte. Raises AttemptError if it breaks, or if it was opened before this process was forked."""
         self._waiting.expect()
         try:
             if self._process != os.getpid():
@@ -129,7 +130,7 @@ class Answer:
             release(self._response.isclosed() and not self._response.will_close)
 
     def close(self) -> None:
-        """Drop the rest of the body, and close the connection. Idempotent."""
+        """Drop the rest of the body, and close the connection unless it was released already. Idempotent."""
         if self._release is not None:
             release, self._release = self._release, None
             release(False)
@@ -171,7 +172,8 @@ class Connections:
         may give the request up. `connect_s` is the deadline for making a connection.
 
         Raises AttemptError, which says whether the peer may have seen the request, and BodyError if reading `body`
-        failed. In that case the peer gets a body that is cut off, and discards it.
+        failed. In that case the peer gets a body that is cut off, and discards it. Raises RuntimeError if the client is
+        closed.
         """
         slot_taken = self._slots.take(waiting)
         try:
@@ -198,7 +200,8 @@ class Connections:
         body: Source | None,
         waiting: Waiting,
     ) -> http.client.HTTPResponse:
-        """Send the request on this connection, and read the head of the answer. Raises AttemptError."""
+        """Send the request on this connection, and read the head of the answer, which may come before the whole body
+        was sent. Raises AttemptError (Fate.LOST), and BodyError if reading `body` fails."""
         try:
             connection.sock.settimeout(request.silence_s)
             connection.putrequest(request.method, request.path, skip_accept_encoding=True)
@@ -232,7 +235,8 @@ class Connections:
             raise AttemptError(Fate.NOT_SENT, refusal(problem, url, self._tls) or problem) from problem
 
     def _send_body(self, connection: http.client.HTTPConnection, body: Source, waiting: Waiting) -> None:
-        """Send the rest of the head, then the body. Stops if an answer arrives before the end."""
+        """Send the rest of the head, then the body, chunked if its size is unknown. Without TLS, stops if an answer
+        arrives before the end, and marks the connection as not reusable. Raises BodyError if reading `body` fails."""
         chunked = body.size is None
         if chunked:
             connection.putheader("Transfer-Encoding", "chunked")
@@ -262,8 +266,9 @@ class Connections:
             connection.sock.sendall(b"0\r\n\r\n")
 
     def _take(self, url: str, *, slot_taken: bool) -> http.client.HTTPConnection:
-        """An idle connection to the peer, or a new one that is not connected yet. `slot_taken`: whether it has a slot.
-        Raises RuntimeError if the client is closed."""
+        """Return an idle connection to the peer, or a new one that is not connected yet, and count it as busy. Closes
+        stale ones on the way. `slot_taken`: whether the caller holds a slot, which `_give` then returns. Raises
+        RuntimeError if the client is closed."""
         with self._lock:
             if self._closed:
                 raise RuntimeError("this client is closed")
@@ -301,8 +306,9 @@ class Connections:
         return connection
 
     def _give(self, url: str, connection: http.client.HTTPConnection, *, reusable: bool) -> None:
-        """Keep a connection for the next request if it is `reusable`, else close it. Takes no lock if it is not
-        (`PeerBook.abandoned` says why)."""
+        """Release a busy connection and its slot. It goes back to the pool if it is `reusable`, its request was sent
+        whole and the pool has room; else it is closed. Takes no lock unless `reusable` (`PeerBook.abandoned` says
+        why)."""
         slot_taken = False
         try:
             if reusable and connection.auto_open:
@@ -342,7 +348,7 @@ def _text(value: str) -> str:
 
 
 def _shut(connection: http.client.HTTPConnection) -> None:
-    """Wake the thread that waits on the connection. That thread closes it."""
+    """Shut the connection's socket down, which wakes the thread that waits on it. That thread closes it."""
     sock = connection.sock
     if sock is not None:
         try:
@@ -354,7 +360,8 @@ def _shut(connection: http.client.HTTPConnection) -> None:
 
 
 def _readable(connection: http.client.HTTPConnection) -> bool:
-    """Whether there is something to read. On an idle connection that means that the peer has closed it."""
+    """Whether there is something to read. On an idle connection that means that the peer has closed it. True if it has
+    no socket. Does not wait."""
     if connection.sock is None:
         return True
     watch = select.poll()
@@ -363,7 +370,8 @@ def _readable(connection: http.client.HTTPConnection) -> bool:
 
 
 def _early_answer(connection: http.client.HTTPConnection) -> http.client.HTTPResponse | None:
-    """The answer of a peer that stopped reading the request's body; None if none has arrived."""
+    """The answer of a peer that stopped reading the request's body; None if none has arrived. After an answer the
+    connection is marked as not reusable."""
     if connection.sock is None or not _readable(connection):
         return None
     try:

@@ -89,8 +89,9 @@ class Core:
     def should_learn(self, *, transfer: bool) -> bool:
         """Whether to ask for the peers of the cluster before this request. Counts the request.
 
-        That is done before transfers of objects, and for other requests from the second one on, so that a command with a
-        single short request does not send two. A pinned client asks before transfers only, for the chunk size.
+        If a refresh is due (`time_to_learn`), that is done before transfers of objects (`transfer`), and for other
+        requests from the second one on, so that a command with a single short request does not send two. A pinned
+        client asks before transfers only, for the chunk size.
         """
         self._requests += 1
         if not transfer and (self._requests < 2 or self.book.pinned):
@@ -102,8 +103,9 @@ class Core:
         return self._clock() >= self._learn_at
 
     def failed(self, failure: AttemptError, request: Request, body: Metered | None) -> bool:
-        """Note in `failure` how much of the body the failed attempt has sent. Returns whether to ask at once which peers are
-        alive, as `look_again`."""
+        """Set `failure.moved` and `failure.whole` from how much of the body the attempt has sent. Returns whether to
+        refresh the list of peers at once: the result of `look_again` if the connection was lost or there is a `body`,
+        else False."""
         # If a proxy answered instead of a peer, the bytes of the body did not arrive: that is no progress.
         lost = failure.fate is Fate.LOST and not isinstance(failure.cause, AtollError)
         failure.moved = lost and body is not None and body.hasher.size >= PROGRESS_BYTES
@@ -114,7 +116,7 @@ class Core:
         """Called after a failed attempt. Returns whether to ask at once which peers are alive, and makes that due.
 
         Returns False for a pinned client, if the last answer is younger than LOOK_AGAIN_S, and if the failed request
-        was such a question itself.
+        has a patience of its own, as the client's lookups of peers and owners do.
         """
         if (
             self.book.pinned
@@ -126,8 +128,8 @@ class Core:
         return True
 
     def tell(self, request: Request, attempts: Attempts, pause_s: float) -> None:
-        """Tell the user (`on_trouble`) why a request takes longer. Not if it goes on at the next peer at once, and not more
-        often than every TELL_EVERY_S."""
+        """Tell the user (`on_trouble`) why a request is retried, if it has to pause (`pause_s`) or is in doubt. At most
+        one message every TELL_EVERY_S, and none for the client's own lookups of peers and owners."""
         now = self._clock()
         if (
             request.patience_s is None
@@ -143,7 +145,8 @@ class Core:
         return self._learned
 
     def learn(self, cluster: ClusterInfo) -> None:
-        """Take over the peers, the chunk size and the number of replicas from an answer about the cluster."""
+        """Take over the peers, the chunk size and the number of replicas from an answer about the cluster. The next
+        refresh is due after LEARN_EVERY_S."""
         self.book.learn(cluster.nodes)
         self.chunk_bytes = cluster.chunk_bytes or self.chunk_bytes
         self.replicas = cluster.replicas
@@ -156,8 +159,8 @@ class Core:
 
     def wants_owners(self, size: int | None, prefer_owner: bool | None) -> bool:
         """Whether to ask which peers own a key, to send the request to one of them. `prefer_owner` decides if it is
-        given, else the size. Always False if the client is pinned, does not know the cluster yet, or if every peer owns
-        every key."""
+        given, else whether `size` is known and above OWNER_LOOKUP_BYTES. Always False if the client is pinned, does not
+        know the cluster yet, or if every peer owns every key."""
         if self.book.pinned or not self._learned or len(self.book.urls()) <= max(self.replicas, 1):
             return False
         return prefer_owner if prefer_owner is not None else (size or 0) > OWNER_LOOKUP_BYTES
@@ -258,7 +261,7 @@ class Metered:
         self.ended = False
 
     def passed(self, block: Bytes) -> None:
-        """Count and hash a block that was read."""
+        """Count and hash a block that was read, and report it as progress."""
         self.hasher.update(block)
         self._progress(len(block))
 

@@ -41,7 +41,8 @@ class Deletions:
         self._tries = 0
 
     def call(self) -> Call[Sequence[Deleted]]:
-        """Delete the objects in `left`. Raises Invalid for a malformed key."""
+        """Build the call that deletes the objects in `left`; pass its result to `take`. Raises Invalid for a malformed
+        key or bucket name."""
         entries = []
         for key, version in self.left:
             wire.quote_key(key)
@@ -70,7 +71,8 @@ class Deletions:
         )
 
     def take(self, results: Sequence[Deleted]) -> None:
-        """Take the results of the last call, which are in the order of `left`. Objects to try again stay in `left`."""
+        """Record the results of the last call, which are in the order of `left`, and set `pause_s`. Objects with a
+        retryable error stay in `left`, for up to TRIES tries. The results of all others go to `self.results`."""
         self._tries += 1
         again = []
         for asked, result in zip(self.left, results, strict=True):

@@ -23,12 +23,13 @@ BLOCK_BYTES = 256 * 1024
 
 
 class Download(DownloadBase):
-    """The bytes of one object: iterate over its blocks, or call `read`, `save` or `write_to`. Each closes it at the end.
+    """The bytes of one object: iterate over its blocks, or call `read`, `save` or `write_to`. Each closes it at the
+    end.
 
     `info` describes the object, and `length` is the number of bytes to come. Errors can be raised while reading:
-    Corrupt if the bytes do not match the ETag, Unavailable if no peer can deliver the rest. Blocks that were returned
-    before may then be wrong; `save` leaves no file. A download is also closed when its iteration is left, or when it is
-    garbage-collected.
+    Corrupt if the bytes do not match the ETag, Conflict if it has to go on at another peer and the object was replaced,
+    Unavailable if no peer can deliver the rest. Blocks that were returned before may then be wrong; `save` leaves no
+    file. A download is also closed when its iteration is left, or when it is garbage-collected.
     """
 
     _answer: Answer | None = None
@@ -84,9 +85,9 @@ class Download(DownloadBase):
     def save(self, path: str | os.PathLike[str], *, overwrite: bool = True) -> int:
         """Save all remaining bytes to a file. Returns their number.
 
-        The file appears at `path` only after all bytes were received and verified. Links are followed; a device or a
-        pipe gets the bytes at once. With `overwrite` False, raises FileExistsError if something is at `path` by then,
-        and changes nothing.
+        The file appears at `path` only after all bytes were received and, if possible (`verified`), compared with the
+        ETag. Links are followed; a device or a pipe gets the bytes at once. With `overwrite` False, raises
+        FileExistsError if something is at `path` by then, and changes nothing.
         """
         try:
             with output_file(Path(path), overwrite=overwrite) as file:
@@ -116,7 +117,8 @@ class Download(DownloadBase):
         self.close()
 
     def _open(self) -> None:
-        """Send requests until a peer answers with the next bytes."""
+        """Request the missing bytes, with retries at other peers, until the head of a 200 or 206 answer arrives. Raises
+        the AtollError of a final refusal, or when the retries are used up."""
         while self._answer is None:
             url = self._attempts.pick()
             self._moved = 0
@@ -138,7 +140,8 @@ class Download(DownloadBase):
                 raise
 
     def _accept(self, answer: Answer) -> None:
-        """Use this answer for the next bytes. Raises AttemptError, or the final error, if it has none."""
+        """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other
+        status, raises AttemptError if a retry may help, else the answer's AtollError."""
         if answer.status in (200, 206):
             try:
                 self._incoming.accept(answer.status, answer.headers)
@@ -150,7 +153,12 @@ class Download(DownloadBase):
         raise self._incoming.refusal(answer.status, answer.headers, answer.read(MAX_ERROR_BYTES))
 
     def _read_into(self, room: memoryview) -> int:
-        """Read the next bytes into `room`. Returns their number, 0 after the last one."""
+        """Read the next bytes into `room`. Returns their number, 0 after the last one. Reports progress, and goes on at
+        another peer if the connection breaks.
+
+        Raises Corrupt with the last bytes if the ETag does not match, ValueError if the download was closed early, and
+        the errors of `_open`.
+        """
         while not self._incoming.complete:
             if self._closed:
                 raise ValueError("this download is closed")
@@ -178,7 +186,7 @@ class Download(DownloadBase):
         return 0
 
     def _finish(self) -> None:
-        """End the last attempt, and verify the bytes."""
+        """End the last attempt, and release its connection. Raises Corrupt as `Incoming.finish`."""
         answer, self._answer = self._answer, None
         if answer is not None:
             answer.read_into(memoryview(bytearray(1)))  # lets the connection be reused

@@ -61,7 +61,7 @@ def open_stream(path: Path) -> BinaryIO | None:
 
 
 def through_links(path: Path) -> Path:
-    """The path after all symbolic links, whether there is a file or not."""
+    """The final target if `path` is a symbolic link, whether that exists or not; else `path` unchanged."""
     return Path(os.path.realpath(path)) if path.is_symlink() else path
 
 
@@ -113,7 +113,8 @@ def _publish(part: Path, target: Path, *, overwrite: bool) -> None:
 
 
 def _umask() -> int:
-    """The process's umask, from /proc, because os.umask can read it only by changing it."""
+    """The process's umask, from /proc, because os.umask can read it only by changing it. 0o022 if the kernel does not
+    show it."""
     with open("/proc/self/status", encoding="ascii", errors="replace") as status:
         for line in status:
             if line.startswith("Umask:"):

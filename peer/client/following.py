@@ -151,7 +151,8 @@ class Following:
         return sorted(self._urls, key=lambda url: (url == self._last, url in self._doubtful))
 
     def _learn(self, event: Event) -> None:
-        """Take over the addresses of all peers if this is an event about the cluster."""
+        """From a `cluster` event, add the peers' addresses and note which peers may be dead. If most known addresses
+        are outdated, only those in the event are kept. Does nothing for other events, or if pinned."""
         if event.kind != "cluster" or self._pinned:
             return
         known = {}

@@ -100,7 +100,7 @@ class ObjectInfo:
 
     @property
     def described(self) -> dict[str, str]:
-        """The HTTP headers that were given to `put`, by the names of the fields of this class."""
+        """The HTTP headers that were given to `put`, keyed by the names of the fields of this class."""
         return {name: value for name in DESCRIBED if (value := getattr(self, name)) is not None}
 
     def to_json(self) -> dict[str, Any]:
@@ -128,7 +128,8 @@ def tags_in(text: str) -> dict[str, str]:
 
 
 def _is_made(disposition: str, key: str) -> bool:
-    """Whether a peer has made this Content-Disposition from the last part of the key, because the object has none."""
+    """Whether this Content-Disposition has the form of the default one, which a peer makes from the last part of the
+    key if the object has none."""
     name = quote(key.rpartition("/")[2], safe="")
     return disposition.startswith('inline; filename="') and disposition.endswith(f"; filename*=UTF-8''{name}")
 

@@ -50,7 +50,7 @@ class ObjectOperations:
         """Remove an object. It is no error if there is none, unless `if_match` is given; then Conflict is raised.
 
         In a bucket that keeps versions, the object stays as an older version behind a delete marker. With `version`,
-        that version is removed for good.
+        that version is removed for good. The result does not say whether the object existed (`existed` is None).
         """
         conditions = wire.conditions(if_match, None)
         repeat = Repeat.NEVER if conditions else Repeat.SAME_RESULT
@@ -206,7 +206,7 @@ class ObjectOperations:
 
     @Operation
     def uploads(self, bucket: str, prefix: str = "") -> Steps[Sequence[UploadInfo]]:
-        """The unfinished uploads in parts, by key; for the same key the oldest first."""
+        """The unfinished uploads in parts to keys that begin with `prefix`. Sorted by key, then the oldest first."""
         found: list[UploadInfo] = []
         after: Mapping[str, str] | None = {}
         while after is not None:
@@ -222,7 +222,8 @@ class ObjectOperations:
 
     @staticmethod
     def _delete_each(bucket: str, keys: Sequence[str]) -> Steps[list[Deleted]]:
-        """Delete objects one by one, at peers that cannot delete several at a time."""
+        """Delete objects one by one, at peers that cannot delete several at a time. Returns a result for each key, in
+        order; an AtollError is put into the result, not raised."""
         found = []
         for key in keys:
             try:
@@ -242,7 +243,12 @@ def put(
     described: Sequence[str | None] = (),
     tags: Mapping[str, str] | None = None,
 ) -> Call[Stored]:
-    """Store an object. The body is passed separately. `described`: values for the headers in DESCRIBED."""
+    """Build the call that stores an object in the bucket `name`. The body is passed separately. `described`: values for
+    the headers in DESCRIBED, in that order.
+
+    The result's size is -1 if the peer does not report it. The call raises AtollError (501) if an older peer has stored
+    the object without its tags.
+    """
     conditions = wire.conditions(if_match, if_none_match)
     headers = conditions | kept_headers(content_type, metadata, described, tags) | wire.operation_header()
     repeat = Repeat.NEVER if conditions else Repeat.SAME_RESULT
@@ -264,7 +270,9 @@ def put(
 
 
 def check(name: str, key: str, given: Conditions) -> Call[None]:
-    """Check bucket and conditions before a large upload, so that no bytes are sent in vain. Raises Conflict, NotFound."""
+    """Build the call that precedes a large upload to the bucket `name`, so that no bytes are sent in vain. With
+    conditions in `given` it checks only those, and raises Conflict. Without any it checks that the bucket exists, and
+    raises NotFound."""
     conditions, what = wire.conditions(*given), f"put {name}/{key}"
     if not conditions:
         return Call(Request("GET", wire.bucket_path(name), what, Repeat.FREELY), nothing)
@@ -305,6 +313,7 @@ def list_page(
     limit: int | None,
     metadata: bool,
 ) -> Call[Page]:
+    """The call for one page of the listing of the bucket `name`. Raises Invalid if `limit` is below 1."""
     if limit is not None and limit < 1:
         raise Invalid(f"limit {limit}: a page has room for at least one name", code="InvalidArgument")
     path = wire.list_path(name, prefix, delimiter, after, limit, metadata)
@@ -314,6 +323,7 @@ def list_page(
 def versions_page(
     name: str, prefix: str, after: tuple[str, str | None] | None, limit: int | None
 ) -> Call[VersionsPage]:
+    """The call for one page of the versions in the bucket `name`. `after`: the `next` of the page before."""
     key, version = after or (None, None)
     asked = {"prefix": prefix or None, "after": key, "after_version": version, "limit": limit}
     path = f"{wire.bucket_path(name)}/versions{wire.query(asked)}"
@@ -323,7 +333,8 @@ def versions_page(
 def uploads_page(
     name: str, prefix: str, after: Mapping[str, str]
 ) -> Call[tuple[list[UploadInfo], Mapping[str, str] | None]]:
-    """A page of unfinished uploads, and the `after` for the next page, None at the end."""
+    """The call for a page of the unfinished uploads in the bucket `name`. `after` is {} for the first page. The result
+    is the uploads and the `after` for the next page, None at the end."""
     path = f"{wire.bucket_path(name)}/uploads{wire.query({'prefix': prefix or None, **after})}"
 
     def parse(answer: dict[str, Any]) -> tuple[list[UploadInfo], Mapping[str, str] | None]:

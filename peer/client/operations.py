@@ -52,7 +52,8 @@ class Operation(Generic[P, T]):
 
 
 def _add_methods(client: type, method: Callable[[Operation[..., Any]], Callable[..., Any]]) -> None:
-    """Make the operations that a new class of clients inherits its methods, except those that it defines itself."""
+    """Replace each Operation of the direct bases of the class `client` by the method `method(operation)`, set on
+    `client`. Names that the class defines itself are left alone."""
     own = frozenset(vars(client))
     for base in client.__bases__:
         for name, found in vars(base).items():
@@ -69,8 +70,9 @@ class ClientBase:
 
     @classmethod
     def from_profile(cls, name: str | Profile | None = None, **options: Any) -> Self:
-        """A client for a profile in ~/.config/atoll/config.toml; without a name, for the default profile. `name` may also be
-        a Profile."""
+        """A client for a profile in ~/.config/atoll/config.toml; without a name, for the default profile. `name` may
+        also be a Profile. `options`: further arguments of the client, such as `pin`. Raises NotFound or Invalid as
+        `load_profile`."""
         profile = name if isinstance(name, Profile) else load_profile(name)
         return cls(
             profile.endpoints,
@@ -82,8 +84,8 @@ class ClientBase:
         )
 
     def on_trouble(self, tell: Callable[[str], None]) -> None:
-        """Call `tell` with a message for the user when a request has to wait or is sent again, every 2 s at most. A Client
-        can call it from any thread."""
+        """Call `tell` with a message for the user when a request has to wait or is sent again, every 2 s at most.
+        Messages about resumed and unfinished uploads go there, too. A Client can call it from any thread."""
         self._core.on_trouble = tell
 
 

@@ -38,7 +38,7 @@ def worth_parts(size: int | None) -> bool:
 
 
 def part_bytes(number: int) -> int:
-    """The size of a part in bytes, unless it is an object's last one."""
+    """The size in bytes of the part of this number, counted from 1. An object's last part may be shorter."""
     return next(cut.size for cut in cuts() if cut.number == number)
 
 
@@ -54,7 +54,8 @@ def cuts() -> Iterator[Cut]:
 
 
 def cuts_of(size: int) -> Iterator[Cut]:
-    """The parts of an object of this size."""
+    """The parts of an object of `size` bytes; none for 0. Raises Invalid after the last part in SIZES if bytes are
+    left."""
     left = size
     for cut in cuts() if size else ():
         yield cut._replace(size=min(cut.size, left))

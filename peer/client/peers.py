@@ -42,7 +42,8 @@ def _is_host(text: str) -> bool:
 
 
 def normal_url(url: str) -> str:
-    """An endpoint in the form `http://host:port` or `https://host:port`. Raises Invalid if it is none."""
+    """Normalise an endpoint to `http://host:port` or `https://host:port`. The scheme defaults to http, the port to 80
+    or 443. Raises Invalid if it is malformed, or has credentials, a path, a query or a fragment."""
     wrong = Invalid(
         f"{url!r} is not an endpoint: that is one address, like http://127.0.0.1:7401", code="InvalidEndpoint"
     )
@@ -130,7 +131,8 @@ class PeerBook:
             )
 
     def silent(self, url: str, is_silent: bool) -> None:
-        """Note whether a peer is silent, which means that it answers not even a probe (`pulse`)."""
+        """Note whether a peer is silent, which means that it answers not even a probe (`pulse`). False also ends its
+        back-off."""
         with self._lock:
             peer = self._peers.get(url)
             if peer is not None:
@@ -139,8 +141,8 @@ class PeerBook:
                     peer.failures, peer.not_before = 0, 0.0
 
     def learn(self, nodes: Iterable[NodeInfo]) -> None:
-        """Take over the addresses of the peers, and which of them are alive, from an answer. A pinned client ignores
-        them."""
+        """Replace the learned peers by `nodes`, and note which are alive. Configured endpoints stay. If they all use
+        TLS, addresses without TLS are ignored. Does nothing if pinned."""
         if self.pinned:
             return
         reported: dict[str, bool] = {}
@@ -189,7 +191,8 @@ class PeerBook:
 
     def done(self, url: str, *, worked: bool | None, cost_s: float = 0.0) -> None:
         """A request to `url` has ended. `worked`: True if the peer answered, False if the attempt failed after `cost_s`
-        seconds, None if the result says nothing about the peer."""
+        seconds, None if the result says nothing about the peer. True ends the peer's back-off; False starts or
+        lengthens it."""
         with self._lock:
             peer = self._over(url)
             if peer is None:

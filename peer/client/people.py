@@ -203,7 +203,7 @@ class TargetInfo:
     name: str
     url: str = ""
     local: bool = False
-    """Whether its address may be one of a peer's own machine."""
+    """Whether its address may be a loopback or link-local one."""
     tenant: str | None = None
     """The tenant whose buckets may use it; None: all tenants."""
     created: datetime | None = None
@@ -241,10 +241,12 @@ class AccountOperations:
     def sign_in(
         self, user: str, password: str, code: Callable[[tuple[str, ...]], str] | None = None
     ) -> Steps[str]:
-        """Sign a user in, and act for this user from now on. Returns the session's token, for `token=` of other clients.
+        """Sign a user in, and act for this user from now on. Returns the session's token, for `token=` of other
+        clients.
 
         If the user needs a second factor, `code(factors)` is called. It gets the kinds of factors that the user has,
-        and returns a code of one of them. Raises Denied for a wrong name, password or code.
+        and returns a code of one of them. Raises Denied for a wrong name, password or code, and if a second factor is
+        needed but `code` is None.
         """
         request = json_request("POST", "/v1/auth/login", "sign in", {"user": user, "password": password})
         found = yield Call(request, _signed_in, ok=(200, 401))
@@ -371,7 +373,7 @@ class AccountOperations:
 
     @Operation
     def tenants(self) -> Steps[Sequence[TenantInfo]]:
-        """All tenants, by name."""
+        """All tenants, sorted by name."""
         found = yield from every("/v1/tenants", "tenants", "tenants", TenantInfo.from_json)
         return sorted(found, key=lambda tenant: tenant.name.casefold())
 
@@ -446,7 +448,8 @@ class AccountOperations:
 
     @Operation
     def targets(self) -> Steps[Sequence[TargetInfo]]:
-        """The webhooks that your buckets may notify, by name. Operators get all webhooks, with their addresses."""
+        """The webhooks that your buckets may notify, sorted by name. Operators get all webhooks, with their
+        addresses."""
         found = yield from every("/v1/targets", "targets", "targets", TargetInfo.from_json)
         return sorted(found, key=lambda target: target.name)
 
@@ -456,7 +459,7 @@ class AccountOperations:
     ) -> Call[TargetInfo]:
         """Allow a webhook as a target of notifications. Only this result has its secret. For operators.
 
-        `local`: its address may be one of a peer's own machine. `tenant`: only buckets of this tenant may use it.
+        `local`: its address may be a loopback or link-local one. `tenant`: only buckets of this tenant may use it.
         Raises Invalid, Conflict.
         """
         body = {"name": name, "url": url, "local": local} | given(tenant=tenant)
@@ -486,7 +489,8 @@ def _path(kind: str, name: str) -> str:
 
 
 def _signed_in(status: int, headers: Headers, body: bytes) -> str | Challenge:
-    """Read the answer to a name and a password: the token of a session, or a Challenge if a code is needed."""
+    """Read the answer to a name and a password: the token of a session, or a Challenge if a code is needed. Raises the
+    answer's error otherwise, such as Denied."""
     if status == 200:
         return _token(status, headers, body)
     error = wire.error_of(status, headers, body, "sign in")

@@ -56,7 +56,8 @@ class SpanSource:
 
 
 def pieces_of(source: Source) -> Iterator[Piece] | None:
-    """The parts of a body in memory or of a file given by its path; None for a stream."""
+    """The parts of a body in memory or of a file given by its path. None for any other source, even an open file that
+    can seek: it is treated as a stream."""
     if source.size is None:
         return None
     if isinstance(source, MemorySource):
@@ -114,7 +115,7 @@ class Cutter:
         self._got += len(block)
 
     def _close(self, cut: Cut) -> Piece:
-        """End the present part."""
+        """End the present part and return it. The piece now owns the buffer or the temporary file."""
         source: Source
         if self._file is not None:
             self._file.seek(0)

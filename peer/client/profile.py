@@ -44,9 +44,9 @@ class Profile:
     """The token of a session, which is used instead of the keys."""
 
     def tls_context(self) -> ssl.SSLContext | None:
-        """The TLS context that trusts `ca_file`; None without that file: then the machine's authorities are trusted.
+        """The TLS context that trusts `ca_file`; None if `ca_file` is None, so that the client's default applies.
 
-        Raises Invalid if the file has no certificates in it.
+        Raises Invalid if the file cannot be read, or has no certificates in it.
         """
         if self.ca_file is None:
             return None
@@ -103,7 +103,8 @@ def text_of_config(path: Path) -> str:
 
 
 def parse_config(path: Path, text: str) -> dict[str, Any]:
-    """Parse the text. If `default` is there, it is a str, and `profiles` is a dict. Raises Invalid for anything else."""
+    """Parse the TOML in `text`; `path` is only for messages. Raises Invalid if it is malformed, or has a `default` that
+    is not a str or a `profiles` that is not a table. The profiles themselves are not checked."""
     try:
         content = tomllib.loads(text)
     except tomllib.TOMLDecodeError as problem:
@@ -121,8 +122,8 @@ def parse_config(path: Path, text: str) -> dict[str, Any]:
 
 
 def load_profiles(path: Path | None = None) -> tuple[dict[str, Profile], str | None]:
-    """All profiles, and the name of the default one; ({}, None) without a file. Raises Invalid if there is a mistake in
-    it."""
+    """All profiles keyed by name, and the name of the default one; ({}, None) without a file. Raises Invalid if the
+    file or any one profile has a mistake."""
     found = read_profiles(path)
     for problem in found.broken.values():
         raise problem

@@ -86,12 +86,12 @@ class Waiting:
         self.expect()
 
     def reason(self, problem: Exception) -> Exception:
-        """Why the request failed: its peer is silent, if it was given up for that, else `problem`, the connection's
-        error."""
+        """The error to report for a failed request: a ConnectionError that says that the peer is silent, if the request
+        was given up for that; else `problem`."""
         return ConnectionError("it does not answer, not even a health check") if self.given_up else problem
 
     def waited_s(self, now: float) -> float:
-        """How many seconds the request has waited for the peer; 0 if it does not wait."""
+        """Seconds since the request began to wait for the peer or last made progress; 0 if it does not wait."""
         return 0.0 if self.since_s is None else now - self.since_s
 
     def end(self) -> None:
@@ -135,7 +135,7 @@ class Pulse:
     def begin(
         self, url: str, can_give_up: Callable[[], bool], begins: Callable[[], None] = lambda: None
     ) -> Waiting:
-        """Watch a request that goes to this peer.
+        """Start watching a request to `url`, and wake the watcher. Call `end` of the result when the request is over.
 
         `can_give_up()` says whether it may be given up if the peer is silent. `begins()` is called if it had to wait
         for a free connection, as soon as it has one.
@@ -148,7 +148,8 @@ class Pulse:
         return waiting
 
     def note(self, waiting: Waiting, *, waits: bool, heard: bool) -> None:
-        """Note whether a request `waits` for its peer now, and whether the peer was just `heard`."""
+        """Restart the request's waiting time if it `waits` for its peer now, else stop it. `heard`: the peer has just
+        sent or taken something, so it does not count as silent any more."""
         now = self.clock()
         waiting.since_s = now if waits else None
         if heard:
@@ -174,7 +175,8 @@ class Pulse:
             return not any(peer.waiting for peer in self._peers.values())
 
     def check(self) -> list[str]:
-        """Give up requests that wait at silent peers. Returns the peers to probe now; call `probed` for each of them."""
+        """Give up requests that wait at silent peers, as far as PULSE-1 and PULSE-2 allow. Returns the peers to probe
+        now; call `probed` for each of them."""
         now = self.clock()
         known = self._book.urls()
         with self._lock:
@@ -197,7 +199,8 @@ class Pulse:
             return due
 
     def probed(self, url: str, *, alive: bool) -> None:
-        """Note the result of a probe. Also called when a silent peer answers a request."""
+        """Record the result of a probe: mark the peer as silent or not in the peer book, and set the time of its next
+        probe. Also called when a silent peer answers a request."""
         now = self.clock()
         with self._lock:
             peer = self._of(url)
@@ -212,5 +215,5 @@ class Pulse:
         self._book.silent(url, not alive)
 
     def _of(self, url: str) -> _Peer:
-        """What is known about a peer. The caller holds the lock."""
+        """The record of a peer, which is created if there is none. The caller holds the lock."""
         return self._peers.setdefault(url, _Peer(self.clock()))

@@ -93,7 +93,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         self._learning = threading.Lock()
 
     def close(self) -> None:
-        """Close all connections. Requests under way in other threads end with an error."""
+        """Close all connections. Requests under way in other threads end with an error. Later requests raise
+        RuntimeError."""
         self.on_trouble(lambda said: None)  # it is expected that these requests fail
         self._watcher.close()
         self._connections.close()
@@ -133,8 +134,9 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
 
         `if_none_match="*"` stores it only if there is no object of this key, `if_match=ETAG` only if there is one with
         this ETag. Raises Conflict otherwise. The client checks that the peer has stored the bytes that were sent, and
-        raises Corrupt if not. After other errors than UnknownOutcome and Corrupt nothing has changed. A body that can
-        be read only once (an iterator, a pipe) can be sent again after a failure only if at most 4 MiB were read.
+        raises Corrupt if not. After other errors than UnknownOutcome and Corrupt the object is unchanged, except that
+        an older peer may store it without its `tags` (AtollError, status 501). A body that can be read only once (an
+        iterator, a pipe) can be sent again after a failure only if at most 4 MiB were read.
 
         `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its readers. They do
         not change the bytes: `content_encoding="gzip"` says that `data` is compressed already, and `get` returns it as
@@ -191,8 +193,9 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         """Open an object for reading. The Download that is returned delivers its bytes.
 
         `span=(start, stop)` reads a part, as a slice does, and `(-n, None)` the last n bytes. If the peer fails,
-        another one delivers the rest, of the same version. The bytes of a whole object are verified. `size_hint` is the
-        object's size, if you know it: large objects are read directly from an owner. `prefer_owner`: as for `put`.
+        another one delivers the rest, of the same version. The bytes of a whole object are compared with its ETag, if
+        the client can compute that (`Download.verified`). `size_hint` is the object's size, if you know it: large
+        objects are read directly from an owner. `prefer_owner`: as for `put`.
 
         Raises NotFound, Invalid if `span` begins after the last byte, and Conflict if a condition does not hold (with
         the code NotModified for `if_none_match`).
@@ -269,8 +272,9 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     ) -> Iterator[ObjectInfo | Prefix]:
         """Every object whose key begins with `prefix`, fetched page by page.
 
-        With a delimiter, all keys that are the same up to its next occurrence are returned as one Prefix. `metadata` as for
-        `list_page`.
+        With a delimiter, all keys that are the same up to its next occurrence are returned as one Prefix. `metadata` as
+        for `list_page`. `after`: only keys that sort after this one. `page_limit`: the most entries of one request, not
+        of the whole listing.
         """
         while True:
             page = self.list_page(
@@ -284,7 +288,7 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     # cluster
 
     def cluster(self) -> ClusterInfo:
-        """The state of the cluster, as one peer sees it."""
+        """The state of the cluster, as one peer sees it. For operators. Also updates the client's list of peers."""
         info = self._run(cluster.cluster(), learn=False)
         self._core.learn(info)
         return info
@@ -300,8 +304,12 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     # inside
 
     def _learn(self, *, transfer: bool) -> None:
-        """Ask for the peers of the cluster if that is due. If it fails, nothing is raised: the request that follows
-        would fail for the same reason."""
+        """Refresh the list of peers and the chunk size if that is due. An AtollError is swallowed: the request that
+        follows would fail for the same reason.
+
+        `transfer`: that request transfers an object (`Core.should_learn`). If another thread is refreshing already,
+        only a transfer waits for it, and only while the cluster is still unknown.
+        """
         if not self._core.should_learn(transfer=transfer):
             return
         first = not self._core.knows_cluster and transfer
@@ -321,7 +329,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
             self._learning.release()
 
     def _owners(self, bucket: str, key: str, size: int | None, prefer_owner: bool | None) -> Sequence[str]:
-        """The addresses of the peers that own a key, if it is worth asking for them; else ()."""
+        """The addresses of the peers that own a key; () if the lookup is not worth it (`Core.wants_owners`) or
+        fails."""
         if not self._core.wants_owners(size, prefer_owner):
             return ()
         try:
@@ -332,7 +341,11 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     def _run(
         self, call: Call[T], body: Metered | None = None, preferred: Sequence[str] = (), *, learn: bool = True
     ) -> T:
-        """Run one call, with retries at other peers. `preferred`: the peers to try first."""
+        """Run one call, with retries at other peers, and return its parsed answer.
+
+        `body`: the bytes of a put. `preferred`: the peers to try first. `learn`: first refresh the list of peers if
+        that is due. Raises the final AtollError (`attempts`), or the body's own error if reading it fails.
+        """
         if learn:
             self._learn(transfer=False)
         attempts = self._core.attempts(call.request, preferred)
@@ -370,7 +383,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
             self._sleep(pause_s)
 
     def _run_steps(self, steps: Steps[T]) -> T:
-        """Run the steps of an operation one after the other."""
+        """Run the steps of an operation one after the other, and return its result. An AtollError of a step is thrown
+        into the generator."""
         try:
             step = next(steps)
             while True:

@@ -21,7 +21,8 @@ _CONTENT_RANGE = re.compile(r"bytes (\d+)-(\d+)/(\d+)")
 
 
 def check_put(hasher: EtagHasher, etag: str, size: int | None, what: str) -> None:
-    """Raise Corrupt if a peer stored other bytes than were sent. An ETag of another form cannot be compared, and passes."""
+    """Raise Corrupt if the `size` or the `etag` that a peer reports differs from the bytes sent, which `hasher` has
+    seen. A size of None is not compared, nor is an ETag of another form or number of chunks."""
     if size is not None and size != hasher.size:
         raise Corrupt(f"{what}: {hasher.size} bytes were sent, but the peer stored {size}; put it again")
     if _comparable(etag, hasher.etag()) and etag != hasher.etag():
@@ -124,8 +125,11 @@ class Incoming:
         return Request(method, path, self.what, Repeat.FREELY, headers)
 
     def accept(self, status: int, headers: Mapping[str, str]) -> None:
-        """Take the head of an answer (200 or 206). Raises Conflict if the object has changed since the first answer, and
-        Unavailable if the answer has another part than was asked for."""
+        """Check the head of an answer (200 or 206). The first one sets `info` and `length`.
+
+        Raises Unavailable for a 206 without a valid Content-Range. For later answers, raises Conflict if the ETag has
+        changed, and Unavailable if they do not have exactly the missing bytes.
+        """
         length = int(headers.get("content-length", "0"))
         start, total = 0, length
         if status == 206:
@@ -166,7 +170,8 @@ class Incoming:
         return self._hasher is not None
 
     def finish(self) -> None:
-        """Verify the bytes after the last one has arrived. Raises Corrupt if they do not match the ETag."""
+        """Verify the bytes after the last one has arrived. Raises Corrupt if they do not match the ETag. Checks nothing
+        unless `verified`."""
         assert self.info is not None and self.complete
         if self._hasher is not None and self._hasher.etag() != self.info.etag:
             raise Corrupt(
@@ -193,7 +198,8 @@ class DownloadBase:
 
     @property
     def verified(self) -> bool:
-        """Whether the bytes are compared with the ETag after the last one. Not possible for a part of an object."""
+        """Whether the bytes will be compared with the ETag after the last one. False for a range, and for an ETag that
+        the client cannot compute, as after an upload in parts through S3."""
         return self._incoming.verified
 
     def _end_wait(self) -> None:

@@ -65,8 +65,8 @@ def trust(ca_file: str | None = None) -> Trust:
 
 
 def for_aiohttp(tls: ssl.SSLContext | None) -> ssl.SSLContext | Literal[True]:
-    """The argument `ssl` for a connector of aiohttp. True stands for the machine's authorities, which are then loaded
-    only when they are needed."""
+    """The argument `ssl` for a connector of aiohttp: `tls` if it is given, else a context for ATOLL_CA_FILE if that is
+    set, else True. True stands for the machine's authorities, which are then loaded only when they are needed."""
     return tls or (trust() if os.environ.get(CA_FILE_VARIABLE) else True)
 
 
@@ -114,8 +114,8 @@ def fetch_authority(url: str, fingerprint: str, deadline_s: float = 10.0) -> byt
 
 
 def refusal(problem: BaseException, url: str, tls: ssl.SSLContext | None) -> AtollError | None:
-    """The error to raise if TLS was the reason why a connection to `url` failed; None if it was not. `tls`: the context
-    used."""
+    """Return an Unavailable that explains `problem`, if the certificate of `url` was refused or the peer does not speak
+    TLS. None for any other problem, other TLS errors included. `tls`: the context used, for the message."""
     # aiohttp wraps the original error.
     problem = getattr(problem, "certificate_error", None) or getattr(problem, "os_error", None) or problem
     source = tls.source if isinstance(tls, Trust) else Trust.source

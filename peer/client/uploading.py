@@ -78,8 +78,12 @@ class UploadBase:
         return True
 
     def _begin_again(self, problem: AtollError) -> Steps[None]:
-        """Begin a new upload if `problem` means that the resumed one cannot be used any more. Raises `problem` otherwise,
-        and for a stream, whose first bytes are gone."""
+        """Begin a new upload and reset the progress, if `problem` means that the present upload cannot be used any more
+        (`is_gone`).
+
+        Raises `problem` otherwise, and for a stream, whose first bytes are gone. If it is Unavailable and parts were
+        stored, first tells the user that they are kept.
+        """
         if isinstance(problem, Unavailable) and (kept := self._assembly.kept_message()):
             self._tell(kept)
         if not is_gone(problem) or self._streams:
@@ -88,7 +92,8 @@ class UploadBase:
         self._assembly.adopt((yield self._assembly.begin()), ())
 
     def _complete(self) -> Steps[Stored]:
-        """Make the object of the parts."""
+        """Complete the upload, which makes the object, and tell the user of other unfinished uploads to the key. Raises
+        Corrupt if the object's ETag is not that of the parts."""
         stored = self._assembly.check((yield self._assembly.complete()))
         if left := self._assembly.leftover_message():
             self._tell(left)
@@ -145,7 +150,8 @@ class Uploading(UploadBase):
             yield last
 
     def _send(self, pieces: Iterator[Piece]) -> Stored:
-        """Send the parts that the peers do not have, then complete the upload."""
+        """Send the parts that the peers do not have, then complete the upload. If a part fails, sets `_stopped` so that
+        the others stop, and raises its error."""
         with ThreadPoolExecutor(self._at_once, thread_name_prefix="part") as pool:
             pending: set[Future[None]] = set()
             try:
@@ -163,7 +169,8 @@ class Uploading(UploadBase):
         return self._run_steps(self._complete())
 
     def _send_one(self, piece: Piece) -> None:
-        """Send one part, unless the peers have it already."""
+        """Send one part, unless the peers have it already, and record it for the completion. Closes `piece` in any
+        case. Raises Corrupt if the peer stored other bytes."""
         try:
             if self._assembly.has(piece):
                 self._note(piece.size)

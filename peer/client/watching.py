@@ -42,13 +42,14 @@ class Watcher:
                 self._thread.start()
 
     def close(self) -> None:
-        """End the thread. Idempotent."""
+        """Tell the thread to end, without waiting for it. No new one is started. Idempotent."""
         with self._lock:
             self._closed = True
         self._wake.set()
 
     def _run(self) -> None:
-        """Runs in the thread: looks at the requests every TICK_S while there are any."""
+        """Runs in the thread: while there are requests, calls `Pulse.check` every TICK_S and starts the probes that are
+        due. Returns after `close`, or after IDLE_S without a request."""
         tick = threading.Event()
         while not self._closed:
             if not self._wake.wait(IDLE_S):

@@ -126,19 +126,22 @@ def quote_key(key: str) -> str:
 
 
 def object_path(bucket: str, key: str, version: str | None = None, route: str = "objects") -> str:
-    """The path of an object, or of one of its versions. `route`: "tags" for its tags, "uploads" for uploads to its key."""
+    """The path of an object, or of one of its versions. `route`: "tags" for its tags, "uploads" for uploads to its key.
+    Raises Invalid for a malformed bucket name or key."""
     query = "" if version is None else f"?{urlencode({'version': text('a version', version)})}"
     return f"/v1/buckets/{check_bucket(bucket)}/{route}/{quote_key(key)}{query}"
 
 
 def bucket_path(bucket: str) -> str:
+    """The path of a bucket. Raises Invalid for a malformed name."""
     return f"/v1/buckets/{check_bucket(bucket)}"
 
 
 def list_path(
     bucket: str, prefix: str, delimiter: str | None, after: str | None, limit: int | None, metadata: bool
 ) -> str:
-    """The path of one page of a listing. Raises Invalid if a name is not UTF-8."""
+    """The path of one page of a listing. Raises Invalid for a malformed bucket name, or a parameter that is not
+    UTF-8."""
     asked = {"prefix": prefix or None, "delimiter": delimiter or None, "after": after or None, "limit": limit}
     return f"{bucket_path(bucket)}/objects{query(asked | ({'metadata': 'true'} if metadata else {}))}"
 
@@ -204,7 +207,7 @@ def metadata_headers(
 
 
 def tags_header(tags: Mapping[str, str] | None) -> dict[str, str]:
-    """The header that gives tags to an object. Raises Invalid for a value that is not a str."""
+    """The header that gives tags to an object; {} without tags. Raises Invalid for a value that is not a str."""
     for name, value in (tags or {}).items():
         text(f"the value of the tag {name!r}", value)
     return {TAGS: urlencode(tags, quote_via=quote)} if tags else {}
@@ -224,7 +227,8 @@ def _value(what: str, value: str) -> str:
 
 
 def range_header(span: tuple[int, int | None] | None) -> dict[str, str]:
-    """The Range header for (start, stop), half open as in Python. There is none for an empty range (`is_empty`).
+    """The Range header for (start, stop), half open as in Python. Returns {} for None and for an empty range
+    (`is_empty`).
 
     `stop` None is the end of the object. A negative start counts from the end, and has no stop. Raises Invalid.
     """
@@ -243,7 +247,7 @@ def range_header(span: tuple[int, int | None] | None) -> dict[str, str]:
 
 
 def is_empty(span: tuple[int, int | None] | None) -> bool:
-    """Whether a range has no bytes in an object of any size."""
+    """Whether a range (start, stop) is empty whatever the object's size: stop <= start. False for None."""
     return span is not None and span[1] is not None and span[1] <= span[0]
 
 
