@@ -43,8 +43,8 @@ RESOLVE_S: Final = 5.0
 
 
 def refusal(address: str, local: bool) -> str:
-    """Return why no target may have this IP address; "" if it is allowed. With `local`, addresses of this machine and
-    link-local ones are allowed."""
+    """Return why no target may have this IP address; "" if it is allowed. With `local`, loopback and link-local
+    addresses are allowed, except those in METADATA."""
     try:
         ip = _plain(ipaddress.ip_address(address.partition("%")[0]))
     except ValueError:
@@ -69,7 +69,9 @@ def _plain(ip: Address) -> Address:
 
 
 def check_url(url: str) -> tuple[str, int]:
-    """Return host and port of a target's URL. Raises Invalid if it is malformed."""
+    """Return host and port of a target's URL; the port defaults to 80 or 443. Raises Invalid unless it is an http(s)
+    URL of at most URL_CHARACTERS visible ASCII characters, without a user name or a fragment. The host's address is not
+    checked here."""
     try:
         parts = urlsplit(url)
         port = parts.port
@@ -92,8 +94,8 @@ def check_url(url: str) -> tuple[str, int]:
 
 
 async def check_target(url: str, local: bool, resolver: AbstractResolver) -> None:
-    """Raises Invalid if no target may have this URL, or if its name cannot be resolved now. `local`: as for
-    `refusal`."""
+    """Resolve the host of a target's URL. Raises Invalid if the URL is malformed, if the name cannot be resolved now,
+    or if any of its addresses is refused. `local`: as for `refusal`."""
     host, port = check_url(url)
     try:
         addresses = [str(ipaddress.ip_address(host.partition("%")[0]))]
@@ -111,8 +113,8 @@ async def check_target(url: str, local: bool, resolver: AbstractResolver) -> Non
 
 
 def guarded_socket(local: bool, info: tuple[int, int, int, str, tuple[object, ...]]) -> socket.socket:
-    """Return the socket for a connection that is about to begin. Raises OSError if its address is refused (GUARD-1).
-    `local`: as for `refusal`."""
+    """Return a new, unconnected socket for `info`, an entry of getaddrinfo. Raises OSError if its address is refused
+    (GUARD-1). `local`: as for `refusal`."""
     family, kind, protocol, _, address = info
     if why := refusal(str(address[0]), local):
         raise OSError(errno.EACCES, why)

@@ -70,7 +70,7 @@ class Waiting(NamedTuple):
 
     @property
     def chain(self) -> bytes:
-        """The id of the chain that the event belongs to."""
+        """The id of the event's Chain: the same for all events of one bucket, target and key."""
         return self.event.bucket_id + self.row[PREFIX_BYTES:-BALLOT_BYTES] + self.event.key
 
 
@@ -101,11 +101,13 @@ class TargetState:
     """By lane: when its events were last read."""
 
     def may_send(self, now_s: float) -> bool:
-        """Whether other events may be sent now: AT_ONCE at a time, but after a failure only one (NOTIFY-4)."""
+        """Whether another event may be sent now: the back-off has ended, and fewer than AT_ONCE are under way; after a
+        refusal, none (NOTIFY-4)."""
         return self.under_way < (1 if self.failures else AT_ONCE) and now_s >= self.next_s
 
     def wants(self, lane: int, now_s: float) -> bool:
-        """Whether it is time to read the target's events in a lane."""
+        """Whether it is time to read the target's events in a lane: if it `may_send`, when fewer than AT_ONCE chains
+        are ready; otherwise every REST_S."""
         if self.may_send(now_s):
             return len(self.ready) < AT_ONCE
         return now_s >= self.read_s.get(lane, 0.0) + REST_S
@@ -113,7 +115,9 @@ class TargetState:
     def note_waiting(
         self, lane: int, count: int, found: Sequence[Waiting], dropped: Sequence[Waiting]
     ) -> None:
-        """Note that `count` events wait in a lane, of which `found` are the first ones and `dropped` will not be sent."""
+        """Set `waiting[lane]` to the number of events left and the time of the oldest; remove it if none is left.
+        `count`: all events in the lane. `found`: the first of them. `dropped`: those in `found` that will not be
+        sent."""
         gone = {one.row for one in dropped}
         if count > len(gone):
             oldest = next((one for one in found if one.row not in gone), found[-1])
@@ -138,8 +142,12 @@ class Plan(NamedTuple):
 def plan_for(
     found: Sequence[Waiting], target: Target | None, count: int, busy: Collection[bytes], now_us: int
 ) -> Plan:
-    """Decide what to do with the first events of a queue in which `count` wait for a target. `busy`: the ids of chains that
-    are being sent; their events are left out."""
+    """Sort `found`, the first events of a queue, into those to send, drop, delete or settle. Changes nothing.
+
+    `count`: all events in the queue. `target` is None if it was deleted. `busy`: the ids of chains that are being sent;
+    their events are left out. Also left for later: recently announced events, and done events that follow an undecided
+    one in their chain.
+    """
     plan = Plan({}, [], [], [])
     reported = {(one.chain, one.event.operation) for one in found if one.event.state == DONE}
     undecided: set[bytes] = set()
@@ -162,7 +170,8 @@ def plan_for(
 
 
 def is_over(event: Event, target: Target | None, now_us: int) -> bool:
-    """Whether an event is not sent any more, because of its age or its target (NOTIFY-3)."""
+    """Whether an event has to be dropped: its target is gone (None) or does not serve its tenant, or it is older than
+    KEPT_S (NOTIFY-3)."""
     return target is None or not target.serves(event.tenant) or event.time_us < now_us - KEPT_S * 1e6
 
 
@@ -207,7 +216,8 @@ class Sender(Worker):
         return SOON_S if any(line.may_send(self.env.now()) for line in self._lines.values()) else self.every_s
 
     def info(self) -> dict[str, dict[str, Any]]:
-        """Return, by target, what waits at this peer and since when the target refuses. Other peers ask for this."""
+        """Return, keyed by target name, what waits at this peer and since when the target refuses, for at most
+        TARGETS_MOST targets. Times are µs since 1970, 0 if there is none. Other peers ask for this."""
         told = {}
         for name, line in sorted(self._lines.items())[:TARGETS_MOST]:
             counts = list(line.waiting.values())
@@ -220,8 +230,8 @@ class Sender(Worker):
         return told
 
     async def step(self) -> bool:
-        """Look once for events in the lanes that this peer serves, and start sending them. Always returns False: the
-        next look is due after the worker's pause."""
+        """Look once for events in the lanes that this peer serves, and start sending them, or settle or drop them. Does
+        nothing below format level LEVEL. Always returns False: the next look is due after the worker's pause."""
         epoch, now_s = self._replica.epoch, self.env.now()
         if epoch.format_level < LEVEL:
             return False
@@ -250,7 +260,8 @@ class Sender(Worker):
     # --- this peer's own copy of the rows
 
     async def _waiting_in(self, lane: int) -> list[str]:
-        """Return the targets for which events wait in a lane; none if another peer serves the lane."""
+        """Return the names of the targets for which this peer's copy has events in a lane; [] if another peer serves
+        the lane. For all other targets, clears the count of events waiting in this lane."""
         prefix = events_space(self._replica.epoch.partition_power).prefix(lane)
         found = []
         if self._own.is_mine(prefix):
@@ -270,7 +281,8 @@ class Sender(Worker):
             start = prefix + name + b"\1"
 
     async def _has_rows(self, prefix: bytes) -> bool:
-        """Whether this peer's copy has a row with this prefix that is not a tombstone."""
+        """Whether this peer's copy of the queue `prefix` has a row that is not a tombstone, from the cursor in
+        `_own_from` on. If not, advances the cursor, so that later calls skip old tombstones."""
         latest = self._latest(prefix)
         if await self._live(prefix, self._own_from.get(prefix, prefix), 1):
             return True
@@ -278,12 +290,13 @@ class Sender(Worker):
         return False
 
     def _latest(self, prefix: bytes) -> bytes:
-        """Return the first key with this prefix at which a new row may still appear (LATE_S)."""
+        """Return the lowest key in the queue `prefix` at which a new row may still appear: that of LATE_S ago."""
         late_us = max(0, self.env.wall_us() - int(LATE_S * 1e6))
         return prefix + late_us.to_bytes(8, "big")
 
     async def _live(self, prefix: bytes, start: bytes, most: float = inf) -> int:
-        """Count the rows with this prefix, from `start` on, that are not tombstones. Stop early at `most` or more."""
+        """Count this peer's own rows with this prefix, from `start` on, that are not tombstones. Stop early at `most`
+        or more."""
         end, count = prefix_end(prefix), 0
         while start and count < most:
             page = self._rows.scan("rows", start, end, PAGE)
@@ -306,8 +319,8 @@ class Sender(Worker):
     # --- one lane
 
     async def _serve(self, lane: int, name: str, line: TargetState) -> None:
-        """Read the events that wait for a target in a lane. Settle or drop those that need it, and start sending the
-        rest."""
+        """Read the events that wait for the target `name` in a lane, up to PAGE, and update `line`. Settle or drop
+        those that need it, and start sending the rest."""
         busy = frozenset(self._busy)
         queue = events_space(self._replica.epoch.partition_power).prefix(lane) + column_of(name)
         found = await self._read(lane, queue)
@@ -331,7 +344,9 @@ class Sender(Worker):
         await self._replica.throttle.each(plan.silent, self._settle, AT_ONCE)
 
     async def _read(self, lane: int, queue: bytes) -> list[Waiting]:
-        """Return the first page of events in a queue, read from a majority, without those that cannot be decoded."""
+        """Return the first page of events in a queue, read from a majority, without those that cannot be decoded. Moves
+        the queue's cursor in `_from` up to the first event, but not beyond `_latest`. A decoding error goes to
+        `last_error`."""
         latest, found = self._latest(queue), []
         for column, payload in await self._entries(lane, queue):
             try:
@@ -342,7 +357,8 @@ class Sender(Worker):
         return found
 
     async def _entries(self, lane: int, queue: bytes) -> Sequence[tuple[bytes, bytes]]:
-        """Return the first page of rows in a queue, without their prefix. Tombstones are passed over."""
+        """Return the first page of a queue from its cursor in `_from` on, read from a majority, as pairs of the row key
+        without the lane's prefix and the payload. Tombstones are skipped; () if nothing else is left."""
         space = events_space(self._replica.epoch.partition_power)
         start: bytes | None = self._from.get(queue, queue)[PREFIX_BYTES:]
         end = prefix_end(queue)[PREFIX_BYTES:]
@@ -354,12 +370,13 @@ class Sender(Worker):
         return ()
 
     async def _drop(self, one: Waiting) -> None:
-        """Delete an event that is not sent any more (NOTIFY-3)."""
+        """Delete an event that is not sent any more, and count it as dropped (NOTIFY-3)."""
         await self._delete(one.row)
         self.detail["dropped"] += 1
 
     async def _settle(self, one: Waiting) -> None:
-        """Find out whether an announced change happened. Mark its event as done, or delete it (EVENT-3)."""
+        """Find out whether an announced change happened. If so, mark its event as done, else delete it (EVENT-3). Then
+        wake the worker."""
         done = await happened(self._replica, self._objects, one.event, place_in_row(one.row))
         wanted = one.event._replace(state=DONE).encode() if done else None
         await self._replica.registers.change(one.row, judges.replace(one.event.encode(), wanted))
@@ -378,7 +395,12 @@ class Sender(Worker):
             self.env.spawn(self._send(line, line.ready.popleft()), "notification")
 
     async def _send(self, line: TargetState, chain: Chain) -> None:
-        """Send the events of a key one after the other, until the target refuses one (NOTIFY-2)."""
+        """Send the events of a key one after the other, until the target refuses one (NOTIFY-2). An AtollError goes to
+        `last_error`, and pauses the target for RETRY_S.
+
+        Then release the chain, and start the next ready ones. If the target may get none now, they are discarded, to be
+        read again later. Wakes the worker if none is left.
+        """
         try:
             for one in chain.events:
                 if not await self._deliver(line, one):
@@ -397,7 +419,8 @@ class Sender(Worker):
             self.wake()
 
     async def _deliver(self, line: TargetState, one: Waiting) -> bool:
-        """Send an event, and delete its row if the target accepted it. Return whether it did."""
+        """Send an event, and return whether the target accepted it. If so, end the target's back-off and delete the
+        row, which can raise AtollError; if not, back off. Returns False without sending if the target is gone."""
         row, event = one
         if line.target is None:
             return False
@@ -413,7 +436,8 @@ class Sender(Worker):
         return True
 
     def _refused(self, line: TargetState, problem: str) -> None:
-        """Note that a target did not take an event (NOTIFY-4)."""
+        """Count a refusal. Unless the target is in a back-off already, keep `problem` and start one, which is jittered
+        and doubles each time (NOTIFY-4)."""
         self.detail["refused"] += 1
         now_s = self.env.now()
         if now_s < line.next_s:

@@ -10,11 +10,15 @@ from peer.replication.replica import Replica
 
 
 async def happened(replica: Replica, objects: Objects, event: Event, place: bytes) -> bool:
-    """Return whether the change of an announced event happened. Raises Unavailable.
+    """Return whether the change of an announced event happened. `place`: the event's ballot (EVENT-2). Raises
+    Unavailable.
 
-    A change of the head that has not happened cannot happen afterwards. If the outcome cannot be known, return True: the
-    bucket is gone, or its head was changed so often since that the history has dropped the change. An event too many does
-    less harm than a missing one.
+    For a change of the head this also writes: the head is accepted again above `place`, so that the change cannot
+    happen afterwards.
+
+    Returns True if the outcome cannot be known: the bucket is gone, the change was to tags or other settings of a
+    version, or the head was changed so often since that its history has dropped the change. An event too many does less
+    harm than a missing one.
     """
     try:
         known = await objects.buckets.find(event.bucket, fresh=True)

@@ -56,7 +56,8 @@ class Targets:
         self, name: str, url: str, *, local: bool = False, tenant: bytes | None = None
     ) -> tuple[Target, str]:
         """Create a target. Return it and its secret, which is never shown again. Raises Invalid, Conflict if the name
-        is taken, Unavailable, and 501 below format level 3. `local`: as for `guard.refusal`."""
+        is taken, Unavailable, and 501 below format level 3. `local`: as for `guard.refusal`. `tenant`: the id of the
+        only tenant that may use it; None: all may."""
         if TARGET.fullmatch(name) is None:
             raise Invalid(
                 f"{name[:80]!r} is not a valid target name; use up to 63 lower-case letters, digits and dashes",
@@ -81,7 +82,8 @@ class Targets:
         return target
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[Target]:
-        """Return a page of the targets, in no particular order. Raises Unavailable."""
+        """Return a page of the targets, in no particular order. `start`: the `next` of the page before. Raises
+        Unavailable."""
         return await self._table.page(b"", start, limit)
 
     async def delete(self, name: str) -> None:
@@ -90,7 +92,8 @@ class Targets:
         await self._table.delete(name.encode())
 
     async def check(self, rules: Sequence[Rule], tenant: bytes) -> None:
-        """Raises Invalid if a rule names a target that the buckets of this tenant may not use."""
+        """Raises Invalid if a rule names a target that does not exist, or that the buckets of this tenant may not
+        use."""
         for name in {rule.target for rule in rules}:
             target = await self._table.get(name.encode())
             if target is None or not target.serves(tenant):
@@ -116,7 +119,8 @@ class Targets:
         return target
 
     async def send(self, target: Target, id: str, body: bytes) -> str:
-        """Sign and send a body. Return "" if the target accepted it, otherwise the problem."""
+        """Sign and send a body once, with `id` as its `webhook-id`. Return "" if the target accepted it, otherwise the
+        problem."""
         secret = self._sealer.open(target.sealed, _about(target.name)).decode()
         time_s = self._env.wall_us() // 1_000_000
         return await self._webhooks.send(target.url, secret, id, time_s, body, local=target.local)

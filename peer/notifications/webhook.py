@@ -60,7 +60,7 @@ def id_of(event: Event, place: bytes) -> str:
 
 
 def body_of(event: Event, place: bytes) -> bytes:
-    """Return the JSON document that describes an event."""
+    """Return the JSON document that describes an event. `place`, its ballot (EVENT-2), becomes the `sequencer`."""
     told: dict[str, Any] = {"key": quote_plus(event.key, safe="/")}
     if event.etag:
         told |= {"size": event.size, "eTag": shown_etag(event.etag), "contentType": event.content_type}
@@ -110,8 +110,9 @@ class Webhooks:
         self.resolver = resolver
 
     async def send(self, url: str, secret: str, id: str, time_s: int, body: bytes, *, local: bool) -> str:
-        """Send one signed body. Return "" if the webhook accepted it (2xx), otherwise the problem. `local` allows
-        loopback and link-local addresses (GUARD-2). Redirects are not followed, as they could lead to any address."""
+        """POST one signed body, without retries. `id` and `time_s` (seconds since 1970) become `webhook-id` and
+        `webhook-timestamp`. Return "" if the webhook accepted it (2xx), otherwise the problem. `local` allows loopback
+        and link-local addresses (GUARD-2). Redirects are not followed, as they could lead to any address."""
         headers = {
             "Content-Type": "application/json",
             "User-Agent": f"Atoll/{__version__}",
