@@ -31,17 +31,18 @@ class Member(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """What an archive will contain: first a list of changed names, if there are any, then the members."""
+    """What an archive will contain. If names were changed, the first of `members` is a text file that lists them."""
 
     members: list[Member]
     changed: bytes
     """The content of that list; b"" if no name was changed."""
     length: int
-    """The bytes of the archive."""
+    """The size of the archive in bytes."""
 
 
 def plan(stored: Sequence[Member]) -> Plan:
-    """Plan the archive of these files. Names that some disk cannot keep are changed."""
+    """Plan the archive of these files. Names that some file system refuses, or that collide, are changed
+    (`disk_names`). Then a file that lists the changes is added as the first member."""
     before = [one.name for one in stored]
     listed_as, *names = disk_names([CHANGED, *before])
     changed = _list_of_changed(before, names)
@@ -66,10 +67,11 @@ _DEVICE = re.compile(r"(con|prn|aux|nul|com[0-9¹²³]|lpt[0-9¹²³])(\..*)?", 
 
 
 def disk_names(names: Sequence[str]) -> list[str]:
-    """Return the names that files have in an archive, in the same order (ARCHIVE-2). A name that ends with a slash is an
-    empty folder.
+    """Return the names that files have in an archive, in the same order (ARCHIVE-2). A name that ends with a slash is
+    an empty folder.
 
-    A name that every disk can keep is not changed, unless some disk would take it for an earlier such name.
+    Names are made valid for all usual file systems. A name that then collides with another file or a folder, ignoring
+    case and Unicode form, gets a number: `b (2).txt`. Names that were valid as given have priority, then earlier ones.
     """
     safe = ["/".join(map(_part, name.removesuffix("/").split("/"))) for name in names]
     empty = [name.endswith("/") for name in names]
@@ -90,7 +92,7 @@ def disk_names(names: Sequence[str]) -> list[str]:
 
 
 def _folders(names: Iterable[str]) -> set[str]:
-    """All folders in which these files are."""
+    """The paths of all folders above these files, at every level, without a slash at the end."""
     found: set[str] = set()
     for name in names:
         folder = name.rpartition("/")[0]
@@ -123,18 +125,19 @@ def _numbered(name: str, number: int) -> str:
 
 
 def _folded(name: str) -> str:
-    """A form that is equal for names that some disk treats as equal."""
+    """The name case-folded and in Unicode form NFD: equal for names that some file system treats as equal."""
     return unicodedata.normalize("NFD", unicodedata.normalize("NFD", name).casefold())
 
 
 def _shown(name: str) -> str:
-    """A name in quotes, without characters that a text cannot show."""
+    """A name in quotes, with unprintable characters written as escapes."""
     plain = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in name)
     return f"“{plain}”"
 
 
 def _list_of_changed(stored: Iterable[str], names: Iterable[str]) -> bytes:
-    """The content of the list of changed names; b"" if none was changed."""
+    """The content of the list of changed names; b"" if none was changed. `stored`: the original names. `names`: those
+    in the archive, in the same order."""
     lines = [
         f"{name}\r\n    was {_shown(before)}\r\n"
         for before, name in zip(stored, names, strict=True)
@@ -192,7 +195,7 @@ class Archive:
         self._left = 0
 
     def begin(self, member: Member) -> bytes:
-        """Return the bytes before the content of a member."""
+        """Begin the next member, and return its local header. Pass its content to `add`, then call `end`."""
         self._member, self._name, self._offset = member, member.name.encode(), self._at
         self._crc, self._left = 0, member.size
         seconds = min(max(member.modified_us // 1_000_000, OLDEST_S), NEWEST_S)
@@ -218,8 +221,8 @@ class Archive:
         self._at += len(piece)
 
     def end(self) -> bytes:
-        """Return the bytes after the content of a member. Raises ValueError if the content is not as long as
-        `Member.size`."""
+        """End the present member, and add it to the central directory. Returns its data descriptor; b"" for a folder.
+        Raises ValueError if the content is not as long as `Member.size`."""
         if self._left:
             raise ValueError(f"a member of an archive has {-self._left} bytes more than it said")
         size = self._member.size
@@ -241,7 +244,7 @@ class Archive:
         return self._moved(follows)
 
     def close(self) -> bytes:
-        """Return the end of the archive: the list of its members."""
+        """Return the end of the archive: the central directory and the end records. Call it once."""
         count, at, size = self._count, self._at, len(self._central)
         if count >= MOST_16 or at >= MOST_32 or size >= MOST_32:
             self._central += END_64.pack(
@@ -254,5 +257,6 @@ class Archive:
         return bytes(self._central)
 
     def _moved(self, piece: bytes) -> bytes:
+        """Advance the position in the archive by `piece`, and return `piece`."""
         self._at += len(piece)
         return piece

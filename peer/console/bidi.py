@@ -12,5 +12,5 @@ _TURN: Final = re.compile(f"[{TURNS}]")
 
 
 def visible(name: str) -> str:
-    """Return the name with such characters written as escapes."""
+    """Return the name with bidirectional control characters (TURNS) written as Unicode escapes."""
     return _TURN.sub(lambda one: f"\\u{ord(one[0]):04x}", name)

@@ -35,7 +35,7 @@ EXPOSED_HEADERS: Final = "etag, retry-after, x-atoll-version, x-request-id, cont
 
 
 def page_headers(members: Iterable[str]) -> dict[str, str]:
-    """For the page. `members`: the origins of all peers, to which it may connect."""
+    """The security headers of the console's page. `members`: the origins of all peers, to which it may connect."""
     others = " ".join(["'self'", *members])
     policy = (
         "default-src 'none'; script-src 'self'; style-src 'self'; worker-src 'self'; font-src 'self'; manifest-src 'self';"
@@ -64,7 +64,7 @@ def link_headers(style_hash: str) -> dict[str, str]:
 
 
 def for_other_page(origin: str) -> dict[str, str]:
-    """For the answer to a request from another member's page."""
+    """The CORS headers that let the page at `origin` read an answer. The caller checks that it is a member's."""
     return {
         "Access-Control-Allow-Origin": origin,
         "Access-Control-Expose-Headers": EXPOSED_HEADERS,
@@ -73,7 +73,8 @@ def for_other_page(origin: str) -> dict[str, str]:
 
 
 def preflight(origin: str, headers: str) -> dict[str, str]:
-    """For the answer to a preflight request, by which a browser asks whether such a page may send these headers."""
+    """The headers of an answer to a CORS preflight: they let the page at `origin` send `headers`, a list of names with
+    commas. Neither argument is checked here."""
     return {
         **for_other_page(origin),
         "Access-Control-Allow-Headers": headers,

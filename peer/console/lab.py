@@ -19,7 +19,7 @@ ANSWER_S: Final = 60.0
 
 
 class Lab:
-    """The `atoll dev` that runs this peer. `path`: its socket; "" if there is none."""
+    """A client of the `atoll dev` that runs this peer. `path`: its socket; "" if there is none."""
 
     def __init__(self, path: str) -> None:
         self._path = path

@@ -75,7 +75,7 @@ class Folder(NamedTuple):
 
 
 def kind_of(content_type: str) -> str:
-    """How a browser can show a file; "" if it cannot."""
+    """The kind of preview for a content type: PICTURE, FILM, SOUND, PAGE (a PDF) or TEXT; "" if there is none."""
     plain = content_type.partition(";")[0].strip().lower()
     if plain in PICTURES:
         return PICTURE
@@ -89,7 +89,7 @@ def kind_of(content_type: str) -> str:
 
 
 def file_page(file: File) -> str:
-    """A file with its preview, if it has one, and the button that saves it."""
+    """The HTML page of a shared file, with its preview, if it has one, and a download button."""
     facts = " · ".join((size_text(file.size), f"changed on {_day(file.modified_us)}"))
     up = f'<a class="up" href="./">{icon("back")}All files</a>' if file.in_folder else ""
     return _page(
@@ -102,7 +102,7 @@ def file_page(file: File) -> str:
 
 
 def folder_page(folder: Folder) -> str:
-    """The files and folders in a folder, and the button that saves them all."""
+    """The HTML page that lists a shared folder, with a button that downloads it as a zip file, unless it is empty."""
     rows = [] if folder.is_top else [f'<li><a href="../">{icon("back")}<span>Up</span></a></li>']
     rows += [_row(folder.here, one) for one in folder.entries]
     if folder.next is not None:
@@ -133,7 +133,8 @@ def password_page(wrong: bool) -> str:
 
 
 def ended_page(title: str, words: str) -> str:
-    """Says why the link opens nothing, and what to do."""
+    """The HTML error page of a link. `words` say why it opens nothing, and what to do. Both arguments are plain
+    text."""
     return _page(
         title,
         f'<section class="facts">{icon("link")}<h1>{escape(title)}</h1><p class="soft">{escape(words)}</p></section>',
@@ -142,7 +143,7 @@ def ended_page(title: str, words: str) -> str:
 
 
 def icon(name: str) -> str:
-    """One of the page's icons."""
+    """The icon of this name in web/core/icons.js, as inline SVG. Raises KeyError if there is none."""
     return f'<svg class="icon icon-{name}" viewBox="0 0 20 20" aria-hidden="true"><path d="{_icons()[name]}"/></svg>'
 
 
@@ -155,7 +156,7 @@ def style() -> str:
 
 @cache
 def style_hash() -> str:
-    """The hash of the style sheet. The page's policy allows no other one."""
+    """The SHA-256 of the style sheet in base64, for the Content-Security-Policy, which allows no other style."""
     return base64.b64encode(hashlib.sha256(style().encode()).digest()).decode()
 
 
@@ -169,11 +170,13 @@ def size_text(size: float) -> str:
 
 @cache
 def _icons() -> dict[str, str]:
+    """The SVG path data of the icons in web/core/icons.js, keyed by name."""
     drawn = resources.files("peer.console").joinpath("web/core/icons.js").read_text()
     return dict(re.findall(r'^  (\w+):\s+"([^"]+)"', drawn, re.MULTILINE))
 
 
 def _named(name: str) -> str:
+    """A name escaped for HTML, with bidirectional control characters made visible."""
     return escape(visible(name))
 
 
@@ -194,7 +197,7 @@ def _preview(file: File) -> str:
 
 
 def _row(here: str, one: Entry) -> str:
-    """One file or folder in the list."""
+    """The HTML list item that links to one file or folder. `here`: the address of the folder that is listed."""
     is_folder = one.name.endswith("/")
     sign = "folder" if is_folder else ICONS.get(kind_of(one.content_type), "file")
     told = "" if is_folder else f"<small>{size_text(one.size)}</small>"
@@ -204,8 +207,8 @@ def _row(here: str, one: Entry) -> str:
 
 
 def address_of(name: str) -> str:
-    """A name as a part of an address. Slashes within it are escaped, except for the one at the end of a folder's name. In
-    `./` and `../` that one is escaped as well, because browsers treat these as steps."""
+    """Percent-encode a name as one segment of a URL's path. The slash at the end of a folder's name stays, except in
+    `./` and `../`, which browsers would resolve as relative paths."""
     ends = name.endswith("/") and name not in ("./", "../")
     whole, slash = (name[:-1], "/") if ends else (name, "")
     return quote(whole, safe="") + slash
@@ -219,11 +222,13 @@ def _left(left: int | None) -> str:
 
 
 def _day(at_us: int) -> str:
+    """A `<time>` element that shows the date in UTC of `at_us`, in µs since 1970."""
     then = datetime.fromtimestamp(at_us / 1_000_000, UTC)
     return f'<time datetime="{then:%Y-%m-%dT%H:%MZ}">{then.day} {then:%B %Y}</time>'
 
 
 def _page(title: str, content: str, kind: str) -> str:
+    """A whole HTML document. `title` is escaped here; `content` must be safe HTML. `kind`: a CSS class of the body."""
     return (
         f'<!doctype html><html lang="en"><head><meta charset="utf-8"><title>{_named(title)}</title>'
         '<meta name="viewport" content="width=device-width, initial-scale=1">'

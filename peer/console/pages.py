@@ -66,7 +66,8 @@ def pages() -> Pages:
 
 
 def _walk(folder: Traversable, path: str) -> Iterator[tuple[str, bytes]]:
-    """Every file of the page below a folder, as (path, bytes without comments). Tests are left out."""
+    """Every file of the page below a folder, as (path, bytes without comments). Tests are left out. `path` is put
+    before each name. Only files with an extension in TYPES count."""
     for entry in folder.iterdir():
         if entry.is_dir():
             yield from _walk(entry, f"{path}{entry.name}/")
@@ -78,7 +79,8 @@ def _walk(folder: Traversable, path: str) -> Iterator[tuple[str, bytes]]:
 
 
 def _without_comments(text: str, kind: str) -> str:
-    """A file without comments."""
+    """Remove the comments that _COMMENTS matches for the file extension `kind`; other kinds stay unchanged. Lines keep
+    their numbers."""
     comments = _COMMENTS.get(kind)
     return text if comments is None else comments.sub(lambda one: "\n" * one[0].count("\n"), text)
 
