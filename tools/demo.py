@@ -147,7 +147,8 @@ class _Tour:
         guide.show("`atoll dev` runs such a cluster and keeps its data")
 
     async def _privacy(self, ann: AsyncClient, bob: AsyncClient) -> None:
-        """Both users store a file, and neither can see the other's."""
+        """Have both users store a file, whose bytes are kept for `_failure`. Raises DevError if a user sees another
+        bucket than their own, or if bob can see ann's file."""
         guide = self._guide
         await guide.explain("Each stores a file. Every byte is kept three times, on three peers.")
         self._file = os.urandom(FILE_BYTES)
@@ -205,12 +206,14 @@ class _Tour:
             raise DevError(f"{problem} after {CHANGE_S:.0f} s") from None
 
     def _client(self, keys: Sequence[str], first: int) -> AsyncClient:
-        """A client that knows all peers and uses peer number `first` first."""
+        """A client with `keys` (access key, secret) and all peers as endpoints, listed from index `first` on. The
+        client shuffles its endpoints, so any peer may get the first request."""
         urls = self._urls[first:] + self._urls[:first]
         return AsyncClient(urls, access_key=keys[0], secret_key=keys[1])
 
     async def _account(self, name: str, root: Sequence[str], peer: int) -> tuple[str, str]:
-        """Create a user through one peer. Returns an access key and its secret."""
+        """Create a user with the `root` keys. Returns a new access key of the user and its secret. `peer`: `first` of
+        `_client`."""
         async with self._client(root, peer) as operator:
             await operator.create_user(name)
             key = await operator.create_access_key(user=name, label="demo")
@@ -218,7 +221,7 @@ class _Tour:
 
 
 async def _fulfils(ask: Callable[[], Awaitable[ClusterInfo]], holds: Callable[[ClusterInfo], bool]) -> bool:
-    """Whether `holds` is true of the answer. False while no peer can answer."""
+    """Whether `holds` is true of the result of `ask()`. False if that raises an AtollError."""
     try:
         return holds(await ask())
     except AtollError:  # may fail while peers stop and start

@@ -226,7 +226,8 @@ def reset(context: click.Context, data: Path | None) -> None:
 
 
 def _ask(layout: Layout, verb: str, peer: str = "") -> None:
-    """Ask the running `atoll dev` to do something, and print its answer."""
+    """Ask the running `atoll dev` to do something, and print its answer. Raises ClickException if none is running, or
+    if it refuses or does not answer."""
     from tools.devserver import ask
 
     _must_run(layout)
@@ -248,8 +249,8 @@ def _as_command_errors() -> Iterator[None]:
 def _layout(context: click.Context, data: Path | None) -> Layout:
     """The cluster that a subcommand applies to. `--data` may stand before or after the subcommand.
 
-    Without `--data` it is the cluster in ./atoll-data, or, if that is not running, the running one that the profile `dev`
-    names.
+    Without `--data` it is the cluster in ./atoll-data, or, if that is not running, the running one that the profile
+    `dev` names. Raises ClickException if no cluster was founded there, or its layout cannot be read.
     """
     from tools.devlayout import DevError, is_running, load
     from tools.devprofile import running_elsewhere
@@ -266,7 +267,8 @@ def _layout(context: click.Context, data: Path | None) -> Layout:
 
 
 def _find(context: click.Context, data: Path | None, peer: str) -> tuple[Layout, Place]:
-    """The cluster and the peer that a subcommand applies to."""
+    """The cluster and the peer that a subcommand applies to. `peer`: its name or number. Raises ClickException if
+    either does not exist."""
     layout = _layout(context, data)
     with _as_command_errors():
         return layout, layout.place(peer)

@@ -107,7 +107,7 @@ class DevCluster:
         self._reported: set[str] = set()
 
     async def start(self, deadline_s: float = 60.0) -> None:
-        """Start every peer. Returns when all living peers are ready.
+        """Save the layout and start every peer. Returns when each is ready, dead, or unready only for a full disk.
 
         Raises:
             DevError: the founder or every peer died, or not all were ready within the deadline. Peers may still be running:
@@ -125,8 +125,8 @@ class DevCluster:
             raise DevError(f"not ready after {deadline_s:g} s: {'; '.join(waiting)}") from None
 
     async def _start_all(self) -> None:
-        """Start the founder first, if the cluster is new, then all others at once. Raises DevError if the founder ends
-        instead."""
+        """Start the first peer, then all others at once. In a new cluster, wait in between until the first one has
+        founded it and answers; raises DevError if it ends instead."""
         first, *others = self.peers
         if not first.place.initialised:
             await self._spawn(first)
@@ -140,7 +140,8 @@ class DevCluster:
         await asyncio.gather(*(self._spawn(peer) for peer in others))
 
     async def _all_ready(self) -> None:
-        """Wait until every peer is ready or dead. Raises DevError if all are dead."""
+        """Update the peers' states until each is ready, dead, or unready only for a full disk. Has no deadline. Raises
+        DevError if all are dead."""
         while True:
             await asyncio.gather(*(self._update(peer) for peer in self.peers))
             if all(peer.state == "dead" for peer in self.peers):
@@ -159,13 +160,14 @@ class DevCluster:
             await asyncio.gather(*(self._update(peer) for peer in self.peers))
 
     async def kill(self, peer: Peer) -> None:
-        """Kill a peer that this process has started with SIGKILL, and wait until it has ended."""
+        """Send SIGKILL to a peer, wait up to KILL_S for its end, and mark it as dead if it has ended."""
         _signal(peer, signal.SIGKILL)
         await self._wait_until_ended([peer], KILL_S)
         self._reap(peer)
 
     async def revive(self, peer: Peer, deadline_s: float) -> None:
-        """Start a dead peer. Returns when all living peers are ready. Raises DevError if this one dies or takes too long."""
+        """Start a dead peer, and wait for all peers as `start` does. Raises DevError if this one dies, or if any is
+        still not ready after `deadline_s` seconds."""
         await self._spawn(peer)
         try:
             async with asyncio.timeout(deadline_s):
@@ -176,8 +178,8 @@ class DevCluster:
             raise DevError(f"{peer.place.name} could not start: {peer.detail}")
 
     async def launch(self, peer: Peer) -> None:
-        """Start a peer that is not running. Returns as soon as its process holds the lock on its directory, before it is
-        ready. Raises DevError if it ends or takes longer than LAUNCH_S."""
+        """Start a peer that is not running. Returns as soon as its process holds the lock on its directory, before it
+        is ready. Raises DevError if it ends or takes longer than LAUNCH_S; a slow process is left running."""
         await self._spawn(peer)
         try:
             async with asyncio.timeout(LAUNCH_S):
@@ -192,7 +194,8 @@ class DevCluster:
             ) from None
 
     async def add(self) -> Peer:
-        """Start one more peer, which joins the ring by itself. Raises DevError; then the cluster is unchanged."""
+        """Start one more peer, save the larger layout, and return the peer before it is ready. It joins the ring by
+        itself. Raises DevError as `room_for_one` and `launch`; then the layout is unchanged."""
         before = self.layout
         with room_for_one(before) as grown:
             peer = Peer(grown.places[-1])
@@ -272,7 +275,8 @@ class DevCluster:
         self._set(peer, "starting", f"pid {peer.pid}")
 
     async def _update(self, peer: Peer) -> None:
-        """Update the peer's state from its process and the answer of `/ready`."""
+        """Update the peer's state from its process and the answer of `/ready`. If no process is known, adopts one that
+        runs in its directory."""
         self._reap(peer)
         if peer.pid is None:
             adopted = live_pid(peer.place)
@@ -315,13 +319,14 @@ class DevCluster:
         return peer.pid is not None and live_pid(peer.place) == peer.pid
 
     async def _wait_until_ended(self, peers: list[Peer], deadline_s: float) -> None:
-        """Wait until these peers' processes have ended, up to the deadline."""
+        """Wait until these peers' processes have ended. Returns without an error after `deadline_s` seconds."""
         loop = asyncio.get_running_loop()
         end = loop.time() + deadline_s
         while any(self._is_alive(peer) for peer in peers) and loop.time() < end:  # noqa: ASYNC110
             await asyncio.sleep(STARTING_POLL_S)  # an adopted process has no event to wait for
 
     async def _answers(self, peer: Peer) -> bool:
+        """Whether the peer answers `/health` with 200."""
         return (await self._get(peer, "/health"))[0] == 200
 
     async def _ready(self, peer: Peer) -> Readiness:
@@ -340,7 +345,8 @@ class DevCluster:
         return Readiness(False, "; ".join(reasons) or f"/ready answers {status}", only_full)
 
     async def _get(self, peer: Peer, path: str) -> tuple[int, dict[str, object]]:
-        """Status code and JSON of an answer; (0, {}) if the peer does not answer in time."""
+        """GET `path` from the peer's API, and return the status and the JSON object. Returns (0, {}) if there is no
+        connection, no answer within ANSWER_S, or a body that is not JSON."""
         if self._session is None:
             self._session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=ANSWER_S))
         if peer.place.scheme == "https" and self._trust is None:

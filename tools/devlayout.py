@@ -121,7 +121,7 @@ class Layout:
         return self.data / "admin.password"
 
     def credentials(self) -> tuple[str, str]:
-        """Root access key and secret. Raises DevError if they do not exist yet."""
+        """Root access key and secret. Raises DevError if they do not exist yet, or cannot be read."""
         return root_credentials(self.credentials_file)
 
     def place(self, name: str) -> Place:
@@ -214,8 +214,9 @@ def peer_command(place: Place, layout: Layout) -> list[str]:
 def peer_environment(data: Path | None = None) -> dict[str, str]:
     """The environment of a peer: this process's, without the variables that configure `atoll dev` itself.
 
-    The peer runs the same installation of Atoll, whatever modules lie in the current directory, and writes its log as text.
-    With `data` it also gets the socket of the `atoll dev` that runs the cluster there.
+    The peer runs the same installation of Atoll, whatever modules lie in the current directory, and writes its log as
+    text. Registration is open, and e-mail goes to the log. With `data` it also gets the socket of the `atoll dev` that
+    runs the cluster there.
     """
     kept = {name: value for name, value in os.environ.items() if name in PASSED_ON or name[:6] != "ATOLL_"}
     ours = str(Path(__file__).resolve().parent.parent)
@@ -245,10 +246,11 @@ def dev_socket(data: Path) -> Path | None:
 
 @contextmanager
 def room_for_one(layout: Layout) -> Iterator[Layout]:
-    """Reserve a place for one more peer, and yield the layout with it. The block starts the peer; the layout is saved after
-    it, unless it fails.
+    """Create the directory of one more peer, and yield the layout with it. The `with` block starts the peer. After it
+    the layout is saved; if it fails, the directory is removed if it is still empty.
 
-    Raises DevError if the ports are in use or another peer is being added.
+    Raises DevError at MAX_PEERS, if the ports are in use, or if the directory exists, as while another peer is being
+    added.
     """
     grown = layout.grown()
     place = grown.places[-1]
@@ -270,8 +272,8 @@ def room_for_one(layout: Layout) -> Iterator[Layout]:
 
 
 def take_lock(data: Path) -> int:
-    """Lock `data` for this process until it ends. Returns the descriptor. Raises DevError if another process holds the
-    lock."""
+    """Lock `data`/dev.lock, creating both if necessary, and write this process's pid into it. Returns the descriptor;
+    the lock is held until that is closed. Raises DevError if another process holds the lock."""
     data.mkdir(parents=True, exist_ok=True)
     handle = os.open(data / "dev.lock", os.O_RDWR | os.O_CREAT, 0o600)
     try:
@@ -289,7 +291,8 @@ def take_lock(data: Path) -> int:
 
 
 def give_up_lock(data: Path) -> None:
-    """Remove the lock file, and its directory if that is empty, so that a refused start leaves nothing behind."""
+    """Remove the lock file, and its directory if that is empty, so that a refused start leaves nothing behind. The
+    caller still has to close the descriptor."""
     (data / "dev.lock").unlink(missing_ok=True)
     with suppress(OSError):
         data.rmdir()
@@ -356,7 +359,8 @@ def free_port(peers: int) -> int:
 
 
 def _reserve(port: int) -> bool:
-    """Reserve the range that begins at this port. Returns False if another process has reserved it."""
+    """Reserve the range that begins at this port until this process ends, by a lock on a temporary file. Returns False
+    if another process has reserved it."""
     if port not in _reserved:
         path = Path(tempfile.gettempdir()) / f"atoll-ports-{os.getuid()}-{port}"
         file = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
@@ -407,7 +411,7 @@ def open_log(place: Place) -> BinaryIO:
 
 
 def last_words(place: Place, lines: int = 3) -> list[str]:
-    """The last lines of a peer's log, for an error message."""
+    """The last lines of a peer's log that are not blank, for an error message; [] if it cannot be read."""
     try:
         with place.log.open("rb") as log:
             log.seek(max(place.log.stat().st_size - 8192, 0))

@@ -20,7 +20,8 @@ AGAIN_S = 0.2
 
 
 def make_link(layout: Layout, wait_s: float = 0.0) -> SignInLink:
-    """Create a link. `wait_s`: how long to wait for an operator that does not exist yet. Raises DevError."""
+    """Create a one-time sign-in link for ADMIN, at the first peer that runs and is not frozen. `wait_s`: how long to
+    wait for an operator that does not exist yet. Raises DevError."""
     from peer.client import Client
 
     alive = next((place for place in layout.places if is_awake(place)), layout.places[0])

@@ -71,7 +71,7 @@ def _holds(pid: int, locked: Path) -> bool:
 
 
 def _is_locked(process: str, handle: int, wanted: os.stat_result) -> bool:
-    """Whether this descriptor of a process is the file `wanted` and holds a flock on it."""
+    """Whether descriptor number `handle` is the file `wanted` and holds a flock on it. `process`: "/proc/PID"."""
     try:
         if not os.path.samestat(os.stat(f"{process}/fd/{handle}"), wanted):
             return False

@@ -21,8 +21,8 @@ Keys = tuple[str, str]
 
 
 def root_keys(layout: Layout) -> Keys | None:
-    """The cluster's root key, or a new one for its founder. None if the key cannot be read, or if the user provides one in
-    the environment."""
+    """The root access key and secret. For an existing cluster they are read; None if that fails. For a new one they are
+    generated, but not saved; None if the user provides them in the environment."""
     if layout.places[0].initialised or layout.credentials_file.exists():
         with suppress(DevError):
             return layout.credentials()
@@ -33,8 +33,8 @@ def root_keys(layout: Layout) -> Keys | None:
 
 
 def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
-    """The environment variables that give the founder its root key and the cluster its first operator, whose password is
-    saved."""
+    """Return the founder's additional environment variables: the root key, unless `keys` is None, and for a new cluster
+    the first operator. That operator's password is generated here, and written to `layout.admin_file`."""
     root = {} if keys is None else {"ATOLL_ROOT_ACCESS_KEY": keys[0], "ATOLL_ROOT_SECRET_KEY": keys[1]}
     if layout.places[0].initialised:
         return root
@@ -86,7 +86,8 @@ def dev_profile(
 
 
 def _name(layout: Layout, keys: Keys) -> str | None:
-    """Make the profile name this cluster, and make it the default. Returns the previous default."""
+    """Write the profile `dev` and PLACE_FILE for this cluster, and make the profile the default. Returns the name of
+    the previous default; None if there was none."""
     from tools.cli.profiles import keep_file, write_profile
 
     endpoints = [place.api_url for place in layout.places]
@@ -97,7 +98,8 @@ def _name(layout: Layout, keys: Keys) -> str | None:
 
 
 def _hand_back(ours: Path, other: Path | None, default: str | None) -> None:
-    """Make the profile name the `other` cluster if that runs, else restore the `default` profile."""
+    """Point the profile `dev` at the cluster in `other` if that runs. Otherwise make `default` the default profile
+    again, if `dev` still is. Does nothing unless the profile still names the cluster in `ours`."""
     from tools.cli.profiles import set_default
 
     if _named() != ours:

@@ -151,14 +151,15 @@ async def _live(layout: Layout) -> None:
 
 
 async def _link(layout: Layout) -> SignInLink | None:
-    """A link that signs the operator in; None if there is none, as the password works as well."""
+    """Create a one-time link that signs the operator in. None if that fails; the password works as well."""
     with suppress(DevError):
         return await asyncio.to_thread(make_link, layout, FIRST_S)
     return None
 
 
 async def _show(app: TopApp, ended: asyncio.Event) -> None:
-    """Show the screen until the user leaves it, which also ends the cluster."""
+    """Run the live view until it exits. Then, even after an error, set `ended`, which stops the cluster, and
+    `app.shown`, so that the caller does not wait for a view that never appeared."""
     try:
         await app.run_async()
     finally:
@@ -186,7 +187,11 @@ async def _until(
     cluster: DevCluster,
     before_stop: Callable[[], Awaitable[None]] | None = None,
 ) -> None:
-    """Serve until `ended`, then stop every peer in any case. A second signal kills them without waiting."""
+    """Run `serving` until it ends or `ended` is set. Then, in any case, await `before_stop()` and stop every peer. An
+    error of `serving` is raised after that.
+
+    `ended` is cleared before the peers are stopped: if a second signal sets it again, they are killed at once.
+    """
     work = asyncio.ensure_future(serving)
     end = asyncio.ensure_future(ended.wait())
     try:
@@ -219,7 +224,7 @@ async def _stop(cluster: DevCluster, again: asyncio.Event) -> None:
 
 @contextmanager
 def signals(end: Callable[[], None]) -> Iterator[None]:
-    """Call `end` on Ctrl-C, SIGTERM and when the terminal is closed."""
+    """Within the `with` block, call `end` on SIGINT, SIGTERM and SIGHUP. Needs a running event loop."""
     loop = asyncio.get_running_loop()
     for number in END_SIGNALS:
         loop.add_signal_handler(number, end)

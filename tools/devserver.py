@@ -73,7 +73,8 @@ class DevServer:
     # --- connections
 
     async def talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Serve one connection."""
+        """Serve one connection and close it. Its first line is either a peer's subscription to its faults (`obeys`) or
+        one request. After a timeout, a line that is not JSON or an I/O error, it is closed without an answer."""
         with suppress(OSError, ValueError, TimeoutError):
             async with asyncio.timeout(ASKED_S):
                 asked = json.loads(await reader.readline())
@@ -84,7 +85,8 @@ class DevServer:
         writer.close()
 
     async def _lead(self, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Send a peer its faults until the peer ends."""
+        """Register this connection as the one on which the peer `name` receives its faults, and send those that are
+        active. Returns when the peer closes it."""
         state = self._state(name)
         state.orders = writer
         if state.cut or state.full:
@@ -97,7 +99,12 @@ class DevServer:
     async def _answer(
         self, asked: dict[str, Any], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Answer one request. What may break the peer that forwards the answer is done only after the answer was read."""
+        """Answer one request: "show" (states and ticket), "check" (of a ticket), or a verb of `do`. A DevError is sent
+        as `error`.
+
+        A fault that may hit the peer that forwards the answer is applied only after the connection was closed by the
+        other side, or after PASSED_ON_S.
+        """
         deferred: Deferred | None = None
         reply: dict[str, Any]
         try:
@@ -128,7 +135,8 @@ class DevServer:
         self.show()
 
     async def _once(self, verb: str, name: str, operation: str | None) -> tuple[str, Deferred | None]:
-        """Carry out an operation, or return the first result if its id was seen before."""
+        """Run `do(verb, name)`, shielded from cancellation. If the id `operation` is among the last REMEMBERED, return
+        the first run's message without its deferred action, or raise its error. Without an id it always runs."""
         if operation and operation in self._done:
             return (await asyncio.shield(self._done[operation]))[0], None
         task = asyncio.ensure_future(self.do(verb, name))
@@ -141,7 +149,8 @@ class DevServer:
     # --- what can be done
 
     def show(self, at: float = 0.0) -> list[dict[str, str]]:
-        """The state of each peer, and when it began. `at`: the beginning of states that are new; 0: now."""
+        """Return the name and state of each peer, and since when it has that state. A state that has changed since the
+        last call is recorded as beginning at `at`, in seconds since 1970; 0: now."""
         entries = []
         for peer in self._cluster.peers:
             state = self._state(peer.place.name)
@@ -153,8 +162,12 @@ class DevServer:
         return entries
 
     async def do(self, verb: str, name: str) -> tuple[str, Deferred | None]:
-        """Carry out a request. Returns what was done, in words, and what remains to be done after the client has read them;
-        None if nothing. Raises DevError."""
+        """Carry out "add" or "reset", or one of "kill", "freeze", "cut", "fill", "corrupt" and "start" on the peer
+        `name`. Raises DevError.
+
+        Returns a message and a deferred action, or None for that. Kill, freeze and cut take effect only when the caller
+        runs the action, after the client has read the message.
+        """
         if verb == "add":
             added = await self._cluster.add()
             return f"{added.place.name} was started and joins the ring", None
@@ -174,16 +187,20 @@ class DevServer:
         return await breaks[verb](peer)
 
     async def _kill(self, peer: Peer) -> tuple[str, Deferred | None]:
+        """Return the message, and the action that sends SIGKILL. Raises DevError if the peer is not running."""
         self._check_lives(peer)
         return f"{peer.place.name} is killed", partial(_signal, peer, signal.SIGKILL)
 
     async def _freeze(self, peer: Peer) -> tuple[str, Deferred | None]:
+        """Return the message, and the action that sends SIGSTOP. Raises DevError if the peer is dead or frozen
+        already."""
         if is_frozen(self._check_lives(peer)):
             raise DevError(f"{peer.place.name} is frozen already")
         return f"{peer.place.name} is frozen", partial(_signal, peer, signal.SIGSTOP)
 
     async def _cut(self, peer: Peer) -> tuple[str, Deferred | None]:
-        """Cut a peer off from the network, after the client has read the answer."""
+        """Return the message, and the action that cuts the peer off from the network. Raises DevError if it is cut off
+        already, or cannot simulate faults."""
         state = self._check_obeys(peer)
         if state.cut:
             raise DevError(f"{peer.place.name} is cut off already")
@@ -195,7 +212,8 @@ class DevServer:
         return f"{peer.place.name} is cut off from the network", cut
 
     async def _fill(self, peer: Peer) -> tuple[str, Deferred | None]:
-        """Have the peer behave as if its disk were full. Raises DevError if it does already."""
+        """Have the peer behave as if its disk were full. Raises DevError if it does already, or cannot simulate
+        faults."""
         state = self._check_obeys(peer)
         if state.full:
             raise DevError(f"the disk of {peer.place.name} is full already")
@@ -212,7 +230,8 @@ class DevServer:
         return f"{flipped} bits of what {place.name} has stored are flipped", None
 
     async def _start(self, peer: Peer) -> tuple[str, Deferred | None]:
-        """Undo every fault of a peer, and start it if it is dead."""
+        """End a peer's freeze, cut and full disk, and start it if it is dead. Flipped bits stay. Raises DevError if it
+        runs without any of these faults, or does not start."""
         word, state = self._word(peer), self._state(peer.place.name)
         if word == "runs":
             raise DevError(f"{peer.place.name} is running already")
@@ -231,7 +250,8 @@ class DevServer:
         return self._states.setdefault(name, State())
 
     def _word(self, peer: Peer, state: State | None = None) -> str:
-        """The peer's state: dead, frozen, cut, full or runs."""
+        """The first of these that applies to the peer: "dead", "frozen", "cut", "full", else "runs". `state`: its
+        State, if the caller has it at hand."""
         state, pid = state or self._state(peer.place.name), live_pid(peer.place)
         if pid is None:
             return "dead"
@@ -245,7 +265,8 @@ class DevServer:
         return pid
 
     def _check_obeys(self, peer: Peer) -> State:
-        """The state of a peer that can simulate faults. Raises DevError if it cannot."""
+        """Return the State of a peer that can simulate faults. Raises DevError if it is not running, or has no
+        connection on which it receives them."""
         self._check_lives(peer)
         state = self._state(peer.place.name)
         if state.orders is None:

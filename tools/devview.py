@@ -34,7 +34,8 @@ def _on_every_path(script: Path) -> bool:
 
 
 def try_commands(atoll: str) -> list[str]:
-    """Commands to paste that store, list and read something. They are short, because a wrapped line cannot be pasted."""
+    """Commands to paste that store, list and read something. They are short, because a wrapped line cannot be pasted.
+    `atoll`: the result of `atoll_command`; unless that is plain "atoll", a first line sets an alias or PATH."""
     script = Path(atoll)
     named = [] if atoll == "atoll" else [f"alias atoll='{atoll}'"]
     if script.is_absolute() and script.name == "atoll":
@@ -53,8 +54,8 @@ def start_command(atoll: str, layout: Layout, place: Place) -> str:
 
 
 def browser_lines(layout: Layout, link: SignInLink | None) -> list[tuple[str, str]]:
-    """The address for browsers, and how to sign in: with a link that works once, or with the password that `atoll dev`
-    created."""
+    """Lines as (heading, text) with the address for browsers and how to sign in: by `link`, if it is given, and by the
+    operator's password, in clear text, if its file can be read."""
     try:
         password = layout.admin_file.read_text().strip()
     except OSError:
@@ -116,6 +117,7 @@ class PlainView:
         self.say(words)
 
     def ready(self, peers: list[Peer], link: SignInLink | None) -> None:
+        """Print how many peers are ready and after what time, then the `heading_lines`."""
         took = time.monotonic() - self.started
         serving = sum(peer.state == "ready" for peer in peers)
         self.say(f"ready: {serving} of {len(peers)} peers after {took:.1f} s; Ctrl-C stops them")

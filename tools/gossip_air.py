@@ -127,7 +127,7 @@ class Air:
         node.crashed = True
 
     def stall(self, node: Node, start: float, length_s: float) -> None:
-        """Stop a process for `length_s` at some moment after `start`. It may be declared dead for that.
+        """Schedule a pause of a process for `length_s` at some moment after `start`. It may be declared dead for that.
 
         It stops at the worst moment: right after its timers ran, so most often after it has sent a ping.
         """
@@ -164,7 +164,8 @@ class Air:
             self.stopped(node)
 
     def _resume(self, node: Node) -> None:
-        """Let the process run again: it handles what its kernel has held, in the order that `drain_first` says."""
+        """End a stall. The process handles the held datagrams and its timers, in the order that `drain_first` says,
+        then the held TCP messages."""
         node.stalled = False
         if not self.drain_first:
             node.swim.tick(self.now)
@@ -189,7 +190,8 @@ class Air:
             node.socket_bytes += len(one) + DATAGRAM_COST
 
     def _deliver(self, node: Node, kind: int, one: Any, other: Any) -> None:
-        """Give an event to the process's state machine, and send the reply if it has one."""
+        """Give an event to the process's state machine, and send the reply if it has one. `one` and `other`: as for
+        `_schedule`."""
         if kind == _DATAGRAM:
             body = one if node.keyring is None else node.keyring.open(one)
             node.swim.receive(self.now, unpack(body), other)
@@ -237,7 +239,8 @@ class Air:
             self._schedule(self.now + self._delay_s(), _DATAGRAM, target, data, node.swim.me.address)
 
     def _exchange(self, node: Node, wish: Exchange) -> None:
-        """Simulate a TCP exchange: a handshake of one round trip, and the request. The reply is sent by `_deliver`."""
+        """Schedule the arrival of a TCP request, after a handshake, if the network connects both machines both ways.
+        Also schedules its timeout. The reply is sent by `_deliver`."""
         arrival = self.now + self._round_trip_s(SYN_TIMEOUT_S) + 3 * self._leg_s()
         target = machine_at(wish.address)
         self.tcp_bytes += len(wish.payload)
@@ -266,6 +269,12 @@ class Air:
         return delay_s
 
     def _schedule(self, when: float, kind: int, target: Any, one: Any, other: Any) -> None:
-        """Add an event for the time `when`. The last three arguments depend on its kind."""
+        """Add an event for the virtual time `when`. `target` is a machine's number for _DATAGRAM and _REQUEST, else a
+        Node.
+
+        `one` and `other` are, for _DATAGRAM: the bytes and the sender's address. For _REQUEST: (token, asking Node) and
+        the payload. For _REPLY: the token (-1 for a join) and the reply (None for a timeout). For _STALL, `one` is its
+        length in seconds.
+        """
         self._order += 1
         heapq.heappush(self._events, (when, self._order, kind, target, one, other))

@@ -24,7 +24,8 @@ def expected_failure(loss: float) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The result of `measure`. Times in seconds after the crash, None if the event did not happen; rates per member."""
+    """The result of `measure`. Times of suspicion and death are in seconds after the crash, None if the event did not
+    happen. `seconds` and `wall_s`: the virtual and the real length of the whole run. Rates are per member."""
 
     members: int
     loss: float
@@ -52,8 +53,9 @@ def measure(
     *,
     encrypted: bool = False,
 ) -> Report:
-    """Run a cluster for `seconds`, counting traffic and false deaths. Then crash one member and wait until all others have
-    noticed."""
+    """Run `size` members for `seconds` of virtual time, losing the share `loss` of packets, and count the traffic. Then
+    crash one member, and run until all others have noticed, at most 60 s beyond the longest suspicion timeout. False
+    deaths are counted over the whole run."""
     began = time.perf_counter()
     collecting = gc.isenabled()
     gc.disable()  # with millions of objects a collection takes seconds and finds nothing
@@ -114,8 +116,9 @@ def stalls(
     rounds: int = 4,
     drain_first: bool = True,
 ) -> StallReport:
-    """Stop `stalled` members for `length_s` each, at slightly different moments. Repeat that `rounds` times, a few seconds
-    apart."""
+    """In a cluster of `size` members, pause `stalled` of them for `length_s` each, at slightly different moments. Do
+    that `rounds` times, a few seconds apart. Returns how often the other members were falsely suspected or declared
+    dead."""
     world = World(size, loss, seed, config, drain_first=drain_first)
     start = 3.0
     for _ in range(rounds):

@@ -27,7 +27,7 @@ class VirtualHours(Background):
         self._console = console or Console(stderr=True, highlight=False)
 
     def _run(self) -> None:
-        """Print the progress regularly until the simulation ends."""
+        """Print the progress regularly until the simulation ends. Prints nothing for a run below SHORTEST_S."""
         if self._virtual_s < SHORTEST_S:
             return
         began = time.monotonic()

@@ -17,6 +17,8 @@ PR_SET_PDEATHSIG = 1
 
 
 def main() -> None:
+    """Have the kernel kill this process when its parent dies, then exec the command. Exits with an error if that cannot
+    be set, or if the parent is dead already."""
     parent, command = int(sys.argv[1]), sys.argv[2:]
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:

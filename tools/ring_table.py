@@ -85,7 +85,8 @@ def measure(size: int, zones: int, weights: str, *, replicas: int, partition_pow
 
 
 def _member(rng: random.Random, at: int, zones: int, weights: str) -> Member:
-    """Member number `at`, in one of `zones` zones, with a random id."""
+    """Member number `at`, in one of `zones` zones, with a random id. It weighs 1 TB if `weights` is "equal", else 1, 2,
+    4 or 8 TB at random."""
     weight = TERABYTE * (1 if weights == "equal" else rng.choice((1, 2, 4, 8)))
     return Member(
         rng.randbytes(8).hex(), f"peer-{at}", "localhost", 7402, 7400, 7401, f"z{at % zones}", weight
@@ -106,7 +107,7 @@ def _balanced(table: Table, members: Sequence[Member]) -> bool:
 
 
 def _change(old: Table, members: Sequence[Member]) -> Change:
-    """Place the new members' table and measure what moved."""
+    """Compute the table that follows `old` for `members`, all members after the change, and measure what moved."""
     started = time.perf_counter()
     new = place(old, members, old.replicas, old.partition_power)
     duration_s = time.perf_counter() - started

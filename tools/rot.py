@@ -30,7 +30,7 @@ def fill_disk(filler: Path, leave: int = 0) -> None:
 
 
 def _flip(path: Path, chance: random.Random) -> bool:
-    """Flip one bit in the file. Returns False if the file contains only holes."""
+    """Flip one random bit of the file, outside its holes, and return True. Returns False if it has only holes."""
     fd = os.open(path, os.O_RDWR)
     try:
         at = chance.randrange(os.fstat(fd).st_size)

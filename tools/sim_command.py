@@ -51,10 +51,12 @@ FAULT_LINES = 12
 
 
 def _consoles() -> tuple[Console, Console]:
+    """Consoles for stdout and stderr, in this order."""
     return Console(highlight=False, soft_wrap=True), Console(stderr=True, highlight=False)
 
 
 def _progress(title: str, total: int, console: Console) -> tuple[Progress, Any]:
+    """A progress bar, which is shown only on a terminal, and the id of its task."""
     progress = Progress(
         TextColumn("{task.description}"),
         BarColumn(),
@@ -69,7 +71,7 @@ def _progress(title: str, total: int, console: Console) -> tuple[Progress, Any]:
 
 
 def _run(results: Iterable[Outcome], count: int, totals: Totals, stderr: Console) -> Totals:
-    """Add all results to the totals, with a progress bar."""
+    """Add all results to `totals`, and return it. `count`: their number, for the progress bar."""
     progress, task = _progress("seeds", count, stderr)
     with progress:
         for result in results:
@@ -100,7 +102,8 @@ def _report(totals: Totals, elapsed_s: float, stdout: Console) -> None:
 
 
 def tell(result: Outcome, stdout: Console, lines: int | None = STORY_LINES) -> None:
-    """Print what was wrong in a run, and the last `lines` lines of its story that concern it (None: the whole story)."""
+    """Print the problems of a run, then its story (event log). A story of more than `lines` lines is cut down to the
+    last faults and the last lines about the affected keys. None: print all of it."""
     for problem in result.problems:
         stdout.print(problem, markup=False)
     shown = result.lines
@@ -207,8 +210,12 @@ def _print_all(result: Result, stdout: Console) -> NoReturn:
 def _end(
     totals: Totals, command: str, again: Callable[[int], Outcome], enough: bool, stdout: Console
 ) -> None:
-    """Exit 1 if a seed was bad, with the story of the first one, or if `enough` seeds ran and some fault or safeguard never
-    occurred."""
+    """Print the verdict of a batch, and return if it is good.
+
+    Exits with 1 if a seed was bad, after printing the story of the first one, which `again(seed)` runs anew. Also exits
+    with 1 if `enough` seeds ran and some fault or safeguard never occurred. `command`: the subcommand to name in the
+    hint for a replay.
+    """
     if totals.bad:
         worst = totals.bad[0]
         stdout.print(f"{len(totals.bad)} bad seeds: {' '.join(str(bad.seed) for bad in totals.bad[:20])}")
@@ -223,8 +230,8 @@ def _end(
 
 
 def _control(name: str, first: int, seeds: int, stdout: Console) -> bool:
-    """Search for a seed that notices the missing safeguard. Returns True if there is one and it finds no fault with the
-    safeguard."""
+    """Run seeds without the safeguard `name` until one fails, and print the result. Tries `seeds` of them from `first`
+    on, or the control's own number if that is larger. Returns True if a seed fails, and passes with the safeguard."""
     control = CONTROLS[name]
     caught = hunt(control, first, max(seeds, control.seeds))
     if caught is None:
@@ -329,16 +336,19 @@ Caught = tuple[int, str]
 
 
 def _object_control(control: ObjectControl, stdout: Console) -> bool:
+    """As `_control`, for a safeguard in the simulation of objects."""
     again = partial(control.run, unsafe=False)
     return _print_control(control.name, control.breaks, hunt_objects(control), again, stdout)
 
 
 def _version_control(control: VersionControl, stdout: Console, first: int = 0) -> bool:
+    """As `_control`, for a rule in the model of versions."""
     again = partial(control.run, unsafe=False)
     return _print_control(control.name, control.breaks, hunt_versions(control, first), again, stdout)
 
 
 def _disk_control(name: str, breaks: str, stdout: Console) -> bool:
+    """As `_control`, for a safeguard in the simulation of chunks on disk. `breaks`: what goes wrong without it."""
     return _print_control(name, breaks, hunt_on_disk(name), run_chunk_seed, stdout)
 
 
