@@ -94,8 +94,8 @@ class Ballast:
         return True
 
     def release(self) -> bool:
-        """Remove the file, because a commit found no room. Return True if that freed space. `roomy` is False until the
-        ballast is there again."""
+        """Remove the file, because a write found no room. Return True if that freed space. From the next `measure` on,
+        `roomy` is False until `take` has created the file again, even if there was no file to remove."""
         self._refused = True
         with self._lock:
             if not self.held:

@@ -80,7 +80,8 @@ class ChunkFiles:
     ) -> None:
         """`monitor` records how long writes and syncs take, and whether the disk is read-only.
 
-        `fatal` is called with the reason when a sync or a housekeeping operation fails, and must end the process.
+        `fatal` is called with the reason when the sync of an append, a seal or a removal fails, and must end the
+        process. A failed creation or punch is only logged.
         """
         self._options = options or ChunkOptions()
         self._fatal = fatal
@@ -114,7 +115,8 @@ class ChunkFiles:
         *,
         adopting: bool = False,
     ) -> OpenReport:
-        """Compare the segments with the rows, before the peer answers its first request. Blocks, but reads no chunk.
+        """Compare the segments with the rows and start the housekeeping thread, before the peer answers its first
+        request. Blocks, but reads no chunk.
 
         `named` yields (chunk name, extent) for every row that names an extent. `on_lost` is called with name, extent
         and reason if the extent's segment is missing or ends too early. `adopting` is for a peer that lost its rows:
@@ -164,7 +166,8 @@ class ChunkFiles:
 
         Overwrites the buffer's header and padding. `name` must be the payload's BLAKE3; it is not checked here. Then
         the caller must commit a row and call `named`, or call `abandon`. Raises Full if there is no room above the
-        floor, ReadOnly, or Unavailable if the write failed; nothing is stored then.
+        floor or within the capacity, ReadOnly, or Unavailable if the write failed or the store is closing; nothing is
+        stored then.
         """
         extent, fd = self._write(buffer, length, name)
         with self._lock:
@@ -195,8 +198,8 @@ class ChunkFiles:
         return results
 
     def _write(self, buffer: Buffer, length: int, name: bytes) -> tuple[Extent, int]:
-        """Write one record, unsynced. Returns its extent and the descriptor of the segment's file. Raises Full, and the
-        error of a failed write."""
+        """Write one record, unsynced. Returns its extent and the descriptor of the segment's file. Raises as `append`.
+        If no extent can be allocated for lack of room, that is recorded for `full`."""
         record = lay_out(buffer.record, name, length)
         try:
             extent = self._allocate(length)
@@ -239,7 +242,8 @@ class ChunkFiles:
             raise Unavailable("this peer is shutting down")
 
     def _write_failed(self, extent: Extent, error: OSError) -> AtollError:
-        """Give the extent back after a failed write, and return the error for the caller."""
+        """Queue the extent of a failed write to be punched, and report `error` to the monitor. Return the error for the
+        caller: ReadOnly, Full or Unavailable."""
         with self._lock:
             self._machine.failed(extent)
             self._space_known_at = float("-inf")
@@ -297,7 +301,7 @@ class ChunkFiles:
             self._machine.named(extent)
 
     def abandon(self, extent: Extent) -> None:
-        """No row will name the extent that `append` returned."""
+        """No row will name the extent that `append` returned. Its bytes will be punched."""
         with self._lock:
             self._machine.abandon(extent)
             self._work.notify_all()
@@ -335,8 +339,9 @@ class ChunkFiles:
         """Read the record into `buffer` and check its header and BLAKE3. Returns the payload's length.
 
         Raises NotFound if the extent was released: read the row again, which may name another. Raises Corrupt if the
-        bytes are not the named chunk: read the row again before you quarantine anything. `direct` bypasses the page
-        cache, for scrub, which must check what is on the disk and leave the cache to clients.
+        bytes are not the named chunk: read the row again before you quarantine anything. A read error of the disk is
+        Corrupt, too; a lack of descriptors or memory is Unavailable. `direct` bypasses the page cache where O_DIRECT
+        works, for scrub, which must check what is on the disk and leave the cache to clients.
         """
         length = self._read(extent, name, buffer, direct, cached=False)
         assert length is not None, "only a cached read may have to wait"
@@ -369,8 +374,8 @@ class ChunkFiles:
         return extent.length
 
     def _read_record(self, extent: Extent, buffer: Buffer, direct: bool, cached: bool) -> bool:
-        """Fill the buffer; False if `cached` and not all of the bytes are in the page cache. Raises Corrupt,
-        Unavailable."""
+        """Read the record into the buffer, unverified, and return True. With `cached`, return False if the read would
+        wait for the disk, or fails. Raises Corrupt or Unavailable, as `read`."""
         size = extent.record_bytes if direct else HEADER_BYTES + extent.length
         if size > len(buffer.record):
             raise Corrupt(f"{extent} is larger than a chunk")
@@ -402,8 +407,8 @@ class ChunkFiles:
             return sorted(s.id for s in self._machine.all.values() if s.earlier)
 
     def waste(self) -> dict[int, int]:
-        """Bytes in each segment that no row names and that do not wait to be punched. Only for segments of earlier
-        starts that are adopted and have no punch under way."""
+        """Map segment ids to the allocated bytes that no row names and that do not wait to be punched. Only for
+        segments of earlier starts that are adopted and have no punch under way."""
         with self._lock:
             known = {
                 s.id: s.live_bytes + s.dying_bytes
@@ -465,7 +470,8 @@ class ChunkFiles:
             self._fatal(f"housekeeping of {self._files.path} failed: {error!r}")
 
     def _next_operations(self) -> list[Operation] | None:
-        """Wait for operations and return them, or None when the store is closing. The caller holds the lock."""
+        """Wait for operations and return them, or None when the store is closing. Meanwhile have the open segment
+        sealed when that is due (`_seal_if_due`). The caller holds the lock."""
         machine = self._machine
         waited = False
         while True:
@@ -497,7 +503,7 @@ class ChunkFiles:
 
     def _execute(self, operation: Operation) -> None:
         """Execute the operation, and report its end to the state machine. While the disk is read-only, retry until it
-        takes writes or the store is closed."""
+        takes writes or the store is closed. An OSError from `_do` ends the process (`fatal`)."""
         while True:
             try:
                 ended = self._do(operation)
@@ -517,8 +523,8 @@ class ChunkFiles:
     def _do(self, operation: Operation) -> Callable[[], None] | None:
         """Execute the operation once. Return a function that reports its end to the state machine, to be called under
         the lock. Return None if the disk is read-only: a seal, a punch or a removal can be repeated from the beginning.
-        A failed creation is reported at once instead, because appends wait for it. Raises OSError if the disk fails.
-        """
+        A failed creation is reported at once instead, because appends wait for it. Raises OSError if a seal or a
+        removal fails for another reason."""
         machine = self._machine
         try:
             match operation:
@@ -538,7 +544,8 @@ class ChunkFiles:
             raise
 
     def _create(self, segment: int, size: int) -> Callable[[], None]:
-        """Create a segment's file. Return the function that reports the result to the state machine."""
+        """Create a segment's file. Return the function that reports the result to the state machine. An OSError is
+        logged and reported as the result, not raised."""
         try:
             self._files.create(segment, size)
         except OSError as error:
@@ -549,7 +556,7 @@ class ChunkFiles:
 
     def _punch(self, punch: Punch) -> Callable[[], None]:
         """Punch extents. Return the function that reports the result to the state machine. Raises OSError if the disk
-        is read-only."""
+        is read-only. After any other OSError the function queues the extents again."""
         try:
             self._files.punch(punch.segment, punch.ranges)
         except OSError as error:

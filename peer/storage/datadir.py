@@ -88,11 +88,12 @@ class DataDir:
 
     @staticmethod
     def open(path: Path) -> DataDir:
-        """Create the directory if it is missing, lock and check it, write `peer.pid`.
+        """Create the directory if it is missing, lock and check it, write `peer.pid`. Also raises the process's limit
+        of open files, and removes the ballast if the start needs its space.
 
-        Raises StartupError, with the remedy, for a directory that a live peer uses, that holds other
-        files, is on a network file system, is not writable, or has no room. A refused start changes nothing,
-        except that it may create the directory, or change its mode.
+        Raises StartupError, with the remedy, for a directory that a live peer uses, that holds other files, is on a
+        network file system, is not writable, or has no room. A start that these checks refuse changes nothing on disk,
+        except that it may create the directory.
         """
         path = path.absolute()
         try:
@@ -119,8 +120,8 @@ class DataDir:
             raise
 
     def _write_pid(self) -> None:
-        """Write `peer.pid`. It is the first write of a start, so it fails if a quota is used up; then the ballast is
-        removed first."""
+        """Write `peer.pid`. If there is no room, remove the ballast and retry once: as the first write of a start, this
+        is where a used-up quota shows. Raises OSError."""
         pid = f"{os.getpid()}\n".encode()
         try:
             write_file(self.path / PID_FILE, pid)
@@ -131,7 +132,7 @@ class DataDir:
 
     @staticmethod
     def examine(path: Path) -> list[Concern]:
-        """Return what `open` would warn of. The directory may be missing, or in use: this changes nothing and
+        """Return what `open` would warn of. The directory may be missing, or in use: this changes nothing on disk and
         takes no lock. Raises StartupError as `open` does."""
         path = path.absolute()
         try:
@@ -181,11 +182,12 @@ class DataDir:
     # --- small files ---
 
     def write_json(self, name: str, value: Any) -> None:
-        """Replace DIR/name (mode 0600) atomically and durably. If it raises OSError, the old content stays."""
+        """Replace DIR/name (mode 0600) atomically and durably. Raises OSError, as `write_file`."""
         write_file(self.path / name, json.dumps(value, indent=2).encode() + b"\n")
 
     def read_json(self, name: str) -> Any | None:
-        """The content of DIR/name, None if there is no such file. Raises StartupError if it is damaged."""
+        """The content of DIR/name, None if there is no such file. Raises StartupError if it is damaged or
+        unreadable."""
         return read_json(self.path / name)
 
     def write_cluster_key(self, key: bytes) -> None:
@@ -209,7 +211,7 @@ class DataDir:
 
 
 def read_json(path: Path) -> Any | None:
-    """The content of a JSON file, None if there is no such file. Raises StartupError if it is damaged."""
+    """The content of a JSON file, None if there is no such file. Raises StartupError if it is damaged or unreadable."""
     try:
         return json.loads(path.read_bytes())
     except FileNotFoundError:
@@ -267,7 +269,8 @@ def _same_disk(one: Path, other: Path) -> bool:
 
 
 def _check(path: Path) -> list[Concern]:
-    """What to warn of about the directory and its disks. Raises StartupError if a peer cannot run there."""
+    """What to warn of about the directory and its disks. Raises StartupError if a peer cannot run there. Also raises
+    the process's limit of open files."""
     concerns: list[Concern] = []
     names = {entry.name for entry in path.iterdir()}
     new = not names & _OURS

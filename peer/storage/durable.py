@@ -37,7 +37,8 @@ def sync_directory(path: Path) -> None:
 def write_file(path: Path, data: bytes, mode: int = 0o600) -> None:
     """Replace the file's content atomically and durably: a crash leaves the old content or the new.
 
-    If it raises OSError, the old content stays.
+    If it raises OSError, the old content stays, unless the final sync of the directory failed: then the new content is
+    in place, but may not be durable.
     """
     temporary = path.with_name(f".{path.name}.{os.getpid()}.tmp")
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)

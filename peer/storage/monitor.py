@@ -129,8 +129,8 @@ class DiskMonitor:
         return self._read_only
 
     def refused(self, error: OSError) -> bool:
-        """Report that a write failed with `error`. Return True if that makes the disk read-only; the write has then
-        changed nothing."""
+        """Report that a write failed with `error`. If it is one of REFUSES_WRITES, set `read_only` and return True; the
+        write has then changed nothing. Otherwise return False."""
         if error.errno not in REFUSES_WRITES:
             return False
         if not self._read_only:
@@ -143,7 +143,7 @@ class DiskMonitor:
         return True
 
     def wrote(self) -> None:
-        """Report a write that succeeded."""
+        """Report a write that succeeded, which clears `read_only`."""
         if self._read_only:
             self._read_only = ""
             log.warning("%s takes writes again", self)
@@ -151,7 +151,7 @@ class DiskMonitor:
     def refusal(self, *files: Path) -> OSError | None:
         """Return the error with which the kernel refuses writes to these files of a database, or to a new file beside
         them; None if it takes them. It finds out why a write of SQLite failed, because SQLite does not report that.
-        """
+        Writes and removes a test file; does not set `read_only`."""
         try:
             for path in files:
                 _check_writable(path)
@@ -203,7 +203,8 @@ def _check_writable(path: Path) -> None:
 
 @contextmanager
 def _written(probe: Path) -> Iterator[int]:
-    """Write TRY_BYTES to a new file, and remove it at the end of the context. Raises OSError."""
+    """Write TRY_BYTES to the file `probe`, unsynced, and yield its descriptor. Remove the file at the end of the
+    context. Raises OSError."""
     fd = os.open(probe, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         os.pwrite(fd, bytes(TRY_BYTES), 0)

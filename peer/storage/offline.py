@@ -109,7 +109,7 @@ class OfflineSegments:
 
     def read(self, extent: Extent, name: bytes) -> bytes:
         """Return the payload, whose hash is verified. Raises NotFound if there is no such segment, Corrupt if the
-        extent does not hold the chunk."""
+        extent does not hold the chunk or cannot be read, OSError if the segment's file cannot be opened."""
         for ending in ("seg", "open"):
             try:
                 fd = os.open(self._path / f"{extent.segment:08d}.{ending}", os.O_RDONLY | os.O_CLOEXEC)
@@ -125,7 +125,7 @@ class OfflineSegments:
 
     @staticmethod
     def _record(fd: int, extent: Extent, name: bytes) -> bytes:
-        """Read and verify one record of an open segment. Raises Corrupt or OSError."""
+        """Return the verified payload of one record in the segment file `fd`. Raises Corrupt or OSError."""
         record = os.pread(fd, HEADER_BYTES + extent.length, extent.offset)
         payload = record[HEADER_BYTES:]
         if (

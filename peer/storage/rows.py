@@ -95,7 +95,7 @@ class Rows(Protocol):
     def heads(
         self, table: str, start: Key, end: Key, limit: int, head_bytes: int
     ) -> list[tuple[Key, bytes, int]]:
-        """As `scan`, but with only the first `head_bytes` of each value, followed by the value's length in bytes."""
+        """As `scan`, but each row is (key, first `head_bytes` of the value, length of the whole value in bytes)."""
         ...
 
     def last(self, table: str) -> Key | None:
@@ -108,8 +108,8 @@ class Rows(Protocol):
 
         `done` is called on the loop thread, never from within this call: with None once the batch is durable, with
         `Full` if the disk had no room, with `ReadOnly` if it takes no writes, with `Unavailable` if too much is queued.
-        After an error nothing has changed. If a batch writes a key several times, the last write counts. Raises only
-        after `close`.
+        After an error nothing has changed. If a batch writes a key several times, the last write counts. A well-formed
+        batch raises only after `close`, or after a failure that ended all commits.
         """
         ...
 

@@ -42,7 +42,8 @@ class SegmentDir:
     # --- start-up ---
 
     def probe(self) -> None:
-        """Check that the file system can preallocate files and punch holes, and find out whether it takes O_DIRECT.
+        """Create the directory if it is missing, and check that its file system can preallocate files and punch holes.
+        Clear `direct` if it does not support O_DIRECT.
 
         Raises StartupError when it cannot do what segments need. A full file system passes unchecked: a peer must start
         there, to serve and to delete.
@@ -110,8 +111,8 @@ class SegmentDir:
     # --- operations ---
 
     def create(self, segment: int, size: int) -> None:
-        """Create a preallocated file of `size` bytes; its space and its name are durable on return. After an error no
-        file is left behind."""
+        """Create a preallocated file of `size` bytes; its space and its name are durable on return. It stays open for
+        `writable`. After an error no file is left behind."""
         path = self._open_path(segment)
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | self._direct_flag, 0o600)
         try:
@@ -127,7 +128,8 @@ class SegmentDir:
             self._writable[segment] = fd
 
     def seal(self, segment: int, size: int) -> None:
-        """Truncate the file to `size` durably, then give it the name of a sealed segment."""
+        """Truncate the file to `size` durably, then give it the name of a sealed segment. Closes its `writable`
+        descriptor."""
         with self._lock:
             fd = self._writable.pop(segment, None)
         if fd is None:
@@ -248,6 +250,7 @@ class SegmentDir:
         return os.O_DIRECT if self.direct else 0
 
     def _open_path(self, segment: int) -> Path:
+        """The path that a segment has until it is sealed."""
         return self.path / f"{segment:08d}.open"
 
     def _sealed_path(self, segment: int) -> Path:

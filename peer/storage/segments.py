@@ -237,8 +237,8 @@ class Segments:
 
     def allocate(self, length: int) -> Extent | None:
         """Allocate an extent for a payload of `length` bytes. Return None if a `Create` must end first; then call
-        again. Raises Full if SEG-11 forbids it or no segment can be created; nothing has changed then.
-        """
+        again. Raises Full if SEG-11 forbids it or no segment can be created; nothing has changed then. May queue a
+        `Create` or a `Seal`: check `has_urgent` afterwards."""
         need = record_bytes(length)
         _require(need <= self.limits.least, "SEG-1: a record larger than the smallest segment")
         if why := self.no_room(need):
@@ -280,7 +280,7 @@ class Segments:
         self._seal_if_quiet(home)
 
     def is_synced(self, extent: Extent) -> bool:
-        """True once a sync covered the extent's write."""
+        """True from the sync that covered the extent's write until the extent is named or abandoned."""
         return self.all[extent.segment].stages.get(extent.offset) is Stage.SYNCED
 
     def begin_sync(self, segment: int) -> Sync | None:
@@ -311,11 +311,13 @@ class Segments:
         home.count(extent)
 
     def abandon(self, extent: Extent) -> None:
-        """No row will name the synced extent: its commit failed, or the peer holds the chunk already."""
+        """No row will name the synced extent: its commit failed, or the peer holds the chunk already. It will be
+        punched."""
         self._release(self._advance(extent, Stage.SYNCED, Stage.UNNAMED, "SEG-4"), extent)
 
     def unnamed(self, extent: Extent) -> None:
-        """The row no longer names the extent, durably. From now on the extent cannot be pinned."""
+        """The row no longer names the extent, durably. From now on the extent waits to be punched, and cannot be
+        pinned."""
         home = self.all[extent.segment]
         _require(extent.offset not in home.stages, "SEG-6: unnamed, but not named")
         _require(home.live_count > 0 and extent.end <= home.end, "SEG-6: unnamed twice")
@@ -327,8 +329,8 @@ class Segments:
     # --- reading ---
 
     def pin(self, extent: Extent) -> bool:
-        """Keep the extent from being punched until `unpin`. Return False if its bytes are not synced yet, or are
-        released."""
+        """Keep the extent from being punched until `unpin`, and return True. Return False if it is not synced yet, is
+        dying, or lies in no segment. An extent that is punched already is not recognised; it reads as zeros."""
         home = self.all.get(extent.segment)
         if home is None or home.phase is Phase.REMOVING or extent.end > home.end:
             return False
@@ -378,7 +380,8 @@ class Segments:
 
     def operations(self, *, flush: bool = False) -> list[Operation]:
         """Return the operations that may run now, each only once. Punches are returned only when `punch_due` or with
-        `flush`."""
+        `flush`. The caller must execute each one and report its end. Also seals the open segment early if most of it is
+        dying."""
         self._seal_if_mostly_dying()
         ready: list[Operation] = [self._ready.popleft() for _ in range(len(self._ready))]
         if flush or self.punch_due:
@@ -467,7 +470,8 @@ class Segments:
         return self._open is not None and bool(self._open.dying)
 
     def seal_open(self) -> None:
-        """Seal the open segment now, so that its dying extents can be punched."""
+        """Stop allocating in the open segment, if there is one, so that its dying extents can be punched. Its `Seal` is
+        queued as soon as no write or sync of it is outstanding."""
         if self._open is not None:
             home, self._open = self._open, None
             home.seal_wanted = True
@@ -491,8 +495,9 @@ class Segments:
     # --- inside ---
 
     def _create(self, need: int) -> None:
-        """Queue the creation of a segment with room for `need` bytes. `need` 0: in advance; if there is no room, do
-        nothing. Otherwise raise Full."""
+        """Queue the creation of a segment with room for `need` bytes. Raises Full if there is no room for one, or if a
+        `Create` has failed since the last `space`. `need` 0 creates a segment in advance, and does nothing in these
+        cases."""
         size = 0 if self._create_failed else segment_bytes(self._held, self._free_bytes, self.limits)
         if size < max(need, 1):
             if need:

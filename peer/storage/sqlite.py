@@ -76,7 +76,8 @@ class SqliteRows:
         how long commits take, and whether the disk is read-only. `fatal` is called with the reason after an I/O error,
         and must end the process. `damaged` is called with the reason, on any thread and perhaps often, when SQLite
         finds the file's structure damaged; the `done` of a commit that finds this is never called. Raises `Corrupt`
-        when the file is not a database of a peer, `StartupError` when it cannot be opened, or has another format.
+        when the file is not a database of a peer, `Full` when there is no room to open it, `StartupError` when it
+        cannot be opened, or has another format.
         """
         self._path = path
         self._loop = loop
@@ -173,8 +174,8 @@ class SqliteRows:
                 self._enqueue(_Batch(writes, done, least_format), size)
 
     def tidy(self) -> None:
-        """Have the writer thread check the log's length. It does so after each commit; a peer without commits, too,
-        must copy its log before its disk is full."""
+        """Wake the writer thread to checkpoint the log if it is long (`_bound_log`); does not wait. The writer checks
+        that after each commit, but an idle peer, too, must copy its log before its disk is full."""
         with self._lock:
             self._tidy = True
             self._work.notify()
@@ -197,7 +198,7 @@ class SqliteRows:
         self._writer.close()
 
     def _enqueue(self, batch: _Batch, size: int) -> None:
-        """Add a batch to the queue. The caller holds the lock. Raises Unavailable if the store is closing."""
+        """Add a batch to the queue. The caller holds the lock. Raises Unavailable if the store is closing or `dead`."""
         if self._closing or self._dead:
             raise Unavailable("this peer is shutting down")
         self._queue.append(batch)
@@ -219,7 +220,8 @@ class SqliteRows:
     # --- on the loop thread ---
 
     def _deliver(self) -> None:
-        """Call the `done` of every batch that has ended, in commit order."""
+        """Advance `sequence` and call the `done` of every batch that has ended, in commit order. After a failed group,
+        also fail all queued batches with its error (ROW-5), and let the writer continue."""
         while self._completed:
             group, sequence, error = self._completed.popleft()
             if error is None:
@@ -251,8 +253,9 @@ class SqliteRows:
             self._end_process(f"the writer of {self._path} failed: {error!r}")
 
     def _take(self) -> list[_Batch] | None:
-        """Wait for work. Return all queued batches, [] if only the log is to be checked, or None when closed and
-        nothing is queued."""
+        """Wait for work. Remove and return all queued batches; [] if there is nothing to commit, None when closed and
+        nothing is queued. Once the queue is empty, also fail the batches that were beyond its bound (ROW-8). Under
+        load, pause for `gather_s` first."""
         with self._lock:
             while self._stalled or not (
                 self._queue or self._refused or self._copied or self._tidy or self._closing
@@ -273,7 +276,8 @@ class SqliteRows:
         return group
 
     def _commit(self, group: list[_Batch]) -> None:
-        """Commit the group. If the disk is full, release the ballast, then shorten the log, and retry after each."""
+        """Commit the group. If the disk is full, release the ballast, then shorten the log, and retry after each. Then
+        have the batches' `done` called with the result, unless the store is `dead`."""
         idle = self._checkpointer.idle
         error = self._attempt(group)
         if isinstance(error, Full) and self._space.release():
@@ -303,8 +307,9 @@ class SqliteRows:
             self._stalled = False
 
     def _attempt(self, group: list[_Batch], again: bool = True) -> Full | ReadOnly | None:
-        """Commit the group. If the disk is full or read-only, roll it back and return the error. `again`: retry once if
-        the disk took writes again right after the failure. Any other error ends all commits."""
+        """Commit the group and return None. If the disk is full or read-only, roll it back and return the error.
+        `again`: retry once if the disk took writes again right after the failure. Any other error ends all commits and
+        returns None, too: check `dead`."""
         try:
             with self._monitor.timed("commit"):
                 least_format = max(batch.least_format for batch in group)
@@ -324,7 +329,8 @@ class SqliteRows:
     def _refusal(self, error: sqlite3.Error) -> Full | ReadOnly | None:
         """Return the error for callers if the disk is full or read-only, else None.
 
-        SQLite reports a used-up quota and a refused write as plain I/O errors, so this tries to write to the disk itself.
+        SQLite reports a used-up quota and a refused write as plain I/O errors, so this tries to write to the disk
+        itself. If the kernel refuses that write, the monitor marks the disk as read-only.
         """
         code, where = code_of(error), f"the disk of {self._path.parent}"
         full = code == sqlite3.SQLITE_FULL
@@ -444,6 +450,7 @@ class Checkpointer:
         ended: Callable[[], None],
         failed: Callable[[sqlite3.Error], None],
     ) -> None:
+        """Start the thread. It calls `sync` after each copy, or `failed` after an error of SQLite, and then `ended`."""
         self._db = connections.connect(path, 1 << 20, 8)
         # The checkpoint syncs as this connection's setting says.
         self._db.execute(f"pragma synchronous = {options.synchronous}")

@@ -71,7 +71,8 @@ _DELETE = {t: [_delete_sql(t, n) for n in range(1, MULTI_ROWS + 1)] for t in TAB
 
 
 def connect(path: Path, cache_bytes: int, statements: int) -> sqlite3.Connection:
-    """A connection without implicit transactions that any thread may use, one at a time."""
+    """A connection without implicit transactions that any thread may use, one at a time. `statements` is the number of
+    prepared statements that it caches."""
     connection = sqlite3.connect(
         path, isolation_level=None, check_same_thread=False, cached_statements=statements
     )
@@ -150,7 +151,8 @@ class Writer:
 
     def _set_up(self, path: Path, options: SqliteOptions, created: bool) -> None:
         """Configure the connection, create the tables of a new database, and check format and checksum of an existing
-        one. Raises StartupError, Corrupt."""
+        one. Sets `format` and `sequence`. `created`: the file is new, so its directory is synced. Raises StartupError,
+        Corrupt."""
         db = self._db
         db.execute(f"pragma page_size = {PAGE_BYTES}")
         mode = db.execute("pragma journal_mode = wal").fetchone()[0]
@@ -254,7 +256,8 @@ class Writer:
         os.fdatasync(self._file)
 
     def finish_checkpoint(self) -> None:
-        """Copy what the checkpointer left. If all of the log is copied, the next write restarts it."""
+        """Copy what the checkpointer left, as far as readers allow, and update `wal_bytes`. That is 0 if all of the log
+        is copied; the next write then restarts the log. Raises sqlite3.Error."""
         busy, frames, copied = self._db.execute("pragma wal_checkpoint(passive)").fetchone()
         self.wal_bytes = 0 if not busy and frames == copied else frames * PAGE_BYTES
 

@@ -39,7 +39,8 @@ class Readers:
     """The reading half of `Rows`. Raises Corrupt for damaged rows, Unavailable when no connection can read now."""
 
     def __init__(self, path: Path, options: SqliteOptions, damaged: Callable[[str], object]) -> None:
-        """Call on the event loop's thread, with an open database."""
+        """Call on the event loop's thread, with an open database. `damaged(reason)` is called in the reading thread
+        when a query finds the file's structure damaged."""
         self._path = path
         self._options = options
         self._damaged = damaged
@@ -52,7 +53,8 @@ class Readers:
         self.renew()
 
     def renew(self) -> None:
-        """Let the event loop see what is committed now, by giving it a new snapshot.
+        """Let the event loop see what is committed now, by giving it a new snapshot. If none can be begun, the loop
+        reads as threads do, and may block, until the next call.
 
         Call it on the writer thread: after a commit, before its callbacks, and after the log was copied, because an
         older snapshot would keep the log from restarting.
@@ -115,8 +117,9 @@ class Readers:
         )
 
     def _query(self, sql: str, parameters: tuple[Key, ...]) -> list[tuple[Any, ...]]:
-        """Run a query: on the event loop in the loop's snapshot, in a thread on a spare connection. Raises Corrupt or
-        Unavailable."""
+        """Run a query: on the event loop in the loop's snapshot, in a thread on a spare connection. Raises Corrupt for
+        a damaged file, after calling `damaged`; Corrupt with the code UNREADABLE for an I/O error; Unavailable for any
+        other error, and after `close`."""
         if self._closed:  # a connection would create a new file if the database was moved away
             raise Unavailable("this peer is shutting down")
         try:
