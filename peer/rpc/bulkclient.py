@@ -215,7 +215,8 @@ class BulkClient:
         self._waiting.extendleft(reversed(skipped))
 
     def _start(self, job: Job) -> None:
-        """Give a transfer to a worker thread, with an idle connection if there is one."""
+        """Give a transfer to a worker thread, with an idle connection if there is one. Fail it if the peer's address is
+        not known."""
         route = job.route
         route.waiting -= 1
         while route.idle and job.connection is None:
@@ -242,7 +243,11 @@ class BulkClient:
 
     def _finished(self, job: Job, result: Result | AtollError, dialled: bool) -> None:
         """Called on the loop when a worker has finished a transfer and no longer uses its memory. `dialled`: there was
-        a connection, so the error, if any, is not that of a failed dial."""
+        a connection, so the error, if any, is not that of a failed dial.
+
+        Keeps the connection for reuse, calls `done` unless the transfer has failed already, and starts waiting
+        transfers. A failed dial begins the back-off, and fails all transfers that wait for the same peer.
+        """
         route, connection = job.route, job.connection
         self._running.discard(job)
         route.active -= 1
@@ -291,7 +296,8 @@ class BulkClient:
         self._ticker = self._loop.call_later(delay_s, self._tick)
 
     def _tick(self) -> None:
-        """Fail the transfers whose deadline has passed, close connections idle for IDLE_S, and free unused buffers."""
+        """Check progress, fail the transfers whose deadline has passed, close connections idle for IDLE_S, and free
+        unused buffers. Schedules itself again while transfers or connections remain."""
         self._ticker = None
         now = self._loop.time()
         if now - self._checked >= PROGRESS_S:
@@ -320,7 +326,8 @@ class BulkClient:
             self._opened.trim()
 
     def _check_progress(self, now: float) -> None:
-        """Report the members whose transfers have moved bytes (BULK-3)."""
+        """Extend the deadlines of transfers that have moved bytes, and of those that wait for the same members
+        (BULK-4). Call `on_progress` for each of these members (BULK-3)."""
         for route in {job.route for job in self._running if job.has_moved(now)}:
             self._extend_waiting(route, now)
             self.on_progress(route.id)
@@ -459,8 +466,9 @@ class BulkClient:
         raise last or Unavailable(f"{address_text(*address)} has no network address")
 
     def _transfer(self, job: Job, connection: BulkSocket) -> Result | AtollError:
-        """Send a request and receive its reply. An error that the peer reports is returned, not raised, because the
-        connection can still be used."""
+        """Send a request, and return (reply header, bytes received into `job.into`). An error that the peer reports is
+        returned, not raised, because the connection can still be used. Raises Unavailable if the job has expired, and
+        what `BulkSocket` raises. Sets `job.started` before it uses the caller's memory."""
         with self._lock:
             job.dialling = None
             if job.expired:

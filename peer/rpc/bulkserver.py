@@ -66,7 +66,7 @@ class BulkServer:
 
     async def accept(self, sock: socket.socket, session: Session) -> None:
         """Serve an inbound connection in a thread of its own, which closes the socket. Raises Refused if there are too
-        many."""
+        many connections, or if this server is closing."""
         if refused := self.refusal():  # several may have passed the check in their hellos
             sock.close()
             raise refused
@@ -111,7 +111,8 @@ class BulkServer:
 
     def _serve_one(self, connection: BulkSocket) -> bool:
         """Wait for a transfer and answer it. Return False when the other side has closed the connection or this server
-        closes."""
+        closes. Raises what `BulkSocket` raises, also after IDLE_S without a transfer, and Unavailable if no buffer
+        becomes free in time."""
         connection.limit(IDLE_S)
         received = connection.receive()
         if received is None:
@@ -143,7 +144,8 @@ class BulkServer:
         return not self._closing
 
     def _answer(self, sender: str, header: list[Any], buffer: Buffer | None, size: int) -> Answer:
-        """Call the handler. An error that it raises becomes the reply."""
+        """Call the handler, and return its answer with the reply as (True, reply). An error that it raises becomes the
+        reply (False, description)."""
         try:
             reply, payload, release = self._handler(sender, header, buffer, size)
             return (True, reply), payload, release

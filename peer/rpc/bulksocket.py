@@ -79,7 +79,8 @@ class BulkSocket:
 
     def limit(self, timeout_s: float, whole_s: float = 0.0) -> None:
         """Set how long no byte may move, `timeout_s`, and how long a whole payload may take, `whole_s`, by default
-        twice as long. `timeout_s` is rounded up to whole seconds, so that the socket's option seldom changes."""
+        twice as long. `timeout_s` is raised to the next higher whole second, so that the socket's option seldom
+        changes."""
         limit_s = float(int(timeout_s) + 1)
         self._whole_s = whole_s or 2 * limit_s
         if limit_s != self._limit_s:
@@ -118,7 +119,7 @@ class BulkSocket:
 
     def send(self, body: object, payload: memoryview | None, seals: BufferPool, request_id: str = "") -> None:
         """Send one transfer. `seals` lends the memory for the sealed payload while it is being sent. Raises Invalid if
-        the transfer is too large or cannot be packed."""
+        the transfer is too large or cannot be packed, Unavailable if `seals` has no free buffer in time."""
         size = 0 if payload is None else len(payload)
         try:
             carries = request_id and self._session.takes_request_ids
@@ -146,8 +147,8 @@ class BulkSocket:
             seals.give(seal)
 
     def _send_rest(self, view: memoryview, until_s: float) -> None:
-        """Send the rest by `until_s` of the monotonic clock. A receiver that reads a little before each timeout must
-        not keep the seal's buffer for ever."""
+        """Send all of `view`. Raises BlockingIOError once the monotonic clock has passed `until_s`. A receiver that
+        reads a little before each timeout must not keep the seal's buffer for ever."""
         while view:
             if time.monotonic() > until_s:
                 raise BlockingIOError("too slow")
@@ -155,7 +156,8 @@ class BulkSocket:
 
     def receive(self) -> tuple[Any, int] | None:
         """Wait for a transfer, and return its body and the size of the payload that follows. None if the other side has
-        closed the connection between two transfers."""
+        closed the connection between two transfers. Sets `request_id`. If the size is not 0, call `receive_payload`
+        next."""
         prefix = self._sock.recv(frames.LENGTH_BYTES, socket.MSG_WAITALL)
         if not prefix:
             return None
@@ -181,7 +183,8 @@ class BulkSocket:
 
     def receive_payload(self, into: Buffer, size: int, opened: BufferPool) -> None:
         """Receive the payload of `size` bytes into `into`. This replaces the memory of `into`, so a view of it that was
-        taken before does not show the payload. Raises ProtocolError if the payload does not fit.
+        taken before does not show the payload. Raises ProtocolError if the payload does not fit or does not
+        authenticate, Unavailable if `opened` has no free buffer in time.
 
         The library decrypts from one buffer into another. `opened` lends the second one only during decryption, so that
         a slow sender does not occupy it.

@@ -46,8 +46,8 @@ class Exchange:
         self._closing = False
 
     async def __call__(self, address: tuple[str, int], payload: bytes, deadline_s: float) -> bytes:
-        """Send `payload` to whichever peer is at `address`, and return its answer. Raises Invalid for a payload that is
-        too large, Refused, ProtocolError or Unavailable."""
+        """Send `payload` to whichever peer is at `address`, and return its answer within `deadline_s` seconds from now.
+        Raises Invalid for a payload that is too large, Refused, ProtocolError or Unavailable."""
         if len(payload) > MAX_EXCHANGE_BYTES:
             raise Invalid(f"an exchange of {len(payload)} bytes; the limit is {MAX_EXCHANGE_BYTES}")
         self.stats.exchanges += 1

@@ -231,7 +231,7 @@ def _length(prefix: bytes, where: str, limit: int) -> int:
 
 
 def _parse(fields: list[Any]) -> Hello:
-    """The other side's hello. Raises ProtocolError if a field cannot be true."""
+    """The other side's hello. Raises ProtocolError if a field has the wrong type or is out of range."""
     cluster_id, member_id, boot, wire_level, partition_power, ring = fields
     if (
         type(cluster_id) is not str

@@ -91,8 +91,8 @@ class Link(asyncio.Protocol):
 
     def call(self, body: Message, deadline: float, done: Done, request_id: str = "") -> None:
         """Send a request. `done` gets the reply or an error (LINK-1): Unavailable at the `deadline`, which is in loop
-        time, and Invalid if no frame can carry the body. `request_id` names the client's request for which the call is
-        made."""
+        time, or if the link is closed or overloaded; Invalid if no frame can carry the body. `request_id` names the
+        client's request for which the call is made."""
         if (
             self.dead
             or self._paused
@@ -126,7 +126,7 @@ class Link(asyncio.Protocol):
         self._loop.call_soon(finish, done, error, request_id)
 
     def expire(self, now: float) -> None:
-        """Fail the calls whose deadline has passed. `now` is loop time."""
+        """Fail the calls whose deadline has passed. `now` is loop time. Close a retired link if that leaves it idle."""
         late = [i for i, (deadline, _, _) in self.pending.items() if deadline <= now]
         for call_id in late:
             _, done, request_id = self.pending.pop(call_id)
@@ -221,7 +221,8 @@ class Link(asyncio.Protocol):
             raise ProtocolError(f"a message of unknown kind {kind!r}"[:80])
 
     def _answered(self, call_id: int, result: list[Any] | AtollError) -> None:
-        """Pass a reply, or an error, to the call that waits for it. A reply after the deadline is dropped."""
+        """Pass a reply, or an error, to the call that waits for it. A reply after the deadline is dropped. Close a
+        retired link that is now idle. Raises ProtocolError for an id that was never sent."""
         if not 0 <= call_id < self._next_id:
             raise ProtocolError("a reply to a request never sent")
         self._unanswered -= 1
@@ -232,7 +233,9 @@ class Link(asyncio.Protocol):
             self._close_if_idle()
 
     def _request(self, call_id: int, body: Any, request_id: str) -> None:
-        """Pass a request to the handler. An exception that it raises is sent as the answer."""
+        """Pass a request to the handler. An AtollError that it raises is sent as the answer, any other exception as
+        Unavailable. With MAX_OWED open requests, answer Unavailable without the handler. Raises ProtocolError for a
+        malformed request, or the id of an open one."""
         if type(body) is not list or call_id in self._owed:
             raise ProtocolError("a request is not a list, or reuses the id of an open one")
         self._stats.requests += 1
@@ -251,7 +254,8 @@ class Link(asyncio.Protocol):
             self._reply(call_id, Unavailable("the peer failed while handling the request"))
 
     def _reply(self, call_id: int, body: Message | AtollError) -> None:
-        """Answer a request (LINK-3). Does nothing if the connection is closed or the request has been answered."""
+        """Answer a request (LINK-3). Does nothing if the connection is closed or the request has been answered. A reply
+        that cannot be packed is sent as ProtocolError. Closes a retired link that is now idle."""
         if self.dead or call_id not in self._owed:
             return
         self._owed.discard(call_id)
@@ -291,7 +295,7 @@ class Link(asyncio.Protocol):
 
     def _retired_for_long(self) -> None:
         """Called RETIRED_MOST_S after `retire`. If the other side has sent GOODBYE, too, some reply never came: close
-        the link."""
+        the link. Otherwise wait as long again."""
         if self._they_said_goodbye:
             self.close(None)
         else:  # the other side still uses it, having no other

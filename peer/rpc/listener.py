@@ -118,7 +118,8 @@ class Listener:
             log.info("a connection from %s ended at once: %s", where, e)
 
     async def _identify(self, sock: socket.socket, where: str) -> Session | None:
-        """Run handshake and hello. None if the connection was refused or failed; the reason is counted and logged."""
+        """Run handshake and hello. None if the connection was refused or failed; a timeout is counted, and a refusal or
+        a protocol error is counted and logged."""
         try:
             async with asyncio.timeout(STRANGER_TIMEOUT_S):
                 tune(sock)

@@ -98,7 +98,8 @@ class Peers:
             self._wait(member_id, message, self._loop.time() + deadline_s, done, request_id)
 
     def _wait(self, member_id: str, message: Message, deadline: float, done: Done, request_id: str) -> None:
-        """Queue a call until the peer is dialled, or fail it at once during the back-off (DIAL-2)."""
+        """Queue a call until there is a link, and dial the peer unless a dial is under way. Fail the call instead
+        during the back-off (DIAL-2), beyond MAX_WAITING, or at shutdown. `deadline` is in loop time."""
         error: AtollError | None = None
         route = self._routes.get(member_id)
         if route is None:
@@ -124,8 +125,9 @@ class Peers:
             )
 
     async def call_address(self, host: str, port: int, message: Message, deadline_s: float) -> list[Any]:
-        """Call whichever peer answers at an address, and return its reply; for joining. Opening the connection may take
-        DIAL_TIMEOUT_S. Raises the AtollError that `done` of `call` would get.
+        """Call whichever peer answers at an address, and return its reply; for joining. `deadline_s` counts from now,
+        and includes up to DIAL_TIMEOUT_S for opening a connection. Raises the AtollError that `done` of `call` would
+        get.
 
         Refused with code Self means that the address is this peer's own.
         """
@@ -144,8 +146,9 @@ class Peers:
         return result
 
     async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool | None:
-        """Whether this member answers at an address. False: another one does, or nothing listens there. None: there was
-        no answer, so the member may be there, frozen or cut off."""
+        """Dial an address, and return whether this member answers there. False: nothing listens there, or something
+        else does: another member, a peer of another cluster or ring, another program. None: there was no answer, so the
+        member may be there, frozen or cut off. A link that this opens stays open."""
         try:
             await self._open_to((host, port), member_id, timeout_s)
         except Refused as error:
@@ -204,7 +207,9 @@ class Peers:
         await self._adopt(sock, session, None)
 
     async def _adopt(self, sock: socket.socket, session: Session, address: tuple[str, int] | None) -> Link:
-        """Make a link of an open connection. Raises Unavailable if it has broken."""
+        """Make a link of an open connection. `address` is the one that was dialled; None for an inbound connection. The
+        link is returned closed if this peer is shutting down or the other one is outdated. Raises Unavailable if the
+        connection has broken."""
         link = Link(session, self, self._loop, address)
         try:
             await self._loop.connect_accepted_socket(lambda: link, sock)
@@ -230,7 +235,8 @@ class Peers:
         return not link.peer_id or not link.session.mine.member_id
 
     def opened(self, link: Link) -> None:
-        """Called when a link is open: choose the link for new calls, and send the calls that waited."""
+        """Called when a link is open: choose the link for new calls, and send the calls that waited. Also ends the
+        back-off, and aborts links with another boot of that peer (DIAL-3). An anonymous link is only registered."""
         self._links.add(link)
         self.stats.links = len(self._links)
         if self._is_anonymous(link):
@@ -249,7 +255,8 @@ class Peers:
             (route.link or link).call(message, deadline, done, request_id)
 
     def _choose(self, route: _Route) -> None:
-        """Choose the link for new calls (DIAL-1). Links are kept in the order in which they opened."""
+        """Choose the link for new calls (DIAL-1), and retire the others. Links are kept in the order in which they
+        opened."""
         live = [n for n in route.links if not n.dead and not n.retired]
         preferred = [n for n in live if n.dialler == min(n.peer_id, n.session.mine.member_id)] or live
         route.link = preferred[-1] if preferred else None
@@ -258,7 +265,7 @@ class Peers:
                 link.retire()
 
     def lost(self, link: Link) -> None:
-        """Called when a link has closed and its calls have failed."""
+        """Called when a link has closed: forget it, and choose another one if it carried new calls."""
         self._links.discard(link)
         self.stats.links = len(self._links)
         route = self._routes.get(link.peer_id)
@@ -286,7 +293,8 @@ class Peers:
             self._sweeper = self._loop.call_later(SWEEP_INTERVAL_S, self._sweep)
 
     def _sweep(self) -> None:
-        """Fail the calls whose deadline has passed, and repeat this while any call is pending."""
+        """Fail the calls whose deadline has passed, and repeat this while any call is pending. If this check itself is
+        more than one interval late, leave the calls to the next one."""
         self._sweeper = None
         now = self._loop.time()
         if now - self._sweep_due > SWEEP_INTERVAL_S:

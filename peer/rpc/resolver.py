@@ -31,7 +31,7 @@ _lock = threading.Lock()
 
 async def resolve(host: str, port: int, kind: int, family: int = 0, flags: int = 0) -> Found:
     """The addresses of a host name or IP address. Raises OSError if it is malformed, unknown, or not resolved within
-    LOOKUP_S."""
+    LOOKUP_S. `kind` (the socket type), `family` and `flags` are those of `socket.getaddrinfo`."""
     query = host, port, family, kind, 0, flags
     with _explained():
         if found := _address(query):

@@ -34,7 +34,8 @@ class NotListening(Unavailable):
 
 
 def unreachable(where: str, error: OSError) -> Unavailable:
-    """The error for a connection that could not be opened. No request was sent, so a retry is safe."""
+    """The error for a peer that cannot be reached: NotListening if the connection was refused, else Unavailable. If the
+    connection was still being opened, no request was sent, so a retry is safe."""
     if isinstance(error, ConnectionRefusedError):
         return NotListening(f"cannot reach the peer at {where}: {error.strerror or error}")
     return Unavailable(f"cannot reach the peer at {where}: {error.strerror or error}")
@@ -111,7 +112,7 @@ async def connect(
     """Dial `address`, and open a connection of `kind` (`hello.KINDS`) to the member `wanted`, or to any if it is "".
     The caller must close the socket. Names are resolved at each call.
 
-    Raises Refused, ProtocolError or Unavailable; every message names the address.
+    Raises Refused, ProtocolError or Unavailable. `timeout_s` covers look-up, connection and handshake.
     """
     where = address_text(*address)
     try:
