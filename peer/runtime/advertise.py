@@ -72,7 +72,9 @@ def own_address_entry(config: PeerConfig, before: Any) -> dict[str, str]:
 
 
 async def with_present_address(config: PeerConfig, before: Any, others: Places) -> PeerConfig:
-    """The configuration with the address to advertise now. `before` is the content of DIR/peer.json."""
+    """Return `config`, or a `Readdressed` copy if the peer listens on a wildcard, the machine has lost the address of
+    `--advertise`, and another of its addresses has a route to one of `others`. `before` is the content of
+    DIR/peer.json."""
     gone = config.advertise
     known = isinstance(before, dict) and before.get(OWN) == gone
     if not (gone and known and is_wildcard(config.host)) or is_own(gone):
@@ -89,7 +91,7 @@ async def with_present_address(config: PeerConfig, before: Any, others: Places) 
 async def watch(config: PeerConfig, others: Callable[[], Places]) -> NoReturn:
     """Raise Moved when the advertised address has to change: the machine has lost it and has another one, or has the
     operator's address again. Never returns. Never raises if the machine did not have the advertised address at the
-    start."""
+    start, or if `--host` is not a wildcard."""
     advertised = config.advertised_host
     mine = is_wildcard(config.host) and is_own(advertised)
     missed = False
@@ -108,8 +110,8 @@ async def watch(config: PeerConfig, others: Callable[[], Places]) -> NoReturn:
 
 
 async def _present(gone: str, others: Places) -> str:
-    """The machine's address from which it reaches other peers; "" if it reaches none. `gone` is the lost address, whose
-    family (IPv4 or IPv6) is kept."""
+    """The machine's address on the first route to one of `others`, of which ASKED_MOST are tried; "" if there is no
+    route. Nothing is sent to them. `gone` is the lost address, whose family (IPv4 or IPv6) is kept."""
     found = await asyncio.gather(*(_toward(one, _family(gone)) for one in others[:ASKED_MOST]))
     return next(filter(None, found), "")
 

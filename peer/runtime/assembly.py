@@ -95,7 +95,7 @@ class Assembly:
         """`end(why)` is called on the loop when the peer has to end by itself. `damaged(why)` is called when the
         metadata database turns out to be damaged, in any thread and perhaps repeatedly.
 
-        Raises Corrupt, Forgot or StartupError if the directory cannot be used; then nothing is left open.
+        Raises Corrupt, Forgot, Full or StartupError if the directory cannot be used; then nothing is left open.
         """
         self._config = config
         self._directory = directory
@@ -132,7 +132,7 @@ class Assembly:
         return me or secrets.token_hex(8)
 
     def _storage(self) -> None:
-        """The chunk files."""
+        """Build the chunk store and its disk threads. The segments are not opened yet."""
         options = ChunkOptions(
             limits=Limits(floor=self._directory.floor_bytes, capacity=self._config.capacity_bytes),
             erase_after_s=self._config.erase_after_s,
@@ -143,7 +143,8 @@ class Assembly:
         self.disk = DiskThreads(self.files, self._loop)
 
     def _replication(self) -> None:
-        """Registers, chunks and the workers that repair them, and the connections through which they call other peers."""
+        """Build registers, chunks and the workers that repair them, and the connections through which they call other
+        peers."""
         config = self._config
         self.book = address_book(self._directory)
         self.book.seeds = config.join or self.book.seeds
@@ -187,7 +188,7 @@ class Assembly:
         answer_later(self.env, admission, reply, "admission")
 
     def _peer_port(self) -> None:
-        """The port for other peers."""
+        """Build the listener for other peers, and its services. It does not listen yet."""
         service = BulkService(self._loop, self.replica, self.store, self.files, self.serve_pool)
         self.bulk_server = BulkServer(service.handle, self.replica_pool, stats=self.stats)
         self.exchange = Exchange(self.network.hello, self.key, self.network.on_exchange, stats=self.stats)
@@ -199,7 +200,7 @@ class Assembly:
         self.listener = Listener(self.network.hello, self.key, services, stats=self.stats)
 
     def _status(self) -> None:
-        """What this peer reports about itself and about the cluster."""
+        """Build the parts that report on this peer and the cluster, and connect `changes`."""
         config = self._config
         self.journal = Journal(self.env.wall_us, self.replica.identity.boot)
         self.reporter = Reporter(self.journal)
@@ -222,7 +223,8 @@ class Assembly:
         self.changes.connect(self.sources, self.book, self.peers, self.events, self.reporter)
 
     def _surfaces(self) -> None:
-        """The S3 and API ports for clients, with the objects and accounts behind them."""
+        """Build the S3 and API servers, with the objects and accounts behind them. Reads the master keys. The servers
+        do not listen yet."""
         config, sources = self._config, self.sources
         objects = Objects(
             self.replica,

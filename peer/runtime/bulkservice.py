@@ -71,8 +71,9 @@ class BulkService:
         self._pool = pool
 
     def handle(self, sender: str, header: list[Any], buffer: Buffer | None, length: int) -> Answer:
-        """Answer one transfer: the status, the payload if any, and what to call when the payload has been sent. `sender`
-        is "" for a peer that is no member, which is refused."""
+        """Answer one transfer: the status, the payload if any, and what to call when the payload has been sent. A
+        `sender` without a member id ("") is refused. So is one that is not in this peer's ring, unless its header names
+        a newer epoch."""
         kind = header[0] if header else None
         log.debug("bulk %s of %d bytes from %s", kind, length, sender or "a stranger")
         epoch = self._replica.epochs.current
@@ -99,7 +100,12 @@ class BulkService:
         )
 
     def _put(self, sender: str, put: Put, buffer: Buffer, length: int) -> tuple[Any, ...]:
-        """Store a chunk that has arrived, and answer when it is durable. Every message is checked first (MSG-1, MSG-2)."""
+        """Store a chunk that has arrived, and answer when it is durable. Every message is checked first (MSG-1, MSG-2).
+        If the sender's epoch is newer, learn it first.
+
+        Returns the store's answer (`answer_to`), ABSTAIN while this peer's identity is not confirmed, or FAILED for a
+        wrong hash or after COMMIT_S. In the last case the chunk may still be stored.
+        """
         tag, name, attempt, back, instead_of = put
         if payload_name(buffer.payload(length)) != name:
             return (FAILED, "Corrupt", "the received bytes do not match the chunk's name")
@@ -136,14 +142,16 @@ class BulkService:
         self._loop.call_soon_threadsafe(done, result)
 
     def _catch_up(self, tag: int, sender: str) -> None:
-        """Learn the newer epoch in which the sender is. If that fails, the store refuses the chunk."""
+        """Learn the newer epoch `tag` from the sender. Blocks for up to COMMIT_S. If that fails, the store refuses the
+        chunk."""
         learning = self._replica.epochs.catch_up(tag, sender)
         with contextlib.suppress(AtollError, ValueError, TimeoutError, CancelledError):
             asyncio.run_coroutine_threadsafe(learning, self._loop).result(COMMIT_S)
 
     def _get(self, name: bytes) -> Answer:
-        """Read and verify a chunk. The payload of the answer is a buffer of the pool, which is given back when it has
-        been sent."""
+        """Read and verify a chunk. Answer OK with the payload, MISSING, or FAILED for a damaged copy, which is also
+        quarantined. The payload lies in a buffer of the pool, which is given back when it has been sent. Raises
+        Unavailable if no buffer becomes free within BUFFER_S."""
         buffer = self._pool.take_blocking(BUFFER_S)
         try:
             for _ in range(2):

@@ -35,7 +35,7 @@ class Changes:
         self._reporter = reporter
 
     def epoch(self, epoch: Epoch) -> None:
-        """Another epoch is in force."""
+        """Pass the epoch that is now in force to the address book, healing, status and gossip."""
         self._book.ring(joined_at(epoch, self._replica.me))
         self._running.forgetful.intersection_update(member.id for member in epoch.everybody)
         self._healing.ring_changed(epoch)
@@ -49,7 +49,8 @@ class Changes:
         self._peers.part_with_outdated()
 
     def member(self, view: MemberView) -> None:
-        """Gossip has news of another member."""
+        """Pass gossip's news of another member to status, healing and the order in which replicas are asked. If the
+        member is alive, end the back-off for dialling it. If it knows a newer epoch, fetch that in the background."""
         self._ask_later(view.id, view.flags)
         self._events.member(view)
         self._reporter.member(view)
@@ -61,7 +62,8 @@ class Changes:
             self._replica.env.spawn(self._replica.epochs.catch_up(tag, view.id), "catch up")
 
     def flags(self, flags: frozenset[str]) -> None:
-        """This peer's own condition has changed (`status.vitals`)."""
+        """This peer's own condition has changed (`status.vitals`). Announce the flags in gossip and status, once gossip
+        runs, and update the order in which replicas are asked."""
         if (membership := self._running.membership) is not None:
             membership.update(flags=flags)
             self._events.member(membership.members()[0])
@@ -78,7 +80,8 @@ class Changes:
         self._replica.preference.reset()
 
     def _ask_later(self, member: str, flags: frozenset[str]) -> None:
-        """Ask a member after the others while it reports itself slow, read-only or blocked."""
+        """Mark a member as degraded if its flags say slow, read-only or blocked; otherwise remove the mark. Degraded
+        members are asked after the others."""
         preference = self._replica.preference
         others = preference.degraded - {member}
         preference.degraded = others | {member} if flags & DEGRADED else others

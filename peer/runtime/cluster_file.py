@@ -75,7 +75,7 @@ def address_book(directory: DataDir) -> AddressBook:
 
 
 def joined_at(epoch: Epoch, me: str) -> dict[str, tuple[str, int]]:
-    """The addresses with which the other members joined, by member id."""
+    """The addresses with which the other members joined, keyed by member id."""
     return {one.id: (one.host, one.peer_port) for one in epoch.everybody if one.id != me}
 
 

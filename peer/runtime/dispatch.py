@@ -16,7 +16,8 @@ log = logging.getLogger("atoll.peer")
 
 
 def answer(replica: Replica, sender: str, message: list[Any], reply: Reply) -> None:
-    """Have the replica answer a message. `sender` is "" for a peer that is no member, which may only ask to join."""
+    """Have the replica answer a message. `sender` is "" for a peer without a member id, which may only ask to join. A
+    forbidden or malformed message is answered with FAILED."""
     if not sender and message and message[0] != JOIN:
         return reply((FAILED, "AccessDenied", "a peer that is not a member may only ask to join"))
     try:

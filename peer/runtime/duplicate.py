@@ -52,7 +52,8 @@ class Search:
         self._exchange = exchange
 
     async def refuse(self, here: Address, before: Address, others: Sequence[Address]) -> None:
-        """Raise StartupError if there is another process. This may take SURE_S.
+        """Raise StartupError if another process answers as this member, or if after SURE_S most of the answering peers
+        still believe it alive at an address that is silent (DUPLICATE-3).
 
         `here` is the address that this process will have, `before` the last one of its directory, and `others` are those
         of other peers.

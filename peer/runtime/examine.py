@@ -65,7 +65,8 @@ def refused(check: str, error: AtollError, state: str = PROBLEM) -> Finding:
 
 
 def finding_of(check: str, state: str, sentence: str) -> Finding:
-    """The finding for a sentence that ends with its remedy, after `;` or `:`."""
+    """The finding for a sentence that ends with its remedy: after the last `; `, or else after the last `: `. Without
+    either, the remedy is ""."""
     for mark in ("; ", ": "):
         message, found, remedy = sentence.rpartition(mark)
         if found:
@@ -209,7 +210,7 @@ def _lacks(path: Path) -> str:
 
 
 def _secrets(data: Path) -> Iterator[Finding]:
-    """Report files that give access to the cluster and that other users can read."""
+    """Report files that give access to the cluster and whose mode gives the group or others any permission."""
     for name in (KEY_FILE, ROOT_FILE):
         path = data / name
         with suppress(OSError):
@@ -218,6 +219,7 @@ def _secrets(data: Path) -> Iterator[Finding]:
 
 
 def _certificate(config: PeerConfig) -> Finding:
+    """Check that the files of `--tls-cert` and `--tls-key` are usable and do not expire soon. OK for `--tls auto`."""
     if config.tls_cert is None or config.tls_key is None:
         return Finding("certificate", OK, "the peer makes and renews its certificate itself")
     try:
@@ -238,7 +240,8 @@ def _certificate(config: PeerConfig) -> Finding:
 
 
 def other_peers(config: PeerConfig) -> Iterator[Finding]:
-    """Check whether the peers named by `--join`, or else those in DIR/cluster.json, accept connections from this machine."""
+    """Check whether the peers named by `--join`, or else those in DIR/cluster.json, accept connections from this
+    machine. Tries only TCP, without a handshake. Yields nothing if no other peer is known."""
     own = config.advertised_host, config.peer_port
     seeds = [place for place in config.join or known_peers(config.data) if place != own][:CALLED_MOST]
     if not seeds:

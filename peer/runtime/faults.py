@@ -124,7 +124,7 @@ def _unreachable(real: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _sockets() -> Iterator[socket.socket]:
-    """Every IPv4 and IPv6 socket of this process."""
+    """Yield a duplicate of every IPv4 and IPv6 socket of this process. Each duplicate is closed at the next step."""
     for name in os.listdir("/proc/self/fd"):
         with suppress(OSError):
             if not os.readlink(f"/proc/self/fd/{name}").startswith("socket:"):

@@ -24,8 +24,8 @@ async def do_housekeeping(
     pools: Sequence[BufferPool],
     tell_full: Callable[[bool], None],
 ) -> NoReturn:
-    """Check the disk and the pools until cancelled. After each check `tell_full` is called with whether the disk refuses
-    chunks. The disk is read in a thread."""
+    """Every EVERY_S until cancelled: run `_is_full` in a thread, which also restores the ballast and bounds the
+    database's log; pass its result to `tell_full`; and return the pools' unused buffers to the system."""
     while True:
         tell_full(await asyncio.to_thread(_is_full, directory, rows, files))
         await asyncio.sleep(EVERY_S)
@@ -35,7 +35,8 @@ async def do_housekeeping(
 
 def _is_full(directory: DataDir, rows: SqliteRows, files: ChunkFiles) -> bool:
     """Return whether the disk of the chunks, or that of the rows, is full. If there is room, also reserve the ballast
-    again, which a commit releases when it finds the disk full."""
+    again, which a commit releases when it finds the disk full. Also wake the database's writer to checkpoint its log if
+    that is long (`SqliteRows.tidy`). Blocks on the disk."""
     if not rows.read_only:
         try:
             directory.ballast.take()

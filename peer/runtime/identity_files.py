@@ -45,8 +45,8 @@ def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
 
 
 def write_files(directory: DataDir, config: PeerConfig, me: str, epoch: Epoch) -> None:
-    """Write the options for a restart to DIR/peer.json. The founder also writes the root key to DIR/root.json, and
-    prints it this one time."""
+    """Write the member id `me` and the options for a restart to DIR/peer.json. With `--found`, if DIR/root.json is
+    missing, also write the root key there, and print it with its secret to standard output."""
     own = advertise.own_address_entry(config, directory.read_json(PEER_FILE))
     directory.write_json(PEER_FILE, config.to_json() | {"id": me} | own)
     if directory.read_json(ROOT_FILE) is None and config.found:

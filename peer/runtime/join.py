@@ -141,7 +141,8 @@ async def join(
 async def _ask(
     peers: Peers, host: str, port: int, member: Member, instead: tuple[str, bool], within_s: float, reasons: dict[str, str]
 ) -> Epoch | None:  # fmt: skip
-    """Ask one seed. Return the epoch in which it admits this peer; None if it does not yet, with the reason in `reasons`.
+    """Ask one seed. Return the epoch in which it admits this peer; None if it does not yet, and store the reason in
+    `reasons` under the seed's address.
 
     `instead` is the member to replace ("" for none), and whether this peer was that member. Raises StartupError if the
     seed refuses this peer.
@@ -169,8 +170,8 @@ async def _ask(
 async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None:
     """Check that the seeds given to a restarted peer belong to its own cluster.
 
-    Raises StartupError if a seed refuses this peer and no other seed is of its cluster. Seeds that do not answer do not
-    prevent a start.
+    Raises StartupError if a seed refuses this peer and no other seed answers. Seeds that do not answer do not prevent a
+    start.
     """
     refused = ""
     for host, port in config.join:
@@ -243,7 +244,8 @@ async def admit(
     replica: Replica, ring: Epoch, peers: Peers, gossip: Membership | None, message: Join, reply: Reply,
     forgot: Callable[[str], None] = lambda member: None,
 ) -> None:  # fmt: skip
-    """Answer a peer that knows the cluster key and asks to become a member.
+    """Change the ring to admit a peer that knows the cluster key, in the place of a dead member if the message names
+    one. `reply` gets (OK, the encoded epoch) or (FAILED, code, text).
 
     `ring` is the epoch that was in force when the message arrived, because the peer's hello was checked against its
     format level. If the peer was a member and has lost its database, `forgot` is called with its former id.

@@ -42,7 +42,8 @@ def check(config: PeerConfig) -> None:
 
 
 def masters_of(config: PeerConfig) -> Masters:
-    """The master keys that the options name. They are read again periodically, and when a key is missing.
+    """Read the master keys that the options name; a command may block for COMMAND_S. They are read again periodically,
+    and when a key is missing.
 
     A peer whose keys cannot be read starts without them, because it still stores copies for others. `Masters.problem`
     then has the reason.
@@ -59,8 +60,8 @@ def masters_of(config: PeerConfig) -> Masters:
 
 
 def _read(config: PeerConfig) -> list[bytes]:
-    """Read the keys, which takes up to COMMAND_S with a command. Raises Invalid, whose message never contains what was
-    read."""
+    """Read the keys from the file, or else the command, or else VARIABLE; [] if none of them is given. A command may
+    take COMMAND_S. Raises Invalid, whose message never contains what was read, but may quote the command's stderr."""
     if config.encryption_key_file is not None:
         return masters_in(
             _text_of(config.encryption_key_file), f"--encryption-key-file {config.encryption_key_file}"
@@ -72,6 +73,7 @@ def _read(config: PeerConfig) -> list[bytes]:
 
 
 def _text_of(file: Path) -> str:
+    """The first MOST_BYTES of the key file. Raises Invalid if it cannot be read."""
     try:
         with file.open("rb") as opened:
             return opened.read(MOST_BYTES).decode("ascii", "replace")
@@ -80,7 +82,8 @@ def _text_of(file: Path) -> str:
 
 
 def _printed_by(command: str) -> str:
-    """The output of the command, which is run without a shell. Raises Invalid if it fails."""
+    """Run the command without a shell, and return the first MOST_BYTES of its stdout. Raises Invalid if it fails or
+    takes longer than COMMAND_S."""
     try:
         ended = subprocess.run(
             shlex.split(command),

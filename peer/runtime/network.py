@@ -38,18 +38,19 @@ class Network:
         self._peers.call(member_id, message, deadline_s, done)
 
     def may_be_alive(self, member_id: str) -> bool:
-        """False if gossip believes the member dead. True for a member that gossip has not heard of, because it may only
-        not have met it yet."""
+        """False if gossip believes that the member is dead or has left. True otherwise, also before gossip runs, and
+        for a member that gossip has not met yet."""
         members = self._running.membership
         return members is None or members.is_alive(member_id) or members.get(member_id) is None
 
     def is_known_alive(self, member_id: str) -> bool:
-        """Whether gossip has heard of the member and does not believe it dead."""
+        """Whether gossip runs, and believes the member alive or suspect."""
         members = self._running.membership
         return members is not None and members.is_alive(member_id)
 
     def hello(self) -> Hello:
-        """The greeting in which this peer describes itself when a connection opens."""
+        """The greeting in which this peer describes itself when a connection opens. Until the peer has an epoch, it
+        names no cluster and no member id."""
         epochs = self._replica.epochs
         epoch = epochs.current
         if epoch is None:

@@ -58,7 +58,7 @@ class Supervisor:
         self.report()
 
     async def follow(self) -> None:
-        """Report changes until cancelled. Returns at once without a supervisor."""
+        """Report changes and ping the watchdog until cancelled. Returns at once without a supervisor."""
         if not self._address:
             return
         every_s = EVERY_S if self.watchdog_s is None else min(EVERY_S, self.watchdog_s / PINGS)
@@ -67,7 +67,7 @@ class Supervisor:
             await asyncio.sleep(every_s)
 
     def report(self) -> None:
-        """Send what has changed. If the socket is full, the next call sends it again."""
+        """Send what has changed, and a ping if there is a watchdog. If sending fails, the next call sends it again."""
         nobody = [RETURNING if self._ready else STARTING]
         waits = nobody if self._waits_for is None else self._waits_for()
         status = self._stopping or "; ".join(waits) or self._serving

@@ -43,7 +43,7 @@ class Peer:
     """One peer, from its open directory to its end. Call `stop` once, even if `start` has failed."""
 
     def __init__(self, config: PeerConfig, directory: DataDir, loop: asyncio.AbstractEventLoop) -> None:
-        """Raises Corrupt, Forgot or StartupError if the directory cannot be used; then nothing is left open."""
+        """Raises Corrupt, Forgot, Full or StartupError if the directory cannot be used; then nothing is left open."""
         self.fatal: AtollError | None = None
         """Why this peer has to end, if it was not asked to stop."""
         self.ended = asyncio.Event()
@@ -66,10 +66,11 @@ class Peer:
     # --- start
 
     async def start(self) -> None:
-        """Enter the ring and start to serve. The peer's identity is then confirmed in the background.
+        """Enter the ring and start to serve. The peer's identity is then confirmed in the background. A founder that
+        has master keys also turns on encryption for new buckets.
 
-        Raises StartupError, Refused, Unavailable or Amnesia if the peer cannot start, and LeftOut or Removed if it is no
-        member any more.
+        Raises StartupError, Refused, Unavailable, Invalid, Full, Corrupt or Amnesia if the peer cannot start, and
+        LeftOut or Removed if it is no member any more.
         """
         config, parts = self._config, self._parts
         here = config.advertised_host, config.peer_port
@@ -104,15 +105,16 @@ class Peer:
         )  # fmt: skip
 
     async def _refuse_copy(self, ring: Epoch, here: tuple[str, int], was_at: tuple[str, int] | None) -> None:
-        """Raise StartupError if another process runs as this member."""
+        """Raise StartupError if another process runs as this member. `here` is this peer's address, `was_at` that of
+        its last start; None if that is not known."""
         parts = self._parts
         joined = next(((one.host, one.peer_port) for one in ring.everybody if one.id == self.me), here)
         search = Search(self.me, ring.cluster_id, parts.peers, parts.exchange)
         await search.refuse(here, was_at or joined, parts.book.latest())
 
     async def _check_membership(self, before: Epoch) -> None:
-        """Raise LeftOut if this peer was removed from the ring while it was away, or Removed if an operator had asked it
-        to leave. In the second case it does not come back by itself."""
+        """Raise LeftOut if this peer was removed from the ring while it was away, or Removed if an operator had asked
+        it to leave. In the second case the new epoch is stored first, and the peer does not come back by itself."""
         try:
             await join.check_membership(before, self.me, self._parts.peers, self._parts.book.latest())
         except join.LeftOut as error:
@@ -123,8 +125,8 @@ class Peer:
             raise Removed(str(error)) from error
 
     async def _enter_ring(self) -> None:
-        """Found or join a ring, unless the directory holds an epoch already. Raises StartupError if the options say
-        neither."""
+        """Make the member id durable and found or join a ring, unless the directory holds an epoch already. Raises
+        StartupError if the options say neither."""
         config, parts = self._config, self._parts
         if self._replica.epochs.current is not None:
             return
@@ -138,7 +140,8 @@ class Peer:
         await join.enter(config, member, self._replica, parts.peers)
 
     def _secure(self) -> None:
-        """Serve TLS if the options say so, and tell the other peers that this one does."""
+        """If the options ask for TLS, load or issue the certificate, start the task that reloads it, and set the TLS
+        flag for gossip. Raises StartupError if the certificate is unusable."""
         parts = self._parts
         cluster_id = self._replica.epoch.cluster_id
         found = tls_options.certificates(self._config, parts.key, cluster_id, self._directory.path)
@@ -175,7 +178,8 @@ class Peer:
         spawn(parts.keys.watch(), "master keys")
 
     async def _confirm(self) -> None:
-        """Wait until this peer may vote, then start its background work. If its disk is an old copy, end the peer."""
+        """Wait until this peer may vote, then start its background work, including the creation of `first_user`. If its
+        disk is an old copy, end the peer."""
         try:
             await self._replica.confirm()
             log.info("identity confirmed: start %d", self._replica.identity.boot)
@@ -201,11 +205,13 @@ class Peer:
             self._end(error)
 
     def _full(self, full: bool) -> None:
+        """Set or clear this peer's FULL flag."""
         self._parts.vitals.flag([(FULL, full)])
 
     @property
     def _name(self) -> str:
-        """The peer's name for people: that in the options, or else the one with which it entered the ring."""
+        """The peer's name for people: that in the options, or else that in the ring, or else the first 8 digits of its
+        id."""
         known = self._replica.epoch.member(self.me)
         return self._config.name or (known.name if known is not None else self.me[:8])
 
@@ -223,7 +229,8 @@ class Peer:
         self._parts.env.spawn(self._replica.identity.report_to(members), "superseded")
 
     def _end(self, error: AtollError) -> None:
-        """End this peer, which cannot go on. `error` says why."""
+        """Log `error`, store it in `fatal` and set `ended`, on which `run` stops the peer. If a later process runs as
+        this member, Amnesia is replaced by a StartupError, so that this process does not come back under a new id."""
         membership = self._running.membership
         if isinstance(error, Amnesia) and membership is not None and membership.superseded:
             error = StartupError(
@@ -237,12 +244,14 @@ class Peer:
         self.ended.set()
 
     def _damaged(self, reason: str) -> None:
-        """The database is damaged, so this peer does not know any more what it promised and accepted. Called in any
-        thread."""
+        """The database is damaged, so this peer does not know any more what it promised and accepted. Schedule
+        `_forget` on the loop. Called in any thread."""
         self._loop.call_soon_threadsafe(self._forget, reason)
 
     def _forget(self, reason: str) -> None:
-        """End the peer if its database cannot be read at all. Otherwise end it when the other peers can do without it."""
+        """Handle a damaged database: end the peer with Forgot, so that it comes back under a new id. Do so at once if
+        the database can no longer commit. Otherwise record the damage for the status, and start `_leave_when_safe`,
+        once."""
         if not self._built:
             return
         if self._parts.rows.dead:
@@ -261,7 +270,9 @@ class Peer:
             await asyncio.sleep(SAFE_EVERY_S)
 
     async def stop(self) -> None:
-        """Stop answering, then close everything. No acknowledged write is lost if a part of this is skipped."""
+        """Give requests in flight up to `drain_s`, announce the stop in gossip unless a later process runs as this
+        member, then close all parts. The data directory stays open. No acknowledged write is lost if a part of this is
+        skipped."""
         parts, membership = self._parts, self._running.membership
         parts.reporter.process("stopping", "the process stops")
         parts.events.close()  # before the API waits for its requests, because these streams do not end by themselves

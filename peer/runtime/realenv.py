@@ -71,7 +71,7 @@ class LoopEnv:
 
 class DiskThreads:
     """Chunk files for callers on the event loop. Each operation runs in one of a few threads, and its `done` on the
-    loop.
+    loop. Small hashes and small cached reads run on the loop, and call `done` before they return.
 
     Appends have threads of their own. On a slow disk all of these may be waiting; hashes, and reads from the page cache,
     do not queue behind them.
@@ -92,7 +92,7 @@ class DiskThreads:
 
     async def work(self, size: int, work: Callable[[], T]) -> T:
         """Run a computation on `size` bytes (`peer.objects.ciphers.Work`): on the loop if they are few, otherwise in a
-        thread."""
+        thread. If cancelled, still wait for the thread."""
         if size <= SMALL_BYTES:
             return work()
         running = self._loop.run_in_executor(self._threads, work)
@@ -105,7 +105,8 @@ class DiskThreads:
             raise
 
     def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None:
-        """Pass the BLAKE3 hash of the payload, which is the chunk's name, to `done`."""
+        """Pass the BLAKE3 hash of the payload, which is the chunk's name, to `done`. Up to SMALL_BYTES, `done` is
+        called before this returns."""
         if length <= SMALL_BYTES:
             done(payload_name(buffer.payload(length)))
         else:
@@ -156,8 +157,8 @@ class DiskThreads:
     def read(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
-        """Read a record into the buffer. `done` gets its length, or else NotFound, Unavailable, or Corrupt if the bytes
-        do not have this name."""
+        """Read and verify a record, as `ChunkFiles.read`. `done` gets the payload's length, or NotFound, Corrupt or
+        Unavailable. Up to SMALL_BYTES, `done` may be called before this returns."""
         if extent.length <= SMALL_BYTES:
             try:
                 cached = self._files.read_cached(extent, name, buffer)
@@ -170,14 +171,15 @@ class DiskThreads:
     def verify(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
-        """As `read`, but from the disk itself, never from the page cache."""
+        """As `read`, but always in a thread, and bypassing the page cache where the file system supports O_DIRECT."""
         self._run(lambda: self._files.read(extent, name, buffer, direct=True), done)
 
     def some(
         self, records: Iterator[tuple[bytes, Extent]], most: int,
         done: Callable[[list[tuple[bytes, Extent]] | AtollError], None],
     ) -> None:  # fmt: skip
-        """Pass the next `most` records of a scan to `done`. Fewer mean that the scan has ended."""
+        """Pass the next `most` records of a scan to `done`. Fewer mean that the scan has ended. If the segment cannot
+        be read, `done` gets Unavailable."""
 
         def work() -> list[tuple[bytes, Extent]]:
             try:
@@ -188,15 +190,17 @@ class DiskThreads:
         self._run(work, done)
 
     def waste(self, done: Callable[[dict[int, int] | AtollError], None]) -> None:
-        """Pass to `done`, for each segment of an earlier start, how many bytes it holds that perhaps no row names."""
+        """Pass the result of `ChunkFiles.waste` to `done`: for segments of earlier starts, keyed by id, the bytes that
+        perhaps no row names."""
         self._run(self._files.waste, done)
 
     def reclaim(
         self, segment: int, buffer: Buffer, named: Callable[[bytes, Extent], bool],
         done: Callable[[int | AtollError], None],
     ) -> None:  # fmt: skip
-        """Read a segment of an earlier start and release each record that no row names. `done` gets the number of these
-        records. `named(name, extent)` says whether a row names a record; it is called in a thread."""
+        """Read a segment of an earlier start and queue each record that no row names to be punched, as far as SEG-10
+        allows. `done` gets the number of queued records, or Unavailable if the segment cannot be read.
+        `named(name, extent)` says whether a row names a record; it is called in a thread."""
         files = self._files
 
         def work() -> int:

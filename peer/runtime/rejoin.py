@@ -121,8 +121,8 @@ async def come_back(
     """Ask to be admitted under a new id, for as long as it takes, then prepare the directory for a start under that id.
     The task may be cancelled at any time; a later call continues from there.
 
-    `why` is the reason for the return, and `keep` as in `Return`. Raises StartupError if a seed refuses this peer, or if
-    no address of another peer is known.
+    `key` is the cluster key, `why` is the reason for the return, and `keep` as in `Return`. Raises StartupError if a
+    seed refuses this peer, or if no address of another peer is known.
     """
     back = _begin(directory, keep=keep)
     known = known_cluster(directory.path)
@@ -176,7 +176,8 @@ def _answer_nothing(sender: str, message: list[Any], reply: Callable[[Any], None
 
 
 async def _exchange(directory: DataDir, back: Return, epoch: Epoch) -> None:
-    """Move the former database away, and put a new one, with the new id and the ring, in its place (REJOIN-2).
+    """Move the former database away or delete it (`_put_aside`), and put a new one, with the new id and the ring, in
+    its place (REJOIN-2).
 
     All files stay within `rows/`, which may be a disk of its own. A crash leaves the former database, the new one, or
     none. If the new one is missing, the next start begins the return again.
@@ -196,7 +197,7 @@ async def _exchange(directory: DataDir, back: Return, epoch: Epoch) -> None:
 
 
 def _put_aside(place: Path, aside: Path) -> None:
-    """Move a database to `aside`/rows.
+    """Move the database at `place` to `aside`/rows. If `aside` exists already, delete the database instead.
 
     The database file is moved before its write-ahead logs. In the other order, a crash could leave the database without
     its logs, which is an old copy, and the next start would use it. After a crash the next call continues; `aside`
@@ -221,7 +222,9 @@ def _put_aside(place: Path, aside: Path) -> None:
 
 
 def _finish(directory: DataDir, me: str, epoch: Epoch) -> None:
-    """End this peer's return when the ring is final without the former id. Raises OSError."""
+    """If this peer is returning and the ring is final, with `me` and without the former id, remove DIR/return.json and
+    delete `rows/lost/`, the latter unless `Return.keep` is set. Otherwise do nothing. Raises OSError, or StartupError
+    if DIR/return.json is damaged."""
     back = pending(directory)
     over = epoch.kind == "final" and epoch.member(me) is not None
     if back is None or back.id != me or not over or epoch.member(back.former) is not None:

@@ -57,7 +57,8 @@ default of 700, each burst of requests starts a search."""
 
 
 def run_peer(config: PeerConfig) -> None:
-    """Run one peer in the foreground until SIGTERM or SIGINT. Raises StartupError and other AtollErrors."""
+    """Run one peer in the foreground until SIGTERM, SIGINT or, without TLS, SIGHUP, or until an operator removes it
+    from the ring. Raises StartupError and other AtollErrors."""
     _run(config, _run_until_signal)
 
 
@@ -84,7 +85,8 @@ def _run(config: PeerConfig, life: Life) -> None:
 
 
 async def _serve(config: PeerConfig, life: Life) -> None:
-    """Check everything that can be checked before a start, open the directory, and run `life` in it."""
+    """Check everything that can be checked before a start, open the directory, and run `life` in it. SIGTERM, SIGINT
+    and, without TLS, SIGHUP set the event `stop` that `life` gets. After `life` they are ignored."""
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(FAILURES.on_loop)
     stop = asyncio.Event()
@@ -121,7 +123,8 @@ def _ignore_signals(loop: asyncio.AbstractEventLoop) -> None:
 
 
 async def _found_and_stop(config: PeerConfig, directory: DataDir, stop: asyncio.Event, _: Supervisor) -> None:
-    """Start a peer once and stop it, so that the directory holds all files of a start."""
+    """Start a peer once and stop it, so that the directory holds all files of a start. Raises StartupError if `stop` is
+    set before the start is complete."""
     peer = Peer(config, directory, asyncio.get_running_loop())
     try:
         if not await _unless(stop, peer.start()):
@@ -160,7 +163,7 @@ async def _run_until_signal(
 
 
 async def _pause(delay_s: float, stop: asyncio.Event) -> None:
-    """Wait for `delay_s`, or until a signal."""
+    """Wait for `delay_s`, or until `stop` is set."""
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(stop.wait(), max(delay_s, 0.0))
 
@@ -168,8 +171,9 @@ async def _pause(delay_s: float, stop: asyncio.Event) -> None:
 async def _run_once(
     config: PeerConfig, directory: DataDir, stop: asyncio.Event, supervisor: Supervisor
 ) -> None:
-    """Run one peer until a signal. If it ends for another reason, raise that: one of _COMES_BACK, Moved, Removed,
-    StartupError or another AtollError."""
+    """Run one peer until `stop` is set. If it ends for another reason, raise that: one of _COMES_BACK, Moved, Removed,
+    StartupError or another AtollError. A damaged database is raised as Forgot; a read error of the disk, or a full
+    disk, as StartupError."""
     peer = None
     try:
         rejoin.check_database(directory)
@@ -198,8 +202,8 @@ async def _run_once(
 
 
 async def _come_back(config: PeerConfig, directory: DataDir, why: AtollError, stop: asyncio.Event) -> bool:
-    """Be admitted to the ring under a new id, with the chunks of the former one. Return False if a signal came first.
-    Raises StartupError."""
+    """Be admitted to the ring under a new id, with the chunks of the former one. `why` is the error that ended the
+    peer. Return True once admitted, False if `stop` was set first. Raises StartupError."""
     if isinstance(why, LeftOut):
         cluster_file.note_cluster(directory, "", why.epoch)
     key = identity_files.cluster_key(config, directory)
@@ -212,7 +216,7 @@ def _overrules(why: AtollError) -> bool:
 
 
 async def _unless(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
-    """Run `work`, and raise what it raises. If a signal comes first, cancel `work` and return False."""
+    """Run `work` and return True, or raise what it raises. If `stop` is set first, cancel `work` and return False."""
     task = asyncio.ensure_future(work)
     signalled = asyncio.ensure_future(stop.wait())
     try:

@@ -25,8 +25,8 @@ T = TypeVar("T")
 async def open_segments(
     env: Env, files: ChunkFiles, segments: Path, rows: RowStore, holder: ChunkStore
 ) -> bool:
-    """Open the segments and compare them with the rows. If the bytes of a row are gone, it does not count as a copy any
-    more.
+    """Open the segments and compare them with the rows. A chunk whose bytes are gone is durably marked as lost, and no
+    longer counts as a copy. The mark is removed from one whose bytes are there again.
 
     Return whether there may be chunks without rows (`peer.replication.healing.adoption`). Raises StartupError, or Full
     if the result cannot be written.

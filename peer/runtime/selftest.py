@@ -119,6 +119,7 @@ TRIALS: tuple[tuple[str, str, Callable[[], bool | Awaitable[bool]]], ...] = (
 
 
 def _named(package: str) -> str:
+    """The package with its installed version, as the subject of an error message."""
     if package == "SQLite":
         return f"SQLite {sqlite3.sqlite_version}, which this Python uses,"
     try:

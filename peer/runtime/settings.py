@@ -421,7 +421,8 @@ def _limit_problems(config: PeerConfig) -> list[str]:
 
 
 def _label_problems(option: str, text: str, limit: int) -> list[str]:
-    """What is wrong with a name or zone, which is shown in tables and logs and sent in packets."""
+    """What is wrong with a name or zone, which is shown in tables and logs and sent in packets. `limit` is in bytes of
+    UTF-8."""
     try:
         size = len(text.encode())
     except UnicodeEncodeError:
@@ -469,7 +470,7 @@ def _is_url(text: str) -> bool:
 
 
 def parse_address(text: str) -> tuple[str, int]:
-    """The (host, port) in `host:port` or `[::1]:port`. Raises Invalid, which says what is missing."""
+    """The (host, port) in `host:port` or `[::1]:port`. Raises Invalid for other text, with a message about `--join`."""
     host, colon, port = text.strip().rpartition(":")
     host = host.removeprefix("[").removesuffix("]") if host.startswith("[") else host
     plain = text.strip().startswith("[") or ":" not in host
@@ -493,8 +494,8 @@ _UNITS = {"": 1, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12, "P": 10**15} |
 
 
 def parse_size(text: str | int, what: str = "the size") -> int:
-    """The bytes in `500GB`, `4 mib`, `1.5T`, `4096` or `4096 bytes`. KB is 1,000 and KiB 1,024. Raises Invalid for other
-    text."""
+    """The bytes in `500GB`, `4 mib`, `1.5T`, `4096` or `4096 bytes`. KB is 1,000 and KiB 1,024. Raises Invalid for
+    other text. `what` names the value in its message."""
     cleaned = re.sub("(B|BYTES?)$", "", str(text).strip().upper()).strip()
     number = cleaned.rstrip("KMGTPI")
     unit = cleaned[len(number) :]
@@ -521,7 +522,8 @@ _TIME = re.compile(rf"{_NUMBER} ?([a-z]+) ?")
 
 
 def parse_time(text: str | float, what: str = "the time") -> float:
-    """The seconds in `90`, `1.5s`, `500ms`, `2 min`, `1h30m` or `7 days`. Raises Invalid for other text."""
+    """The seconds in `90`, `1.5s`, `500ms`, `2 min`, `1h30m` or `7 days`. Raises Invalid for other text. `what` names
+    the value in its message."""
     cleaned = str(text).strip().lower()
     if re.fullmatch(_NUMBER, cleaned):
         return float(cleaned)
