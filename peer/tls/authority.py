@@ -73,7 +73,8 @@ class Authority:
         return builder.sign(self._key, hashes.SHA256(), ecdsa_deterministic=True)
 
     def issue(self, names: Iterable[str], now_s: float, life: timedelta = LIFE) -> Pair:
-        """Issue a server certificate with a new key for these DNS names and IP addresses, valid for `life` from now on.
+        """Issue a server certificate with a new key for these DNS names and IP addresses, valid from BACKDATED before
+        `now_s` until `life` after it.
 
         `now_s` is the time in seconds since 1970. Names that cannot be DNS names (with blanks or letters beyond ASCII)
         are left out.

@@ -175,8 +175,10 @@ class Certificates:
         """Load the certificate and use it, if the source's stamp has changed or the user `asked` for it (SIGHUP). Any
         thread may call this, but only one at a time.
 
-        An unusable certificate is tried again at each call. It may become usable without a new stamp: when a file's
-        mode is changed, or when a certificate's validity begins.
+        If the certificate is unusable, the former one stays in use. The reason is logged and stored in `problem` at the
+        second failure with the same stamp, or at once if `asked`. An unusable certificate is tried again at each call.
+        It may become usable without a new stamp: when a file's mode is changed, or when a certificate's validity
+        begins.
         """
         stamp = self._source.stamp()
         if stamp == self._stamp and not asked and not self.problem:
@@ -254,7 +256,8 @@ def fingerprint_of(certificate: x509.Certificate) -> str:
 
 
 def names_in(certificate: x509.Certificate) -> list[str]:
-    """The DNS names and IP addresses in a certificate."""
+    """The DNS names and IP addresses among a certificate's subject alternative names; [] if these are missing or
+    malformed."""
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (x509.ExtensionNotFound, ValueError):
@@ -273,6 +276,7 @@ def _begun_s(certificate: x509.Certificate, now_s: float) -> float:
 
 
 def _day(certificate: x509.Certificate) -> str:
+    """The date on which the certificate expires, in UTC."""
     return certificate.not_valid_after_utc.strftime("%Y-%m-%d")
 
 
