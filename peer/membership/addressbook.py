@@ -44,13 +44,14 @@ class AddressBook:
 
     def ring(self, members: Mapping[str, Address]) -> None:
         """Set the other members of the ring, with the addresses with which they joined. Forgets members that are not
-        among them."""
+        among them. Sets `changed`."""
         self._ring = dict(members)
         self._stated = {member: stated for member, stated in self._stated.items() if member in members}
         self.changed.set()
 
     def heard(self, record: Record) -> None:
-        """Learn the address that a member of the ring states (ADDR-1)."""
+        """Learn the address that a member of the ring states (ADDR-1). Records of others, and outdated ones, are
+        ignored. Sets `changed` for a new address or boot."""
         joined = self._ring.get(record.id)
         if joined is None:
             return
@@ -64,7 +65,8 @@ class AddressBook:
             self.changed.set()
 
     def be_at(self, address: Address) -> Address | None:
-        """Set the address of this peer itself. Returns the former one; None if that is not known."""
+        """Set the address of this peer itself. Returns the one that was set before, None if there was none. If that
+        differs, it is kept as a former address (ADDR-3)."""
         before, self._here = self._here, address
         if before is not None and before != address:
             self._leave(before)
@@ -100,7 +102,7 @@ class AddressBook:
     # Over a restart
 
     def kept(self) -> dict[str, Any]:
-        """The whole book as JSON values, for `restore`."""
+        """The book as JSON values, for `restore`; without the addresses given to `ring`."""
         members = {member: [*address, *life] for member, (life, address) in self._stated.items()}
         places = {"seeds": self.seeds, "former": self._former, "here": [self._here] if self._here else ()}
         return {"members": members} | {name: [list(one) for one in some] for name, some in places.items()}

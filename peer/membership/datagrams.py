@@ -85,7 +85,8 @@ class Datagrams:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def drain(self, most: int) -> int:
-        """Read up to `most` datagrams without waiting, and pass them to `receive`. Returns how many there were."""
+        """Read up to `most` datagrams without waiting, and pass the valid ones to `receive`. Returns the number of
+        reads, including dropped datagrams and errors."""
         for count in range(most):
             if self._socket is None:
                 return count
@@ -139,8 +140,8 @@ class Datagrams:
             self._names[address] = known[0], 0.0
 
     def _resolved(self, address: Address) -> Address | None:
-        """The numeric address for sending. For a name that is being resolved anew it is the last known one; None if
-        there is none yet."""
+        """The numeric address for sending. For a new or expired name, start a look-up in the background, and return the
+        last known address; None if there is none yet."""
         known = self._names.get(address)
         if known is not None and (known[1] > time.monotonic() or address in self._resolving):
             return known[0]
@@ -163,7 +164,8 @@ class Datagrams:
         return (version == 6) == (self._socket.family == socket.AF_INET6)
 
     async def _resolve(self, address: Address) -> None:
-        """Resolve the name in an address, and remember the result for NAME_TTL_S."""
+        """Resolve the name in an address, and remember the result for NAME_TTL_S. A failure is counted, and the former
+        result stays."""
         assert self._socket is not None
         try:
             family = self._socket.family
@@ -177,6 +179,7 @@ class Datagrams:
             del self._resolving[address]
 
     def _remember(self, address: Address, numeric: Address, until: float) -> None:
+        """Cache `numeric` for `address` until the monotonic time `until`. A full cache drops its oldest entry."""
         if len(self._names) >= NAMES_MOST:
             del self._names[next(iter(self._names))]
         self._names[address] = numeric, until

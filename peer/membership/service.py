@@ -177,7 +177,8 @@ class Membership:
         await self._datagrams.close()
 
     async def join(self, seeds: Sequence[Address]) -> int:
-        """Contact the addresses in the address book, or the `seeds` if none of them answers. The book remembers the seeds.
+        """Contact up to ADDRESSES_MOST addresses in the address book, or the `seeds` if none of them answers. The book
+        remembers the seeds.
 
         Returns how many other peers answered. Names are resolved anew. Zero is no error, because the attempts go on in
         the background.
@@ -266,7 +267,9 @@ class Membership:
         return reply
 
     def _flush(self) -> None:
-        """Send what the state machine wants sent, and report changed members. Called after each event."""
+        """Act on the state machine's output, after each event: send its messages, set its timer, and pass changed
+        members to the address book and `on_change`. Also sets the events that `stop` and `_find_others` wait for, and
+        calls `on_superseded` when that is due. While gossip is not running, the output is dropped."""
         swim = self._swim
         outbox, swim.outbox = swim.outbox, []
         changes, swim.changes = swim.changes, []
@@ -345,7 +348,8 @@ class Membership:
     # Finding other members
 
     async def _find_others(self) -> None:
-        """While no other member is alive, contact all known addresses; otherwise only those of missing members."""
+        """While no other member is alive, contact all known addresses; otherwise only those of missing members. Runs
+        until cancelled, with pauses, and ADDRESSES_MOST addresses at a time."""
         while True:
             try:
                 async with asyncio.timeout(MISSING_S * (0.5 + self._rng.random())):
@@ -373,8 +377,9 @@ class Membership:
             )  # fmt: skip
 
     async def _call_missing(self) -> None:
-        """Contact members of the ring that are not alive, also those that left on purpose. If there are none, now and then
-        contact a random address."""
+        """Contact members of the ring that are not alive, also those that left on purpose, and then the seeds. Only
+        about CALLERS members do so each time, chosen by chance. Otherwise, now and then contact a random address. Does
+        nothing while this peer is leaving."""
         missing = self._book.places(lambda member: not self.is_alive(member))
         if self._swim.leaving:
             return
@@ -385,7 +390,7 @@ class Membership:
             await self._contact(self._sample((*self._book.places(), *self._book.seeds), 1))
 
     def _remembered(self) -> list[Address]:
-        """The last addresses of dead members, and some of the addresses in the book."""
+        """Up to ADDRESSES_MOST addresses to call: those of some dead members, then some from the book."""
         members = self._swim.members
         dead = [
             member.address
@@ -395,14 +400,17 @@ class Membership:
         return dead + self._sample(self._book.places(), ADDRESSES_MOST - len(dead))
 
     def _sample(self, addresses: Sequence[Address], most: int = ADDRESSES_MOST) -> list[Address]:
-        """At most `most` of the addresses: a row of them from a random position, so that over time each is called."""
+        """At most `most` of the addresses: consecutive ones from a random position, wrapping around, so that over time
+        each is called."""
         first = int(self._rng.random() * len(addresses)) if len(addresses) > most else 0
         return [*addresses[first:], *addresses[:first]][:most]
 
     async def _contact(self, addresses: Iterable[Address]) -> int:
-        """Exchange memberships with each address that answers. Returns how many other peers did.
+        """Exchange member lists with up to ADDRESSES_MOST addresses at the same time. Returns how many other peers
+        answered.
 
-        Once one has answered, the others get only `probe_timeout_s` more: a dead seed must not delay a start.
+        Once one has answered, the rest are cancelled when none of them ends within `probe_timeout_s`: a dead seed must
+        not delay a start.
         """
         targets = await self._resolve_all(addresses)
         waiting = {asyncio.ensure_future(self._meet(target)) for target in targets}
@@ -437,7 +445,8 @@ class Membership:
         return sender != self._swim.me.id
 
     async def _resolve_all(self, addresses: Iterable[Address]) -> list[Address]:
-        """The numeric addresses of these hosts, without this peer's own. All names are resolved at the same time."""
+        """The first ADDRESSES_MOST distinct numeric addresses of these hosts, without this peer's own. All names are
+        resolved at the same time."""
         found: dict[Address, None] = {}
         for places in await asyncio.gather(*map(self._resolve, addresses)):
             found.update(dict.fromkeys(places))
