@@ -33,7 +33,8 @@ Lacking = tuple[str, bytes]
 
 @dataclass(slots=True)
 class Audit:
-    """The result of an audit. `objects` counts the objects; `lacking` has the size in bytes of each missing copy."""
+    """The result of an audit. `objects` counts the objects; `lacking` has the size in bytes of each missing copy, 0 for
+    a chunk that no owner holds."""
 
     objects: int = 0
     lacking: dict[Lacking, int] = field(default_factory=dict)
@@ -60,7 +61,7 @@ class _Member:
 
     def chunk(self, key: bytes, deep: bool) -> int | None:
         """The length in bytes of this member's copy of a chunk; None if it has no live one. `deep`: also read and
-        verify the bytes."""
+        verify the bytes, and return None if they are damaged."""
         row = self.rows.get("chunks", key)
         if row is None:
             return None
@@ -84,7 +85,8 @@ def heads_in(directory: Path) -> int:
 
 def audit(directories: Sequence[Path], deep: bool = False) -> Audit:
     """Audit the cluster that these data directories belong to. `deep`: also read and verify all chunks. Raises NotFound
-    if none of them belongs to a member of a ring."""
+    if none of them belongs to a member of a ring. The newest ring among them is used. An owner whose directory is not
+    given, or cannot be read, lacks all its copies."""
     with ExitStack() as stack:
         members: dict[str, _Member] = {}
         epochs: list[Epoch] = []
@@ -117,11 +119,13 @@ class _Auditor:
         return self._found
 
     def _scan(self, member: str) -> Iterator[tuple[bytes, str, bytes]]:
+        """Yield (row key, `member`, row) for the member's registers, in key order."""
         for key, row in self._members[member].rows.scan("rows", bytes((SYSTEM,)), bytes((OBJECT + 1,))):
             yield key, member, row
 
     def _register(self, key: bytes, rows: dict[str, bytes]) -> None:
-        """Check one register, given the rows of the members that have it, and the chunks of its object."""
+        """Record the owners that lack the newest ballot of one register. `rows` is keyed by member id. If the register
+        holds an object, count it and check its chunks. If no row is intact, nothing is recorded."""
         held: dict[str, Accepted] = {}
         for member, row in rows.items():
             with suppress(Corrupt):
@@ -149,7 +153,7 @@ class _Auditor:
                     self._chunk(inner)
 
     def _chunk(self, name: bytes) -> None:
-        """Check that all owners hold a chunk, once for each chunk."""
+        """Record the owners that lack a chunk. Does nothing for a chunk that was checked before."""
         if name in self._seen:
             return
         self._seen.add(name)

@@ -68,7 +68,8 @@ class Disk:
             return None
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows of registers with start <= key < end, in key order."""
+        """The rows of registers with start <= key < end, in key order. None are yielded without a readable database,
+        and the scan ends early at damage (`problems`)."""
         if self.rows is not None:
             yield from self.rows.scan("rows", start, end)
 

@@ -81,7 +81,7 @@ class Export:
         return [problem for disk in self.disks for problem in disk.problems]
 
     def buckets(self) -> dict[bytes, str]:
-        """The names of all buckets, by their ids."""
+        """The names of all buckets, keyed by bucket id. A damaged record is left out, and noted in `problems`."""
         prefixes = bucket_names(self._power)
         bucket_id = prefixes.bucket
         found = {}
@@ -97,7 +97,7 @@ class Export:
 
     def objects(self) -> Iterator[Found | str]:
         """Every object, in the order of internal keys, not of names. For an object whose head is damaged, a sentence
-        that says so."""
+        that says so. A bucket without a readable record is named `bucket-` and its id in hex."""
         names = self.buckets()
         for key, _, payload, held in self._registers(bytes((OBJECT,)), bytes((OBJECT + 1,))):
             if payload is None:
@@ -112,7 +112,7 @@ class Export:
         self, start: bytes, end: bytes
     ) -> Iterator[tuple[bytes, bytes, bytes | None, tuple[tuple[Disk, Accepted], ...]]]:
         """For every register in a range of row keys: (row key, newest ballot, payload, disks that hold that ballot).
-        The payload is None if the value was deleted."""
+        The payload is None if the value was deleted. Damaged rows are skipped, and noted in `problems`."""
         scans = [self._scan(number, start, end) for number in range(len(self.disks))]
         for key, rows in groupby(heapq.merge(*scans), key=lambda one: one[0]):
             held = []
@@ -128,6 +128,7 @@ class Export:
                 yield key, ballot, payload_of(newest[0][1].value), newest
 
     def _scan(self, number: int, start: bytes, end: bytes) -> Iterator[tuple[bytes, int, bytes]]:
+        """Yield (row key, `number`, row) for the registers of `disks[number]` with start <= key < end."""
         for key, row in self.disks[number].scan(start, end):
             yield key, number, row
 

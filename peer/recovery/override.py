@@ -44,8 +44,9 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
     """Plan the override: the ring that the survivor with this data directory knows, without the members in `lost`
     (names or ids). Changes nothing.
 
-    Raises Invalid for wrong names, Conflict (code NotNeeded) if every partition and the voters keep a majority, Corrupt
-    if the survivor does not know its ring, StartupError if a peer runs there.
+    Raises Invalid if `lost` is empty, has a wrong name or names the survivor, NotFound if `disk` is no data directory,
+    Conflict (code NotNeeded) if every partition and the voters keep a majority, Corrupt if the survivor does not know
+    its ring, StartupError if a peer runs there.
     """
     with Disk(disk) as opened:
         epoch = opened.epoch()
@@ -97,15 +98,15 @@ def _members(epoch: Epoch, names: Sequence[str]) -> tuple[Member, ...]:
 
 
 def write(disk: Path, override: Override) -> None:
-    """Store the new ring in the survivor's database, durably. Raises StartupError if a peer runs there, Full if the
-    disk is full."""
+    """Store the new ring in the survivor's database, durably, and delete its Paxos state for the next ring. Raises
+    StartupError if a peer runs there, Full if the disk is full."""
     with DataDir.locked(disk):
         asyncio.run(write_ring(disk / "rows" / "atoll.db", override.new, [meta.remove(b"paxos")]))
 
 
 async def write_ring(database: Path, epoch: Epoch, more: Sequence[Write]) -> None:
-    """Store a ring, and the writes `more`, durably in a database that no peer uses. It is created if it is missing.
-    Raises Full."""
+    """Store a ring, and the writes `more`, durably in a database that no peer uses. The database is created if it is
+    missing. Raises Full or ReadOnly, and Corrupt or StartupError if the database cannot be opened."""
     loop = asyncio.get_running_loop()
     rows = SqliteRows(database, loop)
     try:
