@@ -54,7 +54,7 @@ class Cluster(Ring, Protocol):
         """False if gossip believes the member dead. True also for this peer itself, and for an unknown member."""
 
     def prefer(self, owners: Iterable[str]) -> list[str]:
-        """These members in the order in which to ask them, those expected to answer first in front."""
+        """These members in the order in which to ask them: those expected to answer soonest come first."""
 
     def send(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
         """Send a message to a member, or to this peer itself. `done` is called once, with the reply or an AtollError.
@@ -98,7 +98,7 @@ class Network(Protocol):
 
 
 class RowStore(Protocol):
-    """The ordered key-value store of one peer (`peer.storage.rows.Rows`)."""
+    """The ordered key-value store of one peer. `peer.storage.rows.Rows` describes each method."""
 
     @property
     def format(self) -> int: ...
@@ -148,7 +148,8 @@ def once(reply: Reply) -> Reply:
 def answer_later(
     env: Env, work: Callable[[Reply], Coroutine[Any, Any, None]], reply: Reply, name: str
 ) -> None:
-    """Answer a message from a task. If the task fails before it has answered, its error is the answer."""
+    """Run `work(reply)` in a new task called `name`; `work` must answer the message. If it raises before it has
+    answered, its error is the answer."""
     answer = once(reply)
 
     async def run() -> None:

@@ -49,12 +49,12 @@ class Plain:
 
 
 def whole(least: int, most: int) -> Plain:
-    """A reader of integers in this range."""
+    """A reader of integers from `least` to `most`, both included."""
     return Plain(f"type({{0}}) is int and {least} <= {{0}} <= {most}", f"an integer from {least} to {most}")
 
 
 def data(least: int, most: int) -> Plain:
-    """A reader of byte strings with a length in this range."""
+    """A reader of byte strings of `least` to `most` bytes, both included."""
     what = f"{least} bytes" if least == most else f"{least} to {most} bytes"
     return Plain(f"type({{0}}) is bytes and {least} <= len({{0}}) <= {most}", what)
 
@@ -87,8 +87,8 @@ def row(*reads: Read) -> Read:
 
 
 def epoch(value: Any) -> Any:
-    """Check an encoded epoch, and return it still encoded. `Epoch.decode` caches its last results, so handlers can
-    decode it again at no cost."""
+    """Check an encoded epoch, and return it still encoded. Raises Wrong. `Epoch.decode` caches its last results, so
+    handlers can decode it again at no cost."""
     if type(value) is not bytes:
         raise Wrong("an encoded epoch")
     try:
@@ -99,7 +99,7 @@ def epoch(value: Any) -> Any:
 
 
 def member(value: Any) -> Member:
-    """Make a `Member` from the list of its fields."""
+    """Make a `Member` from the list of its fields. Raises Wrong."""
     if not isinstance(value, list | tuple):
         raise Wrong("the fields of a member")
     try:
@@ -209,7 +209,8 @@ class Decoder(Generic[R]):
             raise self._refusal(fields) from None
 
     def own(self, message: tuple[Any, ...]) -> R:
-        """Make the record of a message from this peer itself. It is checked only if a field has to be converted."""
+        """Make the record of a message from this peer itself. It is checked only if a field has to be converted or is
+        left out; then this may raise ProtocolError."""
         if self._quick is None or len(message) <= self._most:
             return self(message)
         record: R = _new(self._record, message[1:])

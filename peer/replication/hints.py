@@ -104,11 +104,12 @@ class Hints:
 
     def missed(self, member: str, key: bytes, ballot: bytes) -> None:
         """Keep a hint: this owner did not take a change of a register (row key, ballot) that a majority took. It is
-        written a moment later."""
+        written a moment later, or dropped (HINT-3)."""
         self._note(bytes.fromhex(member) + bytes((REGISTER,)) + key, ballot)
 
     def missed_chunk(self, member: str, reference: bytes, back: bytes) -> None:
-        """Keep a hint: this owner lacks a reference to a chunk that other owners hold. It is written a moment later."""
+        """Keep a hint: this owner lacks a reference to a chunk that other owners hold. `reference` is the reference's
+        key, `back` its back pointer. The hint is written a moment later, or dropped (HINT-3)."""
         self._note(bytes.fromhex(member) + bytes((CHUNK,)) + reference, chunk_value(0, back))
 
     def room_for(self, member: str, size: int) -> bool:
@@ -125,7 +126,8 @@ class Hints:
         return ("hints", key, value), self._queue(key, value)
 
     async def keep(self, member: str, items: Sequence[Item]) -> None:
-        """Store hints that another peer kept until now. Returns when they are durable. Raises Full."""
+        """Store hints for the target `member` that another peer kept until now. Returns when they are durable. The
+        limits for one target are not checked. Raises Full, ReadOnly or Unavailable."""
         target = bytes.fromhex(member)
         writes = [("hints", target + item, value) for item, value in items]
         await durable(self._env, partial(self._commit, writes))
@@ -145,7 +147,8 @@ class Hints:
         self.dropped_at_s = self._env.now()
 
     def _write(self) -> None:
-        """Commit the queued hints, up to A_COMMIT at once. Only one such commit runs at a time."""
+        """Commit the queued hints, up to A_COMMIT at once. Only one such commit runs at a time. New hints beyond
+        KEYS_MOST for a target are dropped, and an existing hint for a chunk is not overwritten."""
         writes: list[Write] = []
         wanted: dict[bytes, int] = {}
         for key in list(self._new)[:A_COMMIT]:
@@ -165,7 +168,8 @@ class Hints:
         return self._commit(writes, lambda error: self._written(len(writes), error))
 
     def _written(self, count: int, error: AtollError | None) -> None:
-        """Called when a commit of queued hints has ended: drop or keep the failed ones, and have the next ones written."""
+        """Called when the commit of `count` queued hints has ended. After ReadOnly they are queued again; after another
+        error they are dropped. In every case, schedule the next commit if hints are queued, and call `on_kept`."""
         again_s = WRITE_AFTER_S
         if isinstance(error, ReadOnly):  # the disk may recover: keep the hints in memory, within their bound
             self._new, again_s = {**self._writing, **self._new}, READ_ONLY_AGAIN_S
@@ -180,16 +184,17 @@ class Hints:
 
     @property
     def total(self) -> int:
-        """Hints for all targets, including those not written yet."""
+        """The number of hints for all targets: the durable ones, and those that wait for their commit to begin."""
         return sum(kept.keys for kept in self.kept.values()) + len(self._new)
 
     def owing(self) -> dict[str, int]:
-        """The number of hints for each target, including targets whose hints are not written yet."""
+        """Target -> the number of its durable hints; if it has none, the number of those that are not written yet."""
         unwritten = Counter(key[:TARGET_BYTES].hex() for key in (*self._new, *self._writing))
         return {**unwritten, **{member: kept.keys for member, kept in self.kept.items()}}
 
     def oldest_s(self) -> float | None:
-        """Seconds since this process saw the oldest hint; None if there is none."""
+        """The longest time, in seconds, for which a target has had durable hints without a break, as seen by this
+        process; None if there are no durable hints."""
         since = [kept.since_s for kept in self.kept.values()]
         return self._env.now() - min(since) if since else None
 
@@ -269,7 +274,7 @@ class Hints:
     # --- delivering
 
     def page(self, after: bytes) -> list[Item]:
-        """The next durable hints for all targets, from the key `after` on, as (key, value)."""
+        """Up to PAGE durable hints of any target, as (key, value), from the key `after` on (inclusive)."""
         return self._rows.scan("hints", after, b"\xff" * 80, PAGE)
 
     def on_hints(self, message: messages.Hints, reply: Reply) -> None:
@@ -283,7 +288,7 @@ class Hints:
 
     def on_hinted(self, message: messages.Hinted, reply: Reply) -> None:
         """(HINTED, tag, target, [[item, value]]) -> OK, once these hints are deleted here. The target no longer needs
-        them."""
+        them. A hint that was renewed stays (HINT-2). FAILED if the commit fails."""
         target = bytes.fromhex(message.target)
 
         def forgotten(error: AtollError | None) -> None:
@@ -292,7 +297,8 @@ class Hints:
         self.forget([(target + item, value) for item, value in message.items], [], forgotten)
 
     def on_keep(self, message: messages.HintKeep, reply: Reply) -> None:
-        """(HINT_KEEP, tag, target, [[item, value]]) -> OK once they are durable here."""
+        """(HINT_KEEP, tag, target, [[item, value]]) -> OK once they are durable here. Also OK if they are dropped,
+        because too much is kept for the target (HINT-3). FAILED if the commit fails."""
         answer_later(self._env, partial(self._keep_then, message), reply, "keep hints")
 
     async def _keep_then(self, message: messages.HintKeep, reply: Reply) -> None:
@@ -311,7 +317,8 @@ class Hints:
         self, items: Sequence[Item], instead: Sequence[Write], done: Callable[[AtollError | None], None]
     ) -> None:
         """Delete hints, each given as (key, value). A hint that has another value by now stays (HINT-2). `instead` are
-        other writes of hints for the same commit."""
+        other writes of hints for the same commit. After it, `on_chunk_delivered` is called for each reference whose
+        bytes were kept here and that no hint names any more. `done` gets None or the commit's error."""
         gone = [(key, value) for key, value in items if self._has_value(key, value)]
 
         def committed(error: AtollError | None) -> None:

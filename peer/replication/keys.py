@@ -74,12 +74,13 @@ def escaped(key: bytes) -> bytes:
 
 
 def first_column(key: bytes) -> bytes:
-    """Where the rows of this key and all greater ones begin, in a table where a key has several rows."""
+    """The escaped key without its end mark. In a table where a key has several rows, the rows of this key and all
+    greater ones begin there, after the shard's prefix."""
     return key.replace(b"\0", b"\0\2")
 
 
 def unescaped(column: bytes) -> tuple[bytes, bytes]:
-    """Split `escaped(key) + rest` into (key, rest). Raises ValueError for other bytes."""
+    """Split `escaped(key) + rest` into (key, rest). Raises ValueError if the end mark of the key is missing."""
     end = column.index(b"\0\1")
     return column[:end].replace(b"\0\2", b"\0"), column[end + 2 :]
 
@@ -105,8 +106,8 @@ def scan_ranges(
     start: bytes,
     limit: int,
 ) -> tuple[list[tuple[bytes, T]], bytes | None]:
-    """Read the next `limit` rows of some key ranges, which are ascending, from the key `start` on. Return them, and the key
-    at which the next call begins; None if no row is left.
+    """Read the next `limit` rows of some key ranges, which are ascending, from the key `start` on. Return them, and the
+    key at which the next call begins; None if fewer than `limit` rows were left.
 
     `scan(from, to, limit)` reads the rows of one range, as (key, ...).
     """
@@ -121,7 +122,7 @@ def scan_ranges(
 
 @lru_cache(maxsize=4096)
 def ranges_of(partition: int) -> tuple[tuple[bytes, bytes], ...]:
-    """The key ranges of a partition's registers, ascending."""
+    """The key ranges of a partition's registers, ascending: (start, exclusive end) for each of TABLES."""
     place, after = partition.to_bytes(2, "big"), (partition + 1).to_bytes(3, "big")
     return tuple(
         (bytes((table,)) + place, bytes((table,)) + after[1:] if after[0] == 0 else bytes((table + 1,)))

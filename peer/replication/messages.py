@@ -3,9 +3,9 @@
 A record is named after its operation: `AddRef` is the record of ADD_REF. `decode` makes the record from a received
 array, or refuses the array. Handlers get the record.
 
-A reply is an array that begins with a status. Any status but OK means that the message changed nothing on the peer that
-replied. The docstring of a record lists the fields that follow OK in the reply; "-" means none. If there is an error
-instead of a reply, it is unknown whether anything changed.
+A reply is an array that begins with a status. Any status but OK means that the peer that replied did not carry out the
+request, though a PURGE may be partly done. The docstring of a record lists the fields of the OK reply, then explains
+fields of the request. If there is an error instead of a reply, it is unknown whether anything changed.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ WORDS = {
 
 
 def status_of(error: AtollError) -> int:
-    """The status that reports a failed commit."""
+    """The status that reports a failed commit: READ_ONLY, IS_FULL, or BUSY for any other error."""
     if isinstance(error, ReadOnly):
         return READ_ONLY
     return IS_FULL if isinstance(error, Full) else BUSY
@@ -84,7 +84,7 @@ class Message(Protocol):
 
 
 class Prepare(NamedTuple):
-    """accepted ballot, value, inline bytes | None, whether the disk is full, purge floor"""
+    """Reply: OK, accepted ballot, value, inline bytes | None, whether the disk is full, purge floor"""
 
     tag: f.Tag
     key: f.RowKey
@@ -94,7 +94,7 @@ class Prepare(NamedTuple):
 
 
 class Accept(NamedTuple):
-    """-"""
+    """Reply: OK"""
 
     tag: f.Tag
     key: f.RowKey
@@ -105,7 +105,7 @@ class Accept(NamedTuple):
 
 
 class Read(NamedTuple):
-    """accepted ballot, value, inline bytes | None"""
+    """Reply: OK, accepted ballot, value, inline bytes | None"""
 
     tag: f.Tag
     key: f.RowKey
@@ -114,7 +114,7 @@ class Read(NamedTuple):
 
 
 class Ballot(NamedTuple):
-    """accepted ballot"""
+    """Reply: OK, accepted ballot"""
 
     tag: f.Tag
     key: f.RowKey
@@ -122,8 +122,8 @@ class Ballot(NamedTuple):
 
 
 class Scan(NamedTuple):
-    """[an answer for each shard, see scan.py]; `walk`: how many rows of a shard the owner may read, tombstones
-    included; 0: the request comes from format level 1, and tombstones are sent"""
+    """Reply: OK, [an answer for each shard, see scan.py]; `walk`: how many rows of a shard the owner may read,
+    tombstones included; 0: the request comes from format level 1, and tombstones are sent"""
 
     tag: f.Tag
     prefixes: Annotated[tuple[bytes, ...], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES))]
@@ -139,7 +139,7 @@ class Scan(NamedTuple):
 
 
 class EpochPrepare(NamedTuple):
-    """accepted ballot, accepted epoch, whether the replier holds rows"""
+    """Reply: OK, accepted ballot, accepted epoch, whether the replier holds rows"""
 
     tag: f.Tag
     ballot: f.Ballot
@@ -147,7 +147,7 @@ class EpochPrepare(NamedTuple):
 
 
 class EpochAccept(NamedTuple):
-    """-"""
+    """Reply: OK"""
 
     tag: f.Tag
     ballot: f.Ballot
@@ -155,27 +155,28 @@ class EpochAccept(NamedTuple):
 
 
 class EpochRelease(NamedTuple):
-    """-"""
+    """Reply: OK"""
 
     tag: f.Tag
     ballot: f.Ballot
 
 
 class EpochDecided(NamedTuple):
-    """-"""
+    """Reply: OK"""
 
     tag: f.Tag
     epoch: f.EncodedEpoch
 
 
 class EpochGet(NamedTuple):
-    """epoch"""
+    """Reply: OK, epoch"""
 
     tag: f.Tag
 
 
 class Join(NamedTuple):
-    """epoch; `replaces`: the member that the new one replaces, or ""; `again`: the new one was that member itself"""
+    """Reply: OK, epoch; `replaces`: the member that the new one replaces, or ""; `again`: the new one was that member
+    itself"""
 
     tag: f.Tag
     level: f.Count
@@ -185,15 +186,15 @@ class Join(NamedTuple):
 
 
 class Merged(NamedTuple):
-    """in a joint epoch how many partitions the replier still has to merge; in a final one, of how many it still has to fetch
-    chunks; `gone`: members that are not waited for"""
+    """Reply: OK, in a joint epoch how many partitions the replier still has to merge; in a final one, of how many it
+    still has to fetch chunks; `gone`: members that are not waited for"""
 
     tag: f.Tag
     gone: Annotated[tuple[str, ...], f.many(f.member_id)]
 
 
 class Boots(NamedTuple):
-    """the replier's table before this request; `table`: [member, boot, sequence, nonce], the sender first"""
+    """Reply: OK, the replier's table before this request; `table`: [member, boot, sequence, nonce], the sender first"""
 
     tag: f.Tag
     table: Annotated[
@@ -207,7 +208,7 @@ class Boots(NamedTuple):
 
 
 class AddRef(NamedTuple):
-    """-"""
+    """Reply: OK"""
 
     tag: f.Tag
     name: f.ChunkName
@@ -217,7 +218,7 @@ class AddRef(NamedTuple):
 
 
 class AddRefs(NamedTuple):
-    """[whether the replier holds the chunk's bytes, and has added the reference] (from format level 2 on)"""
+    """Reply: OK, [whether the replier holds the chunk's bytes, and has added the reference] (from format level 2 on)"""
 
     tag: f.Tag
     names: Annotated[tuple[bytes, ...], f.many(f.chunk_name)]
@@ -226,7 +227,7 @@ class AddRefs(NamedTuple):
 
 
 class StoreChunk(NamedTuple):
-    """- (small chunks; larger ones go by bulk transfer)"""
+    """Reply: OK (small chunks; larger ones go by bulk transfer)"""
 
     tag: f.Tag
     name: f.ChunkName
@@ -237,7 +238,7 @@ class StoreChunk(NamedTuple):
 
 
 class Repair(NamedTuple):
-    """-"""
+    """Reply: OK"""
 
     tag: f.Tag
     name: f.ChunkName
@@ -245,7 +246,7 @@ class Repair(NamedTuple):
 
 
 class Holds(NamedTuple):
-    """[whether the replier holds a chunk's bytes]"""
+    """Reply: OK, [whether the replier holds a chunk's bytes]"""
 
     tag: f.Tag
     names: Annotated[tuple[bytes, ...], f.many(f.chunk_name)]
@@ -255,7 +256,7 @@ class Holds(NamedTuple):
 
 
 class CopyDigests(NamedTuple):
-    """[digest of a partition]"""
+    """Reply: OK, [digest of a partition]"""
 
     tag: f.Tag
     dataset: f.Count
@@ -263,7 +264,7 @@ class CopyDigests(NamedTuple):
 
 
 class CopyLeaves(NamedTuple):
-    """the digest's 16 leaves"""
+    """Reply: OK, the digest's 16 leaves"""
 
     tag: f.Tag
     dataset: f.Count
@@ -271,7 +272,7 @@ class CopyLeaves(NamedTuple):
 
 
 class CopyList(NamedTuple):
-    """[[key, version | None]], next key | None"""
+    """Reply: OK, [[key, version | None]], next key | None"""
 
     tag: f.Tag
     dataset: f.Count
@@ -281,7 +282,7 @@ class CopyList(NamedTuple):
 
 
 class CopyFetch(NamedTuple):
-    """[[key, ...]]: the first of the wanted rows, as many as fit"""
+    """Reply: OK, [[key, ...]]: the rows of `keys` in their order, cut off when the answer is full"""
 
     tag: f.Tag
     dataset: f.Count
@@ -292,7 +293,7 @@ class CopyFetch(NamedTuple):
 
 
 class Hints(NamedTuple):
-    """[[item, value]], how many hints are kept for the target"""
+    """Reply: OK, [[item, value]], how many hints are kept for the target"""
 
     tag: f.Tag
     target: f.MemberId
@@ -301,7 +302,7 @@ class Hints(NamedTuple):
 
 
 class Hinted(NamedTuple):
-    """-"""
+    """Reply: OK"""
 
     tag: f.Tag
     target: f.MemberId
@@ -309,7 +310,7 @@ class Hinted(NamedTuple):
 
 
 class HintKeep(NamedTuple):
-    """-"""
+    """Reply: OK"""
 
     tag: f.Tag
     target: f.MemberId
@@ -320,42 +321,43 @@ class HintKeep(NamedTuple):
 
 
 class Named(NamedTuple):
-    """[whether the replier's copy of the head names the attempt]; `pairs`: [head's row key, attempt]"""
+    """Reply: OK, [whether the replier's copy of the head names the attempt]; `pairs`: [head's row key, attempt]"""
 
     tag: f.Tag
     pairs: Annotated[tuple[tuple[bytes, bytes], ...], f.many(f.row(f.key, f.key))]
 
 
 class Attempts(NamedTuple):
-    """[OPEN | OVER | UNKNOWN], see attempts.py"""
+    """Reply: OK, [OPEN | OVER | UNKNOWN], see attempts.py"""
 
     tag: f.Tag
     attempts: f.Keys
 
 
 class Drop(NamedTuple):
-    """-; `references`: keys of references whose attempts are dead"""
+    """Reply: OK; `references`: keys of references whose attempts are dead"""
 
     tag: f.Tag
     references: Annotated[tuple[bytes, ...], f.many(f.reference)]
 
 
 class References(NamedTuple):
-    """[[[attempt, back pointer | None]] for each chunk]; `chunks`: their keys"""
+    """Reply: OK, [[[attempt, back pointer | None]] for each chunk]; `chunks`: their keys"""
 
     tag: f.Tag
     chunks: Annotated[tuple[bytes, ...], f.many(f.chunk_key)]
 
 
 class Held(NamedTuple):
-    """[whether the replier needs no copy of the chunk from the sender]; `chunks`: [chunk's key, [attempt]]"""
+    """Reply: OK, [whether the replier needs no copy of the chunk from the sender]; `chunks`: [chunk's key,
+    [attempt]]"""
 
     tag: f.Tag
     chunks: Annotated[tuple[tuple[bytes, tuple[bytes, ...]], ...], f.many(f.row(f.chunk_key, f.many(f.key)))]
 
 
 class PurgePromise(NamedTuple):
-    """[purge floor of each partition]"""
+    """Reply: OK, [purge floor of each partition]"""
 
     tag: f.Tag
     partitions: f.Partitions
@@ -363,14 +365,14 @@ class PurgePromise(NamedTuple):
 
 
 class Purge(NamedTuple):
-    """-; `floors`: [partition, floor]"""
+    """Reply: OK; `floors`: [partition, floor]"""
 
     tag: f.Tag
     floors: Annotated[tuple[tuple[int, bytes], ...], f.many(f.row(f.partition, f.ballot))]
 
 
 class Floors(NamedTuple):
-    """[[promised ballot, purge floor] of each partition]"""
+    """Reply: OK, [[promised ballot, purge floor] of each partition]"""
 
     tag: f.Tag
     partitions: f.Partitions
@@ -380,10 +382,10 @@ class Floors(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """[[size, count] of each label], [[bytes, objects] reserved for each account], whether the replier may lack rows,
-    [member that lacks some]; each partition is counted by its first owner that is neither in `silent` nor in `behind`,
-    or else by the first that is not in `silent`; with `tight` the replier first gives up reservations that no request
-    uses"""
+    """Reply: OK, [[size, count] of each label], [[bytes, objects] reserved for each account], whether the replier may
+    lack rows, [member that lacks some]; each partition is counted by its first owner that is neither in `silent` nor in
+    `behind`, or else by the first that is not in `silent`; with `tight` the replier first gives up reservations that no
+    request uses"""
 
     tag: f.Tag
     labels: Annotated[tuple[bytes, ...], f.many(f.label)]
@@ -397,13 +399,13 @@ class Usage(NamedTuple):
 
 
 class Info(NamedTuple):
-    """a map about the peer"""
+    """Reply: OK, a map about the peer"""
 
     tag: f.Tag
 
 
 class Workers(NamedTuple):
-    """[a map about a worker]"""
+    """Reply: OK, [a map about a worker]"""
 
     tag: f.Tag
     verb: Annotated[str, f.text]
@@ -412,7 +414,7 @@ class Workers(NamedTuple):
 
 
 class Log(NamedTuple):
-    """[entry of the journal]: the newest ones after the entry (`boot`, `number`)"""
+    """Reply: OK, [entry of the journal]: the newest ones after the entry (`boot`, `number`)"""
 
     tag: f.Tag
     boot: f.Count
@@ -421,7 +423,7 @@ class Log(NamedTuple):
 
 
 class History(NamedTuple):
-    """[sample of the last hour]; `after`: only those later than this one"""
+    """Reply: OK, [sample of the last hour]; `after`: only those later than this one"""
 
     tag: f.Tag
     after: f.Count

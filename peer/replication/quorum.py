@@ -69,7 +69,8 @@ class Answers:
         return next((reply for _, reply in self.refusals if reply[0] == status), None)
 
     def summary(self) -> str:
-        """Which members refused or failed, and why, for an error message."""
+        """Which members refused or failed, and why, for an error message; five at most. "no answer in time" if none
+        did."""
         parts = [f"{member}: {_words(reply)}" for member, reply in self.refusals]
         parts += [f"{member}: {error}" for member, error in self.silent]
         return "; ".join(parts[:5]) or "no answer in time"
@@ -143,7 +144,7 @@ class Round(Answers):
         self._ask(self._spares.pop(0))
 
     def _hedge_now(self) -> None:
-        """Ask all spares, because members have not answered in time."""
+        """Report the members that have not answered to `late`, and ask all spares. Called after HEDGE_S."""
         self._hedge = None
         if self.late is not None:
             for member in self.sent:
@@ -196,7 +197,8 @@ def ask_majority(
     late: Callable[[str], None] | None = None,
 ) -> Round:  # fmt: skip
     """Start a round that succeeds when a majority of the owners, of each set, have said OK. `order` has all owners, in
-    the order in which to ask them."""
+    the order in which to ask them. With one set only a majority is asked at first, and the others are spares; with two
+    sets all are asked at once. `late`: see `Round`."""
     if owners.joint:
         joint = JointRound(env, send, message, owners, deadline_s, late)
         joint.start(order)
@@ -268,7 +270,8 @@ class AcceptRound(Round):
             self._tell(self._missed)
 
     def _tell(self, missed: Callable[[str, bytes, bytes], None]) -> None:
-        """Report each owner that did not accept the value, once."""
+        """Call `missed` once for each owner that failed or refused, unless it promised a higher ballot to another
+        coordinator."""
         self._told = self._told or set()
         lacking = [member for member, _ in self.silent]
         lacking += [member for member, reply in self.refusals if reply[0] != CONFLICT or is_ceiling(reply[1])]
@@ -278,6 +281,7 @@ class AcceptRound(Round):
                 missed(member, self._message[2], self._message[3])
 
     def _settle(self) -> None:
+        """As `Round._settle`, but wait for the remaining owners while all answers are refusals for lack of room."""
         no_room = self.refusals and all(reply[0] in NO_ROOM for _, reply in self.refusals)
         if self._left and no_room and not self.oks and not self.silent:
             return
@@ -328,6 +332,7 @@ class Poll(Round):
         self._settle()
 
     def _settle(self) -> None:
+        """End the round once every member has answered or failed."""
         if self._left == 0:
             self._finish(len(self.oks) == len(self._members))
 
@@ -344,6 +349,8 @@ class ReadRound(Answers):
         self, env: Env, send: Send, value: tuple[Any, ...], ballot: tuple[Any, ...], need: int, deadline_s: float,
         late: Callable[[str], None] | None = None,
     ) -> None:  # fmt: skip
+        """`value` is the READ message and `ballot` the BALLOT message. The attribute `value` gets the first OK reply to
+        the READ. `late`: see `Round`."""
         self.future: asyncio.Future[bool] = env.future()
         self.refusals = []
         self.silent = []
@@ -373,13 +380,14 @@ class ReadRound(Answers):
         return self.future
 
     def _ask(self, member: str, kind: int) -> None:
-        """Send a member the message of this kind. It has until the end of the round to answer."""
+        """Ask a member for the value (`kind` 0) or its ballot (1). It has until the end of the round to answer."""
         self._outstanding.add(member)
         left_s = max(0.01, self._until_s - self._env.now())
         self._send(member, self._messages[kind], left_s, partial(self._got, member, kind))
 
     def _got(self, member: str, kind: int, reply: Any) -> None:
-        """Note a member's answer. `kind` is 0 if it was asked for the value, 1 if for its ballot."""
+        """Note a member's answer, then end the round or ask further owners if needed. `kind` is 0 if it was asked for
+        the value, 1 if for its ballot."""
         self._left -= 1
         self._outstanding.discard(member)
         if self.future.done():
@@ -399,7 +407,8 @@ class ReadRound(Answers):
         self._replace()
 
     def _judge(self) -> None:
-        """End the round if the ballots differ, or if enough are equal and the value is there."""
+        """End the round if the ballots differ, or if enough are equal and the value is there. If only the value is
+        missing, or no answer is outstanding, ask further owners (`_replace`)."""
         ballots = self._ballots.values()
         if len(ballots) > 1 and len(set(ballots)) > 1:
             self.disagree = True
@@ -410,8 +419,8 @@ class ReadRound(Answers):
             self._replace()
 
     def _replace(self) -> None:
-        """Ask a spare for the value, because an owner failed. If there is no spare and only the value is missing, ask
-        the owners whose ballots are known."""
+        """Ask a spare for the value. If there is no spare and only the value is missing, ask the owners whose ballots
+        are known. If no request is outstanding then, end the round as failed."""
         if self._spares:
             self._left += 1
             self._ask(self._spares.pop(0), 0)
@@ -425,7 +434,8 @@ class ReadRound(Answers):
             self._finish(False)
 
     def _hedge_now(self) -> None:
-        """Ask all spares for the value, because members have not answered in time."""
+        """Report the members that have not answered to `late`, and ask all spares for the value. Called after
+        HEDGE_S."""
         self._hedge = None
         if self._late is not None:
             for member in self._outstanding:

@@ -151,7 +151,8 @@ class Replica:
         await self.identity.begin()
 
     async def confirm(self) -> None:
-        """Return once this peer may vote. Raises Amnesia if its disk is an old copy."""
+        """Return once this peer may vote, and start its regular reports to the voters (`Identity.report`). Raises
+        Amnesia if its disk is an old copy."""
         assert self.epochs.current is not None, "found or join first"
         await self.identity.confirm(lambda: self.epoch)
         self.env.spawn(self.identity.report(lambda: list(self.epoch.voters())), "boot reports")
@@ -207,13 +208,14 @@ class Replica:
         return [*self.prefer(owners), *self.prefer(self.former_owners(partition))]
 
     def plain(self, row_key: bytes) -> bool:
-        """Whether a row may be copied from another owner as it is: the row has one set of owners, this peer is one of them,
-        and no newer epoch is being installed."""
+        """Whether a row may be copied from another owner as it is: the row has one set of owners, this peer is one of
+        them, and it is not fenced (`Epochs.fenced`)."""
         owners = self.owners_of_row(row_key)
         return not owners.joint and self.me in owners.everyone and not self.epochs.fenced
 
     def newly_owned(self, partition: int) -> bool:
-        """Whether this peer is one of the new owners of a partition in a joint epoch, and not one of the old ones."""
+        """Whether a partition's owners are changing (a joint epoch), and this peer is not among the old ones. The
+        caller must know that this peer is an owner: that is not checked."""
         owners = self._owners[partition]
         return owners.joint and self.me not in owners.sets[0]
 
@@ -233,8 +235,8 @@ class Replica:
         return self._owned[partition] == _UNCLEAN
 
     def fallbacks(self, partition: int) -> tuple[str, ...]:
-        """The members that keep chunks for owners out of reach: those that follow the owners on the ring's circle, as
-        many as there are owners. Empty if all members of the cluster are owners of every partition."""
+        """The members that keep chunks for owners out of reach: those that follow the owners on the ring's circle, at
+        most as many as there are owners. Empty if all members of the cluster are owners of every partition."""
         known = self._fallbacks.get(partition)
         if known is None:
             epoch = self.epoch
@@ -268,13 +270,14 @@ class Replica:
         return member == self.me or self._net.may_be_alive(member)
 
     def was_late(self, member: str) -> None:
-        """Note that a hedge was sent because this member had not answered."""
+        """Note that a hedge was sent because this member had not answered. For a while other members are asked before
+        it."""
         self.preference.was_late(member)
         self.registers.counts["hedges"] += 1
 
     async def settle(self, row_key: bytes) -> None:
         """Have a register's value accepted again by a majority, under a ballot above what this peer has promised.
-        Raises Unavailable or Refused."""
+        Raises as `Registers.change`."""
         gate = self.acceptor.gates.generation_for(row_key)
         await self.registers.settle(row_key, gate=gate, above=self.acceptor.promised(row_key))
 
@@ -346,7 +349,8 @@ class Replica:
         return handler(message, reply)
 
     def _on_scan(self, message: messages.Scan, reply: Reply) -> None:
-        """Answer a part of a listing, if this peer owns all its partitions."""
+        """Answer a part of a listing. Refuse with FENCED, or with NOT_OWNER unless this peer answers for all its
+        partitions."""
         if self.epochs.fenced:
             return reply((FENCED,))
         if not all(self._owned[partition_in(prefix)] == _ANSWERS for prefix in message.prefixes):
@@ -361,7 +365,8 @@ class Replica:
 
     def _other_epoch(self, sender: str, message: Message, reply: Reply) -> None:
         """Handle a message with another epoch's tag (MSG-1): refuse an older one, and fetch the newer epoch before
-        answering a newer one."""
+        answering a newer one. A newer one is refused with STALE, too, if WAITING_MOST messages wait or this peer has
+        not joined yet."""
         if message.tag < self.epochs.tag or self.epochs.current is None or self._waiting >= WAITING_MOST:
             return reply((STALE, self.epochs.tag))
         self._waiting += 1
@@ -369,7 +374,7 @@ class Replica:
         return None
 
     async def _learn_then(self, sender: str, message: Message, reply: Reply) -> None:
-        """Fetch the sender's newer epoch, then answer its message."""
+        """Fetch the sender's newer epoch, then handle its message. Answer STALE if the two epochs still differ."""
         try:
             await self.epochs.catch_up(message.tag, sender)
         except (AtollError, ValueError):
@@ -390,14 +395,17 @@ class Replica:
         return not acceptor.idle or acceptor.floors.any or bool(self._rows.scan("rows", b"", b"\xff" * 8, 1))
 
     def _epoch_installed(self, epoch: Epoch) -> None:
-        """Called when a new epoch is durable: use it, and report it."""
+        """Called when a new epoch is durable: use it, report this peer's start to new voters (ID-6), and call
+        `Listeners.epoch`."""
         self._use(epoch)
         if self.identity.confirmed and len(epoch.members) > 1:  # the only member of a ring confirms itself
             self.env.spawn(self.identity.report_start(list(epoch.voters())), "boot report")
         self._on_epoch(epoch)
 
     def _use(self, epoch: Epoch) -> None:
-        """Compute the owners of all partitions from an epoch, and drop what was computed from the previous one."""
+        """Compute the owners of all partitions from an epoch, and drop what was computed from the previous one. Also
+        update `identity` and `progress`. On a peer that has just joined, record the epoch's generation as merged
+        (MSG-4)."""
         if self._new_here:  # a peer that joins has nothing to merge
             self._new_here, self._merged = False, epoch.generation
             if epoch.generation:
@@ -426,8 +434,8 @@ class Replica:
         return epoch is not None and epoch.generation > self._merged
 
     async def recovered(self, generation: int) -> None:
-        """Answer for rows from now on, because everything is merged. Raises Full or Unavailable if that cannot be made
-        durable."""
+        """Store durably that this peer has merged the rows of `generation` (MSG-4), and answer for rows from then on.
+        Raises Full or Unavailable if the commit fails."""
         write = meta.write(_MERGED, generation.to_bytes(8, "big"))
         await durable(self.env, partial(self._rows.commit, [write]))
         self._merged = generation

@@ -47,7 +47,8 @@ class Preference:
 
     def order(self, owners: Iterable[str]) -> list[str]:
         """The owners in the order in which to ask them: this peer, members that are alive and prompt, degraded ones,
-        then those that were late or are believed dead."""
+        then those that were late or are believed dead. If this peer is degraded, it is the first of the degraded ones.
+        A call may begin the trial of a late member (`Lateness.avoided`)."""
         first: list[str] = []
         degraded: list[str] = []
         last: list[str] = []
@@ -93,7 +94,8 @@ class Lateness:
         self._late: dict[str, _Late] = {}
 
     def late(self, member: str) -> None:
-        """Note that a request waited for this member without getting an answer."""
+        """Avoid this member, because a request waited for it without an answer. Does nothing if it is being avoided and
+        is not on trial."""
         now = self._env.now()
         known = self._late.get(member)
         if known is None:
@@ -166,7 +168,7 @@ class Watchdog:
         self._timer: Cancellable | None = heard.env.call_later(SILENT_S, self._look)
 
     def _look(self) -> None:
-        """Give up if too few owners have been heard lately; else set the timer for the next look."""
+        """Give up if too few owners have been heard lately; else set the timer for the next check."""
         silent = [self._heard.silent_s(owner, self._since_s) for owner in self._pending()]
         left = sorted(SILENT_S - silent_s for silent_s in silent if silent_s < SILENT_S - 0.001)
         needed = self._needed()

@@ -61,7 +61,7 @@ class Throttle:
         self._free_at_s = 0.0
 
     async def spend(self, size: int) -> None:
-        """Wait until `size` bytes may be moved."""
+        """Charge `size` bytes to the limit that all workers share, and wait until they may be moved."""
         now = self._env.now()
         self._free_at_s = max(self._free_at_s, now) + size / self.bytes_per_s
         if self._free_at_s - now > WAIT_S:
@@ -76,7 +76,8 @@ class Throttle:
         return ""
 
     async def give_way(self, took_s: float) -> None:
-        """Pause after a piece of work that took `took_s`, if clients keep the peer busy."""
+        """Pause after a piece of work that took `took_s`, if clients keep the peer busy. The pause is as long as the
+        work took (SHARE), at most REST_MOST_S."""
         if took_s > 0.0 and self.busy():
             await self._env.sleep(min(REST_MOST_S, took_s * (1.0 / SHARE - 1.0)))
 
@@ -87,8 +88,9 @@ class Throttle:
     async def each(
         self, items: Iterable[T], act: Callable[[T], Awaitable[None]], most: int, *, rests: bool = True
     ) -> None:
-        """Call `act` for every item, for up to `most` items at once. With `rests`, pause after each item (`give_way`).
-        After an AtollError no further item is begun, and the error is raised once the running ones have ended."""
+        """Call `act` for every item, for up to `most` items at once, or half as many while the peer is busy. With
+        `rests`, pause after each item (`give_way`). After an AtollError no further item is begun, and the error is
+        raised once the running ones have ended."""
         waiting = deque(items)
         failed: list[AtollError] = []
 

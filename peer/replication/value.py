@@ -122,7 +122,8 @@ def without_tombstones(rows: list[tuple[bytes, bytes]]) -> list[tuple[bytes, byt
 
 
 def decode_row(key: bytes, row: bytes | None) -> Accepted:
-    """The accepted state in a stored row; NOTHING without a row. Raises Corrupt if its checksum disagrees."""
+    """The accepted state in a stored row; NOTHING without a row. Raises Corrupt if it is too short, its checksum
+    disagrees or its version is unknown."""
     if row is None:
         return NOTHING
     if len(row) < ROW_HEADER_BYTES:

@@ -79,7 +79,7 @@ class Status:
         return self.queue / self.rate if moves else None
 
     def to_map(self) -> dict[str, Any]:
-        """The fields and `left_s`, by name."""
+        """A dict of all fields and `left_s`."""
         return {name: getattr(self, name) for name in _TOLD}  # `asdict` copies each value, every second
 
 
@@ -141,14 +141,15 @@ class Worker(ABC):
 
     def rest_s(self) -> float:
         """How long to pause after a step that found nothing to do: until something is due, but between `every_s` and
-        `rest_most_s`."""
+        `rest_most_s`. `every_s` if the worker does not know when."""
         due_s = self.due_s()
         if due_s is None:
             return self.every_s
         return min(max(due_s - self.env.now(), self.every_s), self.rest_most_s)
 
     def wake(self) -> None:
-        """End the pause, because there is something to do."""
+        """End the pause, because there is something to do. If the worker is not resting, its next `rest` returns at
+        once."""
         self._woken = True
         if self._wake is not None and not self._wake.done():
             self._wake.set_result(None)
@@ -172,7 +173,8 @@ class Worker(ABC):
         return self._rate / (1.0 - math.exp((self._busy_since_s - self._rated_s - 0.001) / RATE_OVER_S))
 
     def _decay(self) -> None:
-        """Reduce the rate by the time that has passed."""
+        """Let the rate decay exponentially for the time since the last call; set it to 0 after RESTED_S without
+        work."""
         now = self.env.now()
         if now - self._did_s > RESTED_S:
             self._rate = 0.0
@@ -180,13 +182,15 @@ class Worker(ABC):
         self._rated_s = now
 
     async def keep_position(self, rows: RowStore, key: bytes, position: Any) -> None:
-        """Store the position of a pass. If that fails, a restarted peer repeats a part of the pass."""
+        """Store the position of a pass. If the commit fails, no error is raised: a restarted peer repeats a part of the
+        pass."""
         write = meta.write(key, bytes(msgpack.packb(position)))
         with suppress(AtollError):
             await durable(self.env, partial(rows.commit, [write]))
 
     async def rest(self, for_s: float) -> None:
-        """Wait until `wake` is called, at most `for_s` seconds."""
+        """Wait until `wake` is called, at most `for_s` seconds. Returns at once if `wake` was called since the last
+        rest."""
         if not self._woken:
             self._wake = self.env.future()
             timer = self.env.call_later(for_s, self.wake)
@@ -219,7 +223,8 @@ class PassWorker(Worker):
         return self._next_s
 
     async def _do(self, job: Job) -> None:
-        """Do one job that a pass has found. If it fails, the next pass does it, and that pass begins earlier."""
+        """Do one job that a pass has found. Conflict and NotFound are ignored. Other AtollErrors go to `_failed`, and
+        the job is left to the next pass."""
         try:
             await job()
         except (Conflict, NotFound):
@@ -228,11 +233,12 @@ class PassWorker(Worker):
             self._failed(error)
 
     def _failed(self, error: AtollError) -> None:
+        """Show the error in `last_error`, and have the next pass begin at most PASS_AGAIN_S after this one ends."""
         self._failures += 1
         self.last_error = str(error)
 
     def _end_pass(self) -> None:
-        """Set the time of the next pass."""
+        """Count the pass, and set the time of the next one. Clear `last_error` if nothing failed in this pass."""
         self.detail["passes"] += 1
         pause_s = min(self._pass_every_s, PASS_AGAIN_S) if self._failures else self._pass_every_s
         self._next_s = self.env.now() + pause_s
@@ -256,7 +262,7 @@ class Workers:
         self._rates: dict[str, float] = msgpack.unpackb(rates) if rates else {}
 
     def add(self, worker: Worker) -> None:
-        """Run this worker from now on."""
+        """Run this worker from now on. A pause or limit that is stored for its name applies (WORK-3)."""
         self._all[worker.name] = worker
         worker.per_second = self._rates.get(worker.name, worker.per_second) or None
         self._states[worker.name] = "idle"
@@ -281,19 +287,20 @@ class Workers:
         )  # fmt: skip
 
     async def pause(self, names: list[str]) -> None:
-        """Pause these workers, durably (WORK-3). Raises Full; then nothing changed."""
+        """Pause these workers, durably (WORK-3). A step in progress is completed. Raises Full or Unavailable; then
+        nothing changed."""
         await self._keep_paused(self._paused | set(names))
 
     async def resume(self, names: list[str]) -> None:
-        """End the pause of these workers. Raises Full; then nothing changed."""
+        """End the pause of these workers. Raises Full or Unavailable; then nothing changed."""
         await self._keep_paused(self._paused - set(names))
         for name in names:
             if name in self._all:
                 self._all[name].wake()
 
     async def limit(self, names: list[str], per_second: float) -> None:
-        """Limit these workers to `per_second` items a second, durably (WORK-3); 0 removes the limit. Raises Full; then
-        nothing changed."""
+        """Limit these workers to `per_second` items a second, durably (WORK-3); 0 removes the limit. Raises Full or
+        Unavailable; then nothing changed."""
         rates = self._rates | dict.fromkeys(names, per_second)
         await self._keep(_RATES, rates)
         self._rates = rates
@@ -313,6 +320,7 @@ class Workers:
             worker.wake()
 
     async def _keep_paused(self, paused: set[str]) -> None:
+        """Make these the paused workers, once that is durable. Raises as `_keep`."""
         await self._keep(_PAUSED, sorted(paused))
         self._paused = paused
 

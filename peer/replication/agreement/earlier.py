@@ -27,7 +27,8 @@ class Earlier:
         ]
 
     def owners(self, partition: int) -> list[str]:
-        """All former owners of a partition, the latest first."""
+        """The owners of a partition in the kept tables, the latest first. Some may still be owners, or have left the
+        ring."""
         found: dict[str, None] = {}
         for _, table in self.tables:
             found.update(dict.fromkeys(table.owners(partition)))

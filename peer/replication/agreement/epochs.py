@@ -59,7 +59,8 @@ def tag_of(epoch: Epoch) -> int:
 def store(
     rows: RowStore, epoch: Epoch, more: Sequence[Write], done: Callable[[AtollError | None], None]
 ) -> None:
-    """Store this epoch as the current one of a database, in one commit with the writes `more` (EPOCH-6)."""
+    """Store this epoch as the current one of a database, in one commit with the writes `more` (EPOCH-6). The commit
+    also adds it to the history of epochs, and raises the database's format to what its level needs."""
     tag = tag_of(epoch)
     names = [member.name for member in epoch.members]
     summary = msgpack.packb((epoch.generation, epoch.number, epoch.kind, names, epoch.replicas))
@@ -150,8 +151,9 @@ class Epochs:
     # --- acceptor
 
     def on_prepare(self, message: messages.EpochPrepare, reply: Reply) -> None:
-        """Promise the ballot, and answer with the accepted epoch and whether this peer holds rows. If the message asks
-        for a fence and this peer holds no rows, fence it, too (EPOCH-1)."""
+        """Promise the ballot durably, and answer with the accepted epoch and whether this peer holds rows. If the
+        message asks for a fence and this peer holds no rows, fence it, too (EPOCH-1). CONFLICT if a ballot as high was
+        promised."""
         ballot = message.ballot
         if ballot <= self._promised:
             return reply((CONFLICT, self._promised))
@@ -175,7 +177,8 @@ class Epochs:
         return None
 
     def on_release(self, message: messages.EpochRelease, reply: Reply) -> None:
-        """Release the fence: the proposer of this ballot has given up, and knows that nothing was decided (EPOCH-2)."""
+        """Release the fence: the proposer of this ballot has given up, and knows that nothing was decided (EPOCH-2).
+        CONFLICT if this is not the ballot promised last; then the fence stays."""
         if message.ballot != self._promised:
             return reply((CONFLICT, self._promised))
         self._fenced = False
@@ -183,7 +186,8 @@ class Epochs:
         return None
 
     def _persist(self, durable: Callable[[], None], reply: Reply) -> None:
-        """Store this peer's vote, then call `durable`. If that fails, answer with the status of the error."""
+        """Store this peer's vote, raise `level` to that of the accepted epoch (EPOCH-6), then call `durable`. If that
+        fails, answer with the status of the error."""
         state = (self.tag, self._promised, self._accepted, self._value, self._fenced)
         level = Epoch.decode(self._value).format_level if self._value else 0
 
@@ -198,7 +202,7 @@ class Epochs:
         self._rows.commit([write], done, levels.needs(level).database)
 
     def _raise_level(self, level: int) -> None:
-        """Note that the database is ready for this level (EPOCH-7)."""
+        """Raise `level` to this one and call `raised` (EPOCH-7), unless it is as high already."""
         if level > self.level:
             self.level = level
             self._raised()
@@ -250,19 +254,21 @@ class Epochs:
         return store(self._rows, epoch, writes, done)
 
     async def install(self, epoch: Epoch) -> None:
-        """Install an epoch and wait until it is durable. Raises Full, ReadOnly, Unavailable or Refused; nothing changed
-        then."""
+        """Install an epoch and wait until it is durable. Does nothing if the current one is as new or newer. Raises
+        Full, ReadOnly, Unavailable or Refused; nothing changed then."""
         await durable(self._env, partial(self.begin_install, epoch))
 
     def history(self) -> list[dict[str, Any]]:
-        """The last HISTORY_KEPT epochs that this peer has used, oldest first. They are kept over restarts."""
+        """Summaries of the last HISTORY_KEPT epochs that this peer has used, oldest first. They are kept over
+        restarts."""
         rows = meta.scan(self._rows, _HISTORY, HISTORY_KEPT + 1)
         fields = ("generation", "number", "kind", "members", "replicas")
         return [dict(zip(fields, msgpack.unpackb(value), strict=True)) for value in rows]
 
     async def catch_up(self, tag: int, first: str = "") -> None:
-        """Fetch and install the epoch `tag` or a newer one. Ask `first`, then each other member once. It is no
-        error if none is found.
+        """Fetch and install the epoch `tag` or a newer one. Ask `first`, then each other member once. It is no error if
+        none is found. If another call is fetching already, only wait for that one, whatever its tag. Does nothing
+        before this peer has joined.
 
         If this peer's disk cannot store the epoch, no error is raised. The caller may have sent accepts, and such an
         error would mean that nothing changed (REG-3).

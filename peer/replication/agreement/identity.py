@@ -107,8 +107,8 @@ class Identity:
         await durable(self._env, partial(self._rows.commit, [write]))
 
     async def confirm(self, ring: Callable[[], Epoch]) -> None:
-        """Wait until a majority of the voters of the present ring have recorded this boot (ID-2). Raises Amnesia
-        (ID-1).
+        """Wait until a majority of the voters of the present ring have recorded this boot (ID-2), then set `confirmed`.
+        Raises Amnesia (ID-1).
 
         Retries until it succeeds: a peer that cannot reach a majority does not vote.
         """
@@ -151,8 +151,8 @@ class Identity:
                     raise await self._record_amnesia(boot, sequence)
 
     async def _record_amnesia(self, boot: int, sequence: int) -> Amnesia:
-        """Store durably that this peer's data is an old copy, and return the error to raise. `boot` and `sequence` are
-        what the cluster has seen of it."""
+        """Stop this peer from voting, try to store durably that its data is an old copy, and return the error to raise.
+        `boot` and `sequence` are what the cluster has seen of it."""
         self.amnesiac = True
         self.confirmed = False  # it may have been confirmed before this was known
         with suppress(AtollError):  # this peer stops in any case
@@ -172,8 +172,8 @@ class Identity:
         return (BOOTS, 0, [mine, *self._known()], self._before, self._lineage)
 
     def on_boots(self, message: messages.Boots, reply: Reply) -> None:
-        """Record the sender's table durably, and answer with what this peer knew before. If the sender is an old copy,
-        its table is ignored (ID-4)."""
+        """Record the sender's table, and answer with what this peer knew before. The answer waits until new starts are
+        durable; higher commit sequences are stored later. If the sender is an old copy, its table is ignored (ID-4)."""
         table, sender_before, lineage = message.table, message.before, message.lineage
         before = self._known()
         if self.confirmed:  # ID-5
@@ -197,7 +197,8 @@ class Identity:
         return None
 
     def _note(self, member: str, boot: int, sequence: int, nonce: int) -> None:
-        """Record a start of a member, or raise the commit sequence seen in it (ID-4)."""
+        """Record a start of a member, or raise the commit sequence seen in it (ID-4). Only memory changes, within the
+        limits MEMBERS_KEPT and STARTS_KEPT."""
         starts = self._seen.get(member)
         if starts is None:
             if len(self._seen) >= MEMBERS_KEPT:
@@ -213,8 +214,8 @@ class Identity:
             del starts[min(starts)]
 
     def _forget_continued(self, member: str, before: int, lineage: Sequence[Start]) -> None:
-        """Forget the starts that the member's present one continues. The present one is evidence against the same old
-        copies."""
+        """Forget the member's earlier starts that its present data includes (`_continues`, which explains the
+        arguments). Its present start is evidence against the same old copies."""
         starts = self._seen.get(member, {})
         for start in [start for start in starts if start != lineage[-1]]:
             if lineage[-1] in starts and _continues(start, starts[start], before, lineage):
@@ -250,8 +251,9 @@ class Identity:
         self._rows.commit([meta.write(_SEEN, bytes(msgpack.packb(table)))], committed)
 
     async def report(self, voters: Callable[[], list[str]]) -> None:
-        """While this peer may vote, report its commit sequence to the voters that do not know the latest one. So they
-        also notice if the data is later replaced by an older copy of the same boot."""
+        """Run until this peer proves to be an old copy: about every REPORT_EVERY_S, report its commit sequence to the
+        voters that do not know the latest one. So they also notice if the data is later replaced by an older copy of
+        the same boot. Every PERSIST_EVERY_S, store what this peer has seen of others."""
         while not self.amnesiac:
             await self._env.sleep(REPORT_EVERY_S * (0.8 + 0.4 * self._env.rng.random()))
             await self.report_to(
@@ -274,7 +276,8 @@ class Identity:
             self._on_amnesia(error)
 
     async def _exchange(self, members: list[str], patience_s: float) -> Poll:
-        """Send what this peer knows, and judge the answers. Raises Amnesia."""
+        """Send these members a BOOTS message, wait up to `patience_s` for all answers, and record them (`_judge`).
+        Return the finished poll. Raises Amnesia."""
         sequence = self._rows.sequence
         one = Poll(self._env, self._send, self._message(), members, patience_s)
         await one.run()

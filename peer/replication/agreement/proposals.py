@@ -101,7 +101,8 @@ class Proposals:
         if another change wins. If sets of owners differ and the ring holds rows, the joint epoch that leads to the
         wanted one is decided and returned; `transition` completes the change. Raises what `transform` raises,
         Unavailable, or UnknownOutcome if this peer could not store what was decided. After Unavailable the change may
-        still be decided, by another proposer, if a voter has accepted it.
+        have been decided just as `budget_s` ran out. It may also still be decided, by another proposer, if a voter has
+        accepted it.
         """
         until_s = self._env.now() + budget_s
         highest = NONE
@@ -123,7 +124,8 @@ class Proposals:
 
     async def _attempt(self, base: Epoch, wanted: Epoch, ballot: bytes, plan: _Plan) -> bytes:
         """Make one attempt by `plan`, and correct the plan for the next. Return NONE if an epoch was decided, else a
-        ballot that the next attempt must exceed."""
+        ballot that the next attempt must exceed. Raises as `_try`, except that _NoFence and _FenceFirst only change the
+        plan, or become Unavailable if the change needs a member that is out of reach."""
         plain = needs_no_fence(base, wanted)
         if not plain and plan.joint:
             wanted, plain = joint_of(base, wanted), True
@@ -147,8 +149,9 @@ class Proposals:
 
     async def _try(self, base: Epoch, wanted: Epoch, ballot: bytes, plan: _Plan, *, fence: bool) -> bytes:
         """Run Paxos once for the epoch after `base`. If a voter has accepted an epoch that may be decided, propose that
-        one, else `wanted`. Return NONE if an epoch was decided and installed, else the conflicting ballot. Raises
-        _NoFence, _FenceFirst, Unavailable, or UnknownOutcome (`_announce`)."""
+        one, else `wanted`. Return NONE if an epoch was decided and installed, else the conflicting ballot, or `ballot`
+        if there is none. With `fence`, all members must promise and are fenced (EPOCH-1). Raises _NoFence, _FenceFirst,
+        Unavailable, or UnknownOutcome (`_announce`)."""
         tag = tag_of(base)
         voters = set(base.voters())
         majority = len(voters) // 2 + 1
@@ -214,8 +217,8 @@ class Proposals:
             )
 
     async def hand_on(self) -> None:
-        """Wait until a majority of the present epoch's voters have stored it. A removed peer calls this before it
-        stops: it may have been the proposer, and the only peer that has the epoch."""
+        """Send the present epoch to its voters, again and again without a deadline, until a majority has stored it. A
+        removed peer calls this before it stops: it may have been the proposer, and the only peer that has the epoch."""
         epoch = self._epochs.current
         assert epoch is not None
         voters = [voter for voter in epoch.voters() if voter != self._me]
@@ -226,7 +229,8 @@ class Proposals:
 
     async def lift_fence(self) -> None:
         """Release members that a proposer has left fenced. For this, the same ring is decided again, as the next epoch
-        begins without fences.
+        begins without fences. If that fails, no error is raised. While another call is at work, this one only waits a
+        moment.
 
         Does nothing but wait a moment in a joint epoch. No member is fenced then; one that refuses rows waits for the
         commit of a newer epoch (EPOCH-3). To decide the same ring again would make it final before the new owners have
@@ -249,9 +253,9 @@ class Proposals:
 
 
 def all_stay(base: Epoch, wanted: Epoch) -> bool:
-    """Whether all members stay. In a ring without data such a change is refused while a member cannot be reached,
-    instead of being made in two steps. This happens when a cluster is founded: some peers are not up yet while the
-    first ones join."""
+    """Whether every member of `base` is in `wanted`. In a ring without data such a change is refused while a member
+    cannot be reached, instead of being made in two steps. This happens when a cluster is founded: some peers are not up
+    yet while the first ones join."""
     return {member.id for member in base.members} <= {member.id for member in wanted.members}
 
 

@@ -116,8 +116,9 @@ class Chunks:
     async def get(self, name: bytes) -> tuple[Buffer, int]:
         """Return a buffer with the verified chunk, and the chunk's length. The caller must return the buffer with `give`.
 
-        The owners are asked one after the other, this peer first, then the fallbacks. If one is late, the next is asked
-        as well (a hedge). Raises Corrupt if all members say that they do not hold the chunk, else Unavailable.
+        The owners are asked one after the other, this peer first, then former owners and fallbacks. If one is late, the
+        next is asked as well (a hedge). Raises Corrupt if all members say that they do not hold the chunk, else
+        Unavailable. After a success, owners that proved to lack a good copy are told to fetch one (read repair).
         """
         self.counts["gets"] += 1
         get = Get(self._shared, name, self._places(name), self._pool, HEDGE_READ_S)
@@ -188,6 +189,7 @@ class Chunks:
         reply((OK,))
 
     def _drop_delivered(self, reference: bytes) -> None:
-        """Delete a chunk that was kept here for an owner which now has it, unless this peer has become an owner itself."""
+        """Delete a reference that was kept here for an owner which now has it, and the chunk if it has no other
+        reference. Does nothing if this peer has become an owner itself."""
         if self._me not in self.owners_of(reference[2:NAME_END]):
             self.store.drop_delivered(reference)

@@ -80,7 +80,8 @@ class Get:
         raise Unavailable(f"no owner could serve a chunk of this object ({why}); try again")
 
     async def _next(self) -> None:
-        """Ask the next member, and set the timer for a hedge."""
+        """Wait for a buffer, ask the next member, and set the timer for a hedge. If no buffer comes within TAKE_S, that
+        member counts as failed. Does nothing if no member is left or the get has ended."""
         if not self._places or self._future.done():
             return
         self._left += 1
@@ -140,7 +141,8 @@ class Get:
         self._running.append(shared.bulk.call(member, header, None, buffer, READ_S, received))
 
     def _got(self, member: str, buffer: Buffer, result: int | AtollError) -> None:
-        """Handle a member's result: the length of the chunk in `buffer`, or an error."""
+        """Handle a member's result: the length of the chunk in `buffer`, or an error. The first success ends the get
+        with this buffer. In all other cases the buffer is returned to the pool."""
         self._pending.discard(member)
         if isinstance(result, int):
             self._shared.heard.note(member)
@@ -169,7 +171,8 @@ class Get:
             self._future.set_result(None)
 
     def _ask_others(self) -> None:
-        """If all members that should have the chunk say that they do not, ask all other members, too (CHUNK-4)."""
+        """If none of the members asked so far has a good copy, put all other members into `_places`, to be asked next
+        (CHUNK-4)."""
         self._asked_all = True
         if all(has_none(error) for _, error in self.failures):
             asked = {member for member, _ in self.failures}
@@ -177,7 +180,7 @@ class Get:
             self._places = ring.prefer([one.id for one in ring.epoch.everybody if one.id not in asked])
 
     def _hedge(self, late: str) -> None:
-        """Ask the next member, because this one is late."""
+        """Report the member `late` as late, and ask the next one as well. Does nothing if none is left."""
         self._timer = None
         if not self._future.done() and self._places:
             self._shared.counts["hedges"] += 1

@@ -108,7 +108,8 @@ class Put:
     # --- to the owners
 
     def _begin(self) -> None:
-        """Ask each owner. If one is out of reach, ask a fallback in its place."""
+        """Ask each owner. If one is out of reach, ask a fallback in its place. This peer's own copy is held back if its
+        disk is slow (`_can_be_spared`)."""
         shared, ring = self._shared, self._ring
         self._silent = {o for o in self._owners if o != shared.me and shared.stragglers.avoided(o)}
         ask_first = self._buffer is None or shared.me not in self._owners or self._is_here()
@@ -160,7 +161,7 @@ class Put:
         return () if slot == member else (slot,)
 
     def _send_bytes(self, member: str) -> None:
-        """Store the bytes on a member, by the cheapest way. It fails if this put has no bytes."""
+        """Store the bytes on a member, by the cheapest way. If this put has no bytes, the member counts as failed."""
         buffer = self._buffer
         if buffer is None:
             self._answered(member, NotFound("it does not hold the chunk"))
@@ -203,8 +204,9 @@ class Put:
     # --- their answers
 
     def _answered(self, member: str, error: AtollError | None) -> None:
-        """Note that a member holds the chunk durably (`error` None), or did not take it. If it did not, have another
-        one fill its slot, keep a hint, or end the put."""
+        """Note that a member holds the chunk durably (`error` None), or did not take it; then a fallback is asked for
+        its slot, if possible. End the put once a majority of the slots is filled, or can no longer be. With a majority,
+        keep hints for the slots that stay empty."""
         slot = self._pending.pop(member)
         if error is None:
             self._shared.heard.note(member)
@@ -247,8 +249,8 @@ class Put:
     # --- fallbacks
 
     def _ask_fallback(self, slot: str) -> bool:
-        """Ask the next fallback to keep this owner's copy. Return False if there is none, or the bytes are no longer
-        available."""
+        """Ask the next fallback to keep this owner's copy. Return False if there is none, the put's transfers were
+        cancelled, or the bytes are no longer available."""
         able = self._fallbacks
         if self._released:  # the buffer is gone; the copy for messages may be left
             able = [member for member in self._fallbacks if self._copy and member != self._shared.me]
@@ -263,7 +265,8 @@ class Put:
         return True
 
     def _replace_late(self) -> None:
-        """Called after FALLBACK_S: ask a fallback for each owner that has not answered."""
+        """Called after FALLBACK_S: unless the put has ended, ask a fallback for each empty slot that waits for an
+        answer."""
         if not self._future.done():
             for slot in sorted(set(self._pending.values()) - self._filled):
                 self._ask_fallback(slot)
@@ -310,8 +313,8 @@ class Put:
                 self._release(self._buffer)
 
     def _cut_stragglers(self) -> None:
-        """Cancel the transfers that still run some time after the majority was reached. Owners that were silent all the
-        time count as stragglers for later puts."""
+        """Cancel the transfers that still run some time after the put has ended, so that the buffer is released.
+        Members that have not answered and made no progress for STRAGGLE_S / 2 count as stragglers for later puts."""
         self._cut = True
         for member in sorted(self._pending):
             if self._shared.heard.silent_s(member, self._began_s) >= STRAGGLE_S / 2:

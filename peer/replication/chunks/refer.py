@@ -52,7 +52,7 @@ class Refer:
 
     def _answered(self, owner: str, names: Sequence[bytes], reply: Any) -> None:
         """Note an owner's answer, which has for each of `names` whether the reference was added. Any other reply means
-        none was."""
+        none was. Set the result of `run` once it is known, and from then on keep hints for what owners lack."""
         added = isinstance(reply, tuple | list) and reply[0] == OK and len(reply[1]) == len(names)
         for name, here in zip(names, reply[1] if added else [False] * len(names), strict=True):
             if here:

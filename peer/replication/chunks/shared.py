@@ -79,7 +79,7 @@ def silent_ones(members: Iterable[str]) -> list[tuple[str, AtollError]]:
 
 
 def summary_of(failures: Sequence[tuple[str, AtollError]]) -> str:
-    """Which members failed, and why, for an error message."""
+    """Which members failed, and why, for an error message; the first five only."""
     return "; ".join(f"{member}: {error}" for member, error in failures[:5])
 
 

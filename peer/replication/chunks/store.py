@@ -64,7 +64,8 @@ Append = Callable[[Buffer, int, bytes, Callable[[Extent | AtollError], None]], N
 
 
 class Disk(Protocol):
-    """One peer's chunk files, as the event loop uses them. Nothing blocks, and every `done` runs on the loop."""
+    """One peer's chunk files, as the event loop uses them. Nothing blocks, and every `done` runs on the loop.
+    `peer.storage.chunkfiles` describes `named`, `abandon` and `unnamed`."""
 
     def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None: ...
     def append(
@@ -261,7 +262,7 @@ class ChunkStore:
         self, key: bytes, back: bytes, writes: list[Write], new: bool, done: Ended, instead_of: str, size: int
     ) -> None:  # fmt: skip
         """As `_add` for one reference. If the chunk is kept for another owner, the hint for that owner is in the same
-        commit. `new`: whether the reference did not exist before."""
+        commit. `new`: whether the reference did not exist before. `size`: the chunk's length in bytes, for the hint."""
         if not instead_of:
             return self._add({key: new}, back, writes, done)
         hint, hinted = self.hints.write_of(instead_of, key, size, back)
@@ -310,7 +311,9 @@ class ChunkStore:
     # --- messages from other coordinators
 
     def on_store(self, message: messages.StoreChunk, reply: Reply) -> None:
-        """Store a small chunk, and answer OK once bytes and reference are durable. Larger chunks come by bulk transfer."""
+        """Store a small chunk, and answer OK once bytes and reference are durable. BUSY if too many writes are queued,
+        FAILED if the bytes exceed SMALL_BYTES or do not match the name, else as `answer_to`. Larger chunks come by bulk
+        transfer."""
         if self._rows.congested:
             return reply((BUSY,))
         if len(message.data) > SMALL_BYTES or blake3(message.data).digest() != message.name:
@@ -330,7 +333,8 @@ class ChunkStore:
         return self._put_small(buffer, message, reply)
 
     def _put_small(self, buffer: Buffer, message: messages.StoreChunk, reply: Reply) -> None:
-        """Store the chunk of a message through this buffer, and answer the message."""
+        """Store the chunk of a message through this buffer, and answer the message. The buffer is returned to the
+        pool."""
         tag, name, attempt, back, data, instead_of = message
         buffer.payload(len(data))[:] = data
         self.put(
@@ -339,7 +343,8 @@ class ChunkStore:
         )  # fmt: skip
 
     def on_add_ref(self, message: messages.AddRef, reply: Reply) -> None:
-        """Add a reference, and answer OK once it is durable, or MISSING if this peer does not hold the bytes."""
+        """Add a reference, and answer OK once it is durable, or MISSING if this peer does not hold the bytes. BUSY if
+        too many writes are queued; other errors as `answer_to`."""
         if self._rows.congested:
             return reply((BUSY,))
 
@@ -350,7 +355,7 @@ class ChunkStore:
 
     def on_add_refs(self, message: messages.AddRefs, reply: Reply) -> None:
         """Add references to the chunks that this peer holds. When they are durable, answer with a list that says for
-        each chunk whether it is held."""
+        each chunk whether it is held. BUSY if too many writes are queued; other errors as `answer_to`."""
         if self._rows.congested:
             return reply((BUSY,))
 
@@ -362,8 +367,8 @@ class ChunkStore:
     # --- reading
 
     def find(self, name: bytes) -> Extent | None:
-        """The extent that a chunk's durable row names; None if this peer does not hold the chunk, or its bytes are lost
-        or quarantined. Raises Corrupt if the rows cannot be read."""
+        """The extent that a chunk's durable row names; None if this peer does not hold the chunk, its row fails its
+        checksum, or its bytes are lost or quarantined. Raises Corrupt if the rows cannot be read."""
         state, extent = self._row(name)
         return extent if state == LIVE else None
 
@@ -387,7 +392,7 @@ class ChunkStore:
         return self._disk.read(extent, name, buffer, read)
 
     def settled(self, name: bytes, then: Callable[[], None]) -> None:
-        """Call `then` once no commit of this chunk's row is under way; at once if there is none now."""
+        """Call `then` when the commit of this chunk's row that is under way has ended; at once if there is none."""
         if name in self._committing:
             self._committing[name].append(then)
         else:
@@ -409,8 +414,8 @@ class ChunkStore:
     # --- references
 
     def references(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bool]]:
-        """Up to `limit` reference rows with start <= key < end, each as (key, whether it counts). A row does not count
-        if its commit has not been reported yet, if it is damaged, or if this peer lacks the chunk's bytes."""
+        """Up to `limit` reference rows with start <= key < end, each as (key, whether it counts as a copy). A row does
+        not count if its commit has not been reported yet, if it is damaged, or if this peer lacks the chunk's bytes."""
         live: dict[bytes, bool] = {}
         found = []
         for key, row in self._rows.scan("refs", start, end, limit):
@@ -472,7 +477,7 @@ class ChunkStore:
         self, chunk: bytes, done: Callable[[int | None], None], references: Sequence[bytes] | None = None
     ) -> None:
         """Delete a chunk and release its extent (CHUNK-7). `done` gets the number of bytes that were released, or None
-        if the chunk stays.
+        if nothing was deleted: the chunk has no row, it has to stay, or the commit failed.
 
         Without `references`, the chunk stays if there is any reference to it. `references` is for a peer that no longer
         owns the chunk: the attempts whose references all present owners are known to hold. They are deleted with the
@@ -510,7 +515,7 @@ class ChunkStore:
     def _remove(
         self, chunk: bytes, state: int, extent: Extent | None, writes: list[Any], done: Callable[[int | None], None]
     ) -> None:  # fmt: skip
-        """Commit the deletion of a chunk's row with `writes`, then release the extent. `done` as in `remove`."""
+        """Commit `writes`, which must delete the chunk's row, then release the extent. `done` as in `remove`."""
         name = chunk[2:]
         if not self._unchecked:
             self._committing[name] = []
@@ -533,8 +538,9 @@ class ChunkStore:
     # --- damage, and what a start finds
 
     def quarantine(self, name: bytes, extent: Extent, done: Callable[[], None] = lambda: None) -> None:
-        """Mark a chunk's row because a read found the bytes in `extent` damaged. Does nothing if the row names another
-        extent by now (CHUNK-3). `done` is called in either case, when this has ended."""
+        """Mark a chunk as quarantined, because a read found the bytes in `extent` damaged. Does nothing if its row is
+        being committed, is not LIVE, or names another extent by now (CHUNK-3). `done` is called at the end in every
+        case, also if the commit fails."""
         if name in self._committing or self.find(name) != extent:
             return done()
         self.counts["quarantined"] += 1
@@ -554,7 +560,8 @@ class ChunkStore:
 
     def adopt(self, name: bytes, extent: Extent, done: Callable[[bool | AtollError], None]) -> None:
         """Add a row for a verified record that was found in a segment. `done` gets True when the row is durable, False
-        if the chunk has a row already, or an error. A row that says that the bytes are lost is replaced."""
+        if the chunk has a row already or a commit of its row is under way, or an error. A row that is damaged or says
+        that the bytes are lost is replaced."""
         state = self._row(name)[0]
         if name in self._committing or state not in (0, LOST):
             return done(False)

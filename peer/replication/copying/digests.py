@@ -127,7 +127,8 @@ class Digests:
             self.rows -= known.rows
 
     def build(self, partition: int) -> Iterator[None]:
-        """Build a digest in slices of SLICE_ROWS rows. The caller lets other tasks run between two slices.
+        """Build a digest in slices of SLICE_ROWS rows. This generator yields after each slice, and ends early if the
+        digest is dropped. The caller lets other tasks run between two slices.
 
         Several callers may build the same digest at the same time; each then builds the next slice. Does nothing if the
         digest is ready.

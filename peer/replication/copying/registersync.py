@@ -72,8 +72,8 @@ class RegisterDataset:
         return version > held and not (held == NONE and version <= self._acceptor.floors.floor(key))
 
     def fetch(self, keys: Sequence[bytes]) -> list[Any]:
-        """Return (key, ballot, value, inline bytes | None) for each key, or for the first ones if there is much to
-        send. The ballot is None if the row is damaged."""
+        """Return (key, ballot, value, inline bytes | None) for the keys in their order, and stop once FETCH_BYTES_MOST
+        is reached. The ballot is None if the row is damaged, and NONE (b"") if there is no row."""
         found: list[tuple[bytes, bytes | None, bytes, bytes | None]] = []
         size = 0
         for key in keys:
@@ -88,7 +88,8 @@ class RegisterDataset:
         return found
 
     async def apply(self, found: Sequence[Any], pulled: Pulled) -> list[bytes]:
-        """Store fetched rows. Return the keys of those that were refused or damaged; they have to be settled.
+        """Store those of the fetched rows that this peer lacks, and add to `pulled`. Return the keys of those that were
+        refused, are damaged, or may not be copied as they are (`plain`); they have to be settled.
 
         Raises Full, ReadOnly or Unavailable if this peer's disk cannot store some of them. To settle these would fail,
         too.
@@ -162,8 +163,9 @@ class RegisterDataset:
         return changed
 
     async def settle(self, key: bytes, pulled: Pulled) -> None:
-        """Have the value accepted anew by a majority, and wait until this owner has accepted it, too. Raises
-        Unavailable. Does nothing while `void_promises` is set."""
+        """Have the value accepted anew by a majority, and wait until this owner has accepted it, too. Raises what
+        `settle_row` raises, or Unavailable if this owner's accept does not follow within SETTLE_S. Does nothing while
+        `void_promises` is set."""
         if self.void_promises:
             return
         before = self._acceptor.ballot_of(key)

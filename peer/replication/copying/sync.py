@@ -172,20 +172,22 @@ class Copies:
         self, number: int, partition: int, leaves: Sequence[int], after: bytes
     ) -> tuple[list[tuple[bytes, bytes | None]], bytes | None]:
         """Return a page of this peer's rows in these leaves, with their versions, and the key at which the next page
-        begins (None after the last page). The page begins at the key `after`."""
+        begins (None after the last page). The page begins at the key `after`. `number` is the dataset. A page may be
+        empty although more follow."""
         dataset, wanted = self._datasets[number], set(leaves)
         rows, following = scan_ranges(dataset.listed, dataset.ranges(partition), after, LIST_MOST)
         return [row for row in rows if leaf_of(row[0]) in wanted], following
 
     def on_fetch(self, message: messages.CopyFetch, reply: Reply) -> None:
-        """(COPY_FETCH, tag, dataset, [key]) -> OK, [[key, ...]]: the rows of the first of these keys, at least one."""
+        """(COPY_FETCH, tag, dataset, [key]) -> OK, [[key, ...]]: the rows in the order of the keys. A long answer is
+        cut off, but not before its first row."""
         reply((OK, self._asked(message.dataset).fetch(message.keys[:FETCH_KEYS_MOST])))
 
     # --- this peer pulls
 
     async def pull(self, number: int, member: str, partitions: Sequence[int]) -> Pulled:
-        """Fetch everything in these partitions that `member` holds and this peer lacks. Raises Unavailable, or what
-        `Dataset.apply` raises. Rows copied by then stay."""
+        """Fetch everything of the dataset `number` in these partitions that `member` holds and this peer lacks. Raises
+        Unavailable, or what `Dataset.apply` and `Dataset.settle` raise. Rows copied by then stay."""
         dataset = self._datasets[number]
         pulled = Pulled(len(partitions))
         tag = self._ring.tag
@@ -215,7 +217,8 @@ class Copies:
     async def _pull_partition(
         self, number: int, member: str, tag: int, partition: int, pulled: Pulled
     ) -> None:
-        """Compare one partition with `member`, and fetch what this peer lacks. Adds to `pulled`. Raises as `pull`."""
+        """Compare one partition with `member`, and fetch what this peer lacks. If the digests differ but nothing is
+        lacking, drop this peer's digest, so that it is built anew. Adds to `pulled`. Raises as `pull`."""
         dataset = self._datasets[number]
         theirs = await self.leaves(number, member, tag, partition)
         await self._ready(dataset, partition)
@@ -239,7 +242,8 @@ class Copies:
             dataset.digests.drop(partition)
 
     async def fetch(self, number: int, member: str, tag: int, keys: list[bytes], pulled: Pulled) -> None:
-        """Fetch these rows from `member` and store them. Raises as `pull`. Rows copied by then stay."""
+        """Fetch these rows from `member` and store them. Settle those that cannot be stored as they are (COPY-2,
+        COPY-3). Adds to `pulled`. Raises as `pull`. Rows copied by then stay."""
         dataset = self._datasets[number]
         while keys:
             found = await self.rows(number, member, tag, keys)
@@ -249,9 +253,9 @@ class Copies:
             keys = keys[len(found) :]
 
     async def rows(self, number: int, member: str, tag: int, keys: Sequence[bytes]) -> list[Any]:
-        """Request the rows of these keys from `member`. The result has the format of `Dataset.fetch`. It may hold only
-        the rows of the first keys, but at least one. Raises Unavailable, also if the ring has changed since the epoch
-        `tag` (COPY-4)."""
+        """Request the rows of these keys from `member`. The result has the format of `Dataset.fetch`. It may be cut
+        off, but has at least one row: ask again for the remaining keys. Raises Unavailable, also if the ring has
+        changed since the epoch `tag` (COPY-4)."""
         _, found = await self._ask(member, (COPY_FETCH, tag, number, list(keys[:FETCH_KEYS_MOST])))
         if not found:
             raise Unavailable(f"{member} sent none of the rows it listed; trying again")

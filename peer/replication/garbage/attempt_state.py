@@ -149,7 +149,8 @@ class AttemptStates:
 
     async def are_dead(self, pairs: Sequence[Pair]) -> list[bool | None]:
         """For each pair, whether the attempt is dead (STATE-2). True is final. False: a head names it, or may still
-        come to name it. None: this cannot be decided at the moment."""
+        come to name it. None: this cannot be decided at the moment. This writes: the heads of attempts that are over
+        get an identity change. Sets `silent`."""
         over = await self._over({attempt for _, attempt in pairs})
         verdicts: dict[Pair, bool | None] = dict.fromkeys(pairs)
         asked: list[Pair] = []
@@ -173,8 +174,9 @@ class AttemptStates:
         return list(await asyncio.gather(*tasks))
 
     async def _over(self, attempts: set[bytes]) -> dict[bytes, bool]:
-        """Ask the coordinators whether their attempts are over (ATTEMPT-1, ATTEMPT-2). Attempts of coordinators that do
-        not answer are left out."""
+        """Ask the coordinators whether their attempts are over (ATTEMPT-1, ATTEMPT-2). Those of coordinators outside
+        the ring are over. An attempt is left out if it is malformed, or its coordinator does not know it or does not
+        answer. Sets `silent`."""
         if self._never_ask:
             return dict.fromkeys(attempts, True)
         members = {member.id for member in self._cluster.epoch.members}
@@ -202,7 +204,8 @@ class AttemptStates:
         return over
 
     async def _decide(self, pair: Pair) -> bool | None:
-        """Whether an attempt that is over is dead, by the identity change of STATE-2. None if that cannot be decided now."""
+        """Whether an attempt that is over is dead, by the identity change of STATE-2. None if that cannot be decided
+        now. A dead attempt is remembered (`learn`)."""
         back, attempt = pair
         first = self._first_row(back)
         try:
@@ -224,7 +227,8 @@ class AttemptStates:
         return True
 
     async def _read(self, pair: Pair) -> bool | None:
-        """Whether the head names the attempt now, by a quorum read. None if it cannot be read now."""
+        """Whether the head or one of the rows `Naming.elsewhere` names the attempt now, by quorum reads. False if the
+        shard has no gate. None if a row cannot be read now."""
         back, attempt = pair
         try:
             gate = await self._gate(back)
@@ -251,7 +255,8 @@ class AttemptStates:
 
     async def _gate(self, back: bytes) -> int | None:
         """The gate generation that the head's owners accept, also while the bucket is being deleted. None if there is
-        no gate, and so no head: all its owners were lost, and an operator decided to go on without them."""
+        no gate, and so no head: all its owners were lost, and an operator decided to go on without them. NO_GATE for a
+        row of a table without gates. Raises as `Registers.read`."""
         if back[0] < OBJECT:
             return NO_GATE
         gate = await self._registers.read(gate_key_of(back))
@@ -261,8 +266,8 @@ class AttemptStates:
 async def ask_for_each(
     env: Env, send: Send, member: str, message: tuple[Any, ...], deadline_s: float
 ) -> Any | None:
-    """Send a member a message with a list of items, and return the list in its answer, which has one answer for each item.
-    None if it does not answer."""
+    """Send a member a message whose third element is a list of items, and return the list in its answer, which has one
+    answer for each item. None if the member fails, refuses, or sends a list of another length."""
     try:
         answers = (await ask(env, send, member, message, deadline_s))[1]
     except Unavailable:

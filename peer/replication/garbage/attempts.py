@@ -71,7 +71,8 @@ class Attempts:
             self._open.discard(number)
 
     def state(self, attempt: bytes) -> int:
-        """OPEN or OVER; UNKNOWN for attempts of other members and of later starts (ATTEMPT-1)."""
+        """OPEN or OVER; UNKNOWN for attempts of other members and of later starts (ATTEMPT-1), and for those that are
+        malformed or not issued yet."""
         if len(attempt) != ATTEMPT_BYTES:
             return UNKNOWN
         member, boot, number = _ATTEMPT.unpack(attempt)

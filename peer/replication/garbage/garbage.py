@@ -136,9 +136,10 @@ class Garbage(Worker):
     # --- what may be garbage
 
     def replaced(self, attempt: bytes, names: bytes, kind: int) -> None:
-        """Delete the references of an attempt whose head this peer has replaced as coordinator (STATE-1). `names` are
-        the names of its chunks, 32 bytes each, and `kind` is 0. Or they are the names of manifests, and `kind` is that
-        of the head: then the references to the listed chunks are deleted, too."""
+        """Note that an attempt is dead, because this peer has replaced its head as coordinator (STATE-1), and queue its
+        references to be deleted. `names` are the names of its chunks, 32 bytes each, and `kind` is 0. Or they are the
+        names of manifests, and `kind` is that of the head: then the references to the listed chunks are deleted,
+        too."""
         self._states.learn(attempt)
         self._drop_all(attempt, names, kind)
 
@@ -161,7 +162,7 @@ class Garbage(Worker):
 
     def check_reference(self, key: bytes, back: bytes) -> None:
         """Check soon whether a reference is garbage, because no head seems to name its attempt. `key` is its row key,
-        `back` its back pointer."""
+        `back` its back pointer. If DOUBTED_MOST are queued, it is left to the walk."""
         if len(self._doubted) < DOUBTED_MOST:
             self._doubted.setdefault(key, (back, 0.0))
             self.wake()
@@ -177,7 +178,8 @@ class Garbage(Worker):
             self.wake()
 
     def on_drop(self, message: messages.Drop, reply: Reply) -> None:
-        """(DROP, tag, [key of a reference]) -> OK, once these references, whose attempts are dead, are deleted here."""
+        """(DROP, tag, [key of a reference]) -> OK, once these references, whose attempts are dead, are deleted here.
+        The attempts are remembered as dead, and the chunks are queued to be checked as orphans."""
         keys = message.references[:KEYS_A_MESSAGE]
         for key in keys:
             self._states.learn(key[NAME_END:])
@@ -204,6 +206,8 @@ class Garbage(Worker):
         self.wake()
 
     def oldest_s(self) -> float | None:
+        """Seconds for which the oldest dead attempt has waited for the deletion of its references; None if none
+        waits."""
         return self.env.now() - self._replaced[0].since_s if self._replaced else None
 
     def due_s(self) -> float:
@@ -213,7 +217,7 @@ class Garbage(Worker):
 
     async def step(self) -> bool:
         """Check some references and chunks, delete what is garbage, and continue the walk. Return whether there was
-        anything to do."""
+        anything to do besides the walk."""
         worked = await self._check_failed()
         worked = await self._drop_replaced() or worked
         worked = await self._check_doubted() or worked
@@ -247,7 +251,8 @@ class Garbage(Worker):
         return bool(keys)
 
     async def _listed(self, manifest: bytes, kind: int) -> bytes:
-        """The chunk names in a manifest; none if it cannot be read now. The walk finds those references later."""
+        """Load the manifest with this chunk name, and return the names in it, concatenated. `kind` is that of its head.
+        If it cannot be read now, set `last_error` and return b"". The walk finds those references later."""
         try:
             return self._states.names_in(kind, await self._chunks.load(manifest))
         except AtollError as error:
@@ -255,8 +260,8 @@ class Garbage(Worker):
             return b""
 
     async def _check_failed(self) -> bool:
-        """Check the attempts of some failed puts, and delete the references of dead ones. Return whether there was
-        anything to check."""
+        """Check the attempts of some failed puts, and queue the references of dead ones to be deleted. Undecided ones
+        are checked again after RETRY_S. Return whether there was anything to check."""
         now = self.env.now()
         some = [one for one in self._failed if one.not_before_s <= now][:CHECKED_A_STEP]
         if not some:
@@ -283,8 +288,8 @@ class Garbage(Worker):
         return answers
 
     async def _check_doubted(self) -> bool:
-        """Check some references that no head seemed to name, and delete those of dead attempts. Return whether there
-        were any to check."""
+        """Check some references that no head seemed to name, and delete those of dead attempts. Undecided ones are
+        checked again after RETRY_S. Return whether there were any to check."""
         now = self.env.now()
         some: list[tuple[bytes, bytes]] = []
         for key, (back, not_before_s) in self._doubted.items():
@@ -307,7 +312,8 @@ class Garbage(Worker):
 
     async def _drop(self, keys: Sequence[bytes]) -> None:
         """Delete these references on this peer and on all owners of their chunks. Owners that gossip believes dead are
-        skipped."""
+        skipped. A failure sets `last_error`, and is neither raised nor retried: the walk of that owner finds the
+        references."""
         epoch, by_member = self._cluster.epoch, dict[str, list[bytes]]()
         for key in keys:
             owners = {owner for owners in live_sets(epoch, key) for owner in owners}
@@ -332,8 +338,8 @@ class Garbage(Worker):
     # --- the walk
 
     async def _walk(self) -> bool:
-        """Check the next page of rows, if it is time: first of all references, then of all chunks. Always returns
-        False, because the next page has its own time."""
+        """Check the next page of rows, if it is due, and store the position. A pass reads all references, then all
+        chunks. Always returns False, because the next page has its own time."""
         now = self.env.now()
         if now < self._page_at_s:
             return False

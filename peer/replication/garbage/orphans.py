@@ -62,7 +62,8 @@ class Orphans:
 
     def add(self, chunk: bytes, after_s: float) -> None:
         """Check this chunk (its key) in `after_s` seconds. If it is queued already, that time begins anew. With 0, for
-        chunks whose bytes are lost or damaged, it is checked at once, even if it was queued for later."""
+        chunks whose bytes are lost or damaged, it is checked at once, even if it was queued for later. If ORPHANS_MOST
+        are queued, a new chunk is left to the walk."""
         due_s = self._env.now() + after_s
         queued_s = self._queued.get(chunk)
         if queued_s is None:
@@ -76,15 +77,17 @@ class Orphans:
         self._queued[chunk] = due_s
 
     def due_s(self) -> float:
-        """When `step` must be called next, in seconds of the monotonic clock. It may find nothing to do then."""
+        """When `step` must be called next, in seconds of the monotonic clock. It may find nothing to do then. Infinite
+        if nothing is queued."""
         return self._due[0][0] if self._due else math.inf
 
     def owns(self, chunk: bytes) -> bool:
-        """Whether this peer is an owner of the chunk, given its key."""
+        """Whether this peer is an owner of the chunk, given its key. In a joint epoch old owners count, too."""
         return any(self._cluster.me in owners for owners in live_sets(self._cluster.epoch, chunk))
 
     async def step(self) -> tuple[int, int]:
-        """Check some chunks whose time has come. Returns (chunks checked, bytes deleted)."""
+        """Check some chunks whose time has come, and delete the orphans among them. Returns (chunks checked, bytes
+        deleted)."""
         chunks: list[bytes] = []
         now = self._env.now()
         while self._due and self._due[0][0] <= now and len(chunks) < CHUNKS_A_STEP:
@@ -108,8 +111,8 @@ class Orphans:
         return len(chunks), size
 
     async def _remove(self, chunk: bytes, references: Sequence[bytes] | None = None) -> int:
-        """Delete a chunk, with these references to it. Returns the number of bytes deleted; 0 if the chunk has to stay
-        after all."""
+        """Delete a chunk, with the references of these attempts (`ChunkStore.remove`). Returns the number of bytes
+        deleted; 0 if the chunk has to stay after all."""
         removed = self._env.future()
         self._store.remove(chunk, removed.set_result, references)
         size = await removed
@@ -123,7 +126,8 @@ class Orphans:
     async def _unnamed(self, chunks: Sequence[bytes]) -> list[bytes]:
         """Ask the other owners of these chunks, which this peer owns as well, for references. Return the chunks without
         any. A majority of every set of owners must have answered; other chunks are checked again later. References that
-        this peer lacks are copied from the other owners, unless their attempts are known to be dead."""
+        this peer lacks are copied from the other owners. Those whose attempts are known to be dead do not count, and
+        are deleted on all owners."""
         sets = {chunk: live_sets(self._cluster.epoch, chunk) for chunk in chunks}
         heard: dict[bytes, set[str]] = {chunk: {self._cluster.me} for chunk in chunks}
         named: set[bytes] = set()
@@ -149,7 +153,8 @@ class Orphans:
         return free
 
     async def _take_over(self, chunk: bytes, attempt: bytes, back: bytes | None) -> None:
-        """Add a reference that another owner has and this peer lacks, and have it checked."""
+        """Add a reference that another owner has and this peer lacks, and have it checked. Does nothing if that owner's
+        row is damaged (`back` None). A failure to store it is ignored."""
         if back is not None:
             with suppress(AtollError):  # anti-entropy then fetches the reference
                 await durable(self._env, partial(self._store.refer, chunk[2:], attempt, back))
@@ -180,7 +185,8 @@ class Orphans:
         return done
 
     def _by_member(self, sets: dict[bytes, tuple[tuple[str, ...], ...]]) -> dict[str, list[bytes]]:
-        """By member: the chunks about which to ask it. `sets` has the owners of each chunk."""
+        """Member -> the chunks that it owns, for all owners but this peer. `sets` has the sets of owners of each
+        chunk."""
         asked: dict[str, list[bytes]] = {}
         for chunk, owners in sets.items():
             for member in sorted({member for one in owners for member in one} - {self._cluster.me}):

@@ -101,7 +101,8 @@ class Purge(Worker):
         return len(self._pass)
 
     def start(self) -> None:
-        """Begin a pass now. It purges the tombstones from before the present wait began."""
+        """Have a full pass begin now, or after the present pass. It purges the tombstones from before the last full
+        pass began, or before this peer started, even if they are younger than `age_s`."""
         self._next.since_s = self.env.now() - self._next.age_s
         self.wake()
 
@@ -140,7 +141,8 @@ class Purge(Worker):
         return bool(self._pass)
 
     def _begin(self, epoch: Epoch) -> None:
-        """Begin the pass that is due, over the partitions that this peer owns first."""
+        """Begin the pass that is due, full or for crowded partitions only, and the wait for the next of its kind. It
+        covers the partitions whose first owner is this peer."""
         self._early = self.env.now() < self._next.ends_s
         wait = self._next_early if self._early else self._next
         self._floor = wait.ballot
@@ -160,8 +162,9 @@ class Purge(Worker):
         self._pass.extend(mine)
 
     async def _is_crowded(self, partition: int) -> bool:
-        """Whether a partition has more than CROWDED tombstones. This counts them in the rows. The acceptor only
-        knows how many were written since the start, including those that were replaced."""
+        """Whether a partition has more than CROWDED tombstones. This counts them in the rows, and corrects
+        `Acceptor.tombstones`. The acceptor only knows how many were written since the start, including those that were
+        replaced."""
         count = 0
         for found in self._tombstones(partition):
             count += len(found)
@@ -173,8 +176,8 @@ class Purge(Worker):
 
     async def _floor_for(self, partition: int) -> bytes:
         """The floor to propose for a partition in this pass; NONE if there is nothing to purge yet. If a clock ran
-        ahead, tombstones have ballots in the future; they are purged one pass later.
-        """
+        ahead, tombstones have ballots in the future; the newest is noted in `_ahead`, so that the next full pass purges
+        them."""
         floor = self._floor if self._early else max(self._floor, self._ahead.pop(partition, NONE))
         newest, count, old = NONE, 0, False
         for found in self._tombstones(partition):
@@ -190,7 +193,8 @@ class Purge(Worker):
 
     async def _agree(self, owners: Sequence[str], partitions: list[int], floor: bytes) -> int:
         """Have all owners agree on a floor for these partitions (FLOOR-1, FLOOR-2) and purge them (FLOOR-3). Returns in
-        how many partitions they agreed."""
+        how many partitions they agreed. Where rows differ or an owner has a higher floor, the highest existing floor is
+        sent to all instead (PURGE-1)."""
         tag = self._cluster.tag
         promised = await self._ask(owners, (PURGE_PROMISE, tag, partitions, floor))
         if promised is None:
@@ -212,15 +216,16 @@ class Purge(Worker):
         return len(agreed)
 
     async def _tell(self, owners: Sequence[str], floors: list[tuple[int, bytes]]) -> None:
-        """Have all owners adopt these floors, each (partition, floor). If one does not answer, they are sent again in
-        the next pass."""
+        """Have all owners adopt these floors, each (partition, floor), and delete their tombstones up to them. If one
+        does not answer, they are sent again in the next pass."""
         if await self._ask(owners, (PURGE, self._cluster.tag, floors), REMOVE_S) is not None:
             self._reported.update((partition, (floor, tuple(owners))) for partition, floor in floors)
 
     async def _ask(
         self, owners: Sequence[str], message: tuple[Any, ...], within_s: float = ASK_S
     ) -> list[Any] | None:
-        """Ask all owners, and return the list in each answer; None if one does not answer."""
+        """Ask all owners, and return the list in each answer. If one fails or refuses, set `last_error` and return
+        None."""
         one = Poll(self.env, self._cluster.send, message, owners, within_s)
         if await one.run() or (self._most_will_do and 2 * len(one.oks) > len(owners)):
             return [reply[1] if len(reply) > 1 else [] for _, reply in one.oks]
@@ -261,7 +266,8 @@ class Purge(Worker):
         answer_later(self.env, partial(self._purge, message), reply, "purge")
 
     async def _purge(self, message: messages.Purge, reply: Reply) -> None:
-        """Purge the partitions of a PURGE message, and answer it."""
+        """Purge the partitions of a PURGE message, and answer it: OK, FAILED if the ring changes, or the status of a
+        failed commit. What was purged until then stays purged."""
         answer: tuple[Any, ...] = (FAILED, "ServiceUnavailable", "the ring changed during the purge")
         try:
             for partition, floor in message.floors[:PARTITIONS_A_STEP]:
@@ -276,7 +282,7 @@ class Purge(Worker):
 
     async def _purge_one(self, partition: int, floor: bytes, tag: int) -> bool:
         """Adopt the floor and delete the tombstones up to it. Return False if the ring has changed, because this peer
-        may no longer own the partition."""
+        may no longer own the partition. Raises the error of a failed commit."""
         keys: list[tuple[bytes, bytes]] = []
         adopted = False
         for found in self._tombstones(partition):
@@ -295,7 +301,7 @@ class Purge(Worker):
 
     async def _remove(self, partition: int, floor: bytes, keys: list[tuple[bytes, bytes]]) -> None:
         """Delete these tombstones, each (row key, ballot), and adopt the floor, in one commit. Raises the error if that
-        fails."""
+        fails. `on_purged` is called in either case."""
         done = self.env.future()
         removed = self._acceptor.purge(partition, floor, keys, done.set_result)
         error = await done

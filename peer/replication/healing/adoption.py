@@ -73,7 +73,8 @@ class Adoption(Worker):
         return True
 
     async def _adopt_next(self, segment: int) -> None:
-        """Adopt the next records of a segment."""
+        """Adopt the next records of a segment. After the last one, report the segment as adopted and remove it from the
+        queue. After an AtollError, which is raised, the next call begins the segment anew."""
         if self._records is None:
             self._buffer = await self._pool.take(TAKE_S)
             self._records = self._disk.scan(segment, self._buffer)
@@ -96,7 +97,8 @@ class Adoption(Worker):
             self._segments.pop(0)
 
     async def _adopt(self, name: bytes, extent: Extent) -> None:
-        """Make a row for one chunk, and wait until it is durable. A chunk that has a row already is only counted."""
+        """Make a row for one chunk, and wait until it is durable. A chunk that has a row already is only counted.
+        Raises the error of a failed commit."""
         named = self.env.future()
 
         def committed(result: bool | AtollError) -> None:

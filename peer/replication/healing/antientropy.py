@@ -105,7 +105,8 @@ class AntiEntropy(Worker):
         self.wake()
 
     def _beat(self) -> None:
-        """Detect that this process was suspended. It has then missed writes, although it saw no member go away."""
+        """Check now, and every BEAT_S from now on, whether this process was suspended. If so, compare with all members
+        (`returned`): it has missed writes, although it saw no member go away."""
         now, epoch = self.env.now(), self._epoch()
         if now - self._beat_s > BEAT_S + STOOD_STILL_S and epoch is not None:
             for member in epoch.members:
@@ -137,7 +138,8 @@ class AntiEntropy(Worker):
 
     @property
     def compared_s(self) -> float | None:
-        """Seconds since the last comparison with all living members began; None before the first."""
+        """Seconds since the last complete comparison began, for the living member where that is longest ago. None if
+        there was none with some living member; about 0 if no other member is alive."""
         epoch = self._epoch()
         if epoch is None:
             return None
@@ -194,8 +196,8 @@ class AntiEntropy(Worker):
         return True
 
     async def _compare(self, task: _Task, epoch: Epoch) -> None:
-        """Do a task. Postpone it if it fails, or if no member could send chunks that this peer needs after a change of
-        the ring."""
+        """Fetch what this peer lacks in the task's partitions. An AtollError goes to `last_error`. Postpone the task if
+        it fails, or if no member could send chunks that this peer needs after a change of the ring."""
         try:
             pulled = await self._copies.pull(task.dataset, task.member, task.partitions)
         except AtollError as error:
@@ -225,7 +227,8 @@ class AntiEntropy(Worker):
         self._compared[member] = began_s
 
     def _plan_fetches(self, epoch: Epoch) -> None:
-        """Make tasks for the chunks that this peer needs after a change of the ring."""
+        """Replace all tasks by those for the chunks that this peer needs in a new epoch. Also end all back-offs, and
+        make a pass due."""
         before = self._seen
         self._seen = epoch
         self.try_again()  # calls fail while two peers are in different epochs
@@ -255,7 +258,7 @@ class AntiEntropy(Worker):
 
     def _chunk_tasks(self, wanted: dict[str, list[int]], like: _Task) -> list[_Task]:
         """Tasks to fetch the chunks of these partitions (member -> partitions). They alternate between the members,
-        which spreads the load."""
+        which spreads the load. `like` provides the other fields of each task."""
         tasks: list[tuple[int, _Task]] = []
         for member in sorted(wanted):
             some = wanted[member]
@@ -337,7 +340,8 @@ class AntiEntropy(Worker):
                     self._unsure.setdefault(member.id, self._began_s)
 
     def _tasks_with(self, member: str) -> list[_Task]:
-        """Tasks to compare everything that this peer shares with a member."""
+        """Tasks to compare everything that this peer shares with a member. Registers of partitions whose owners are
+        changing are left out."""
         epoch = self._epoch()
         if epoch is None:
             return []

@@ -66,8 +66,8 @@ class ChunkDataset:
         return [(partition.to_bytes(2, "big"), after[1:] if after[0] == 0 else b"\xff" * 80)]
 
     def listed(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
-        """All reference rows in the range. A row without good bytes here has the version _ABSENT, which no owner
-        fetches."""
+        """Up to `limit` reference rows in the range, each as (key, version). A row without good bytes here has the
+        version _ABSENT, which no owner fetches."""
         found = self._store.references(start, end, limit)
         return [(key, _PRESENT if counts else _ABSENT) for key, counts in found]
 
@@ -79,12 +79,13 @@ class ChunkDataset:
         return self._store.back_of(key) is None or self._store.find(key[2:NAME_END]) is None
 
     def fetch(self, keys: Sequence[bytes]) -> list[Any]:
-        """Return (key, back pointer) for each key; the back pointer is None if the row is gone."""
+        """Return (key, back pointer) for each key; the back pointer is None if the row is gone or damaged."""
         return [(key, self._store.back_of(key)) for key in keys]
 
     async def apply(self, found: Sequence[Any], pulled: Pulled) -> list[bytes]:
         """Store the references that a head names, and fetch their chunks where they are missing here. Chunks that no
-        member can send now are counted in `pulled.missing`. Raises Full, ReadOnly, or Unavailable if the head of a
+        member can send now are counted in `pulled.missing`. References that no head names go to `check_reference`.
+        Always returns [], as nothing has to be settled. Raises Full, ReadOnly, or Unavailable if the head of a
         reference cannot be read now."""
         there = [(key, back) for key, back in found if back is not None]
         wanted = await self._attempts.wanted([(back, key[NAME_END:]) for key, back in there])
@@ -100,7 +101,8 @@ class ChunkDataset:
         return []
 
     async def _try_reference(self, key: bytes, back: bytes, pulled: Pulled) -> None:
-        """As `fetch_reference`, but a chunk that no member can send now is counted as missing. Raises Full, ReadOnly."""
+        """As `fetch_reference`, but raises only Full and ReadOnly. After any other AtollError the chunk is counted as
+        missing."""
         pulled.bytes += len(key) + len(back)
         try:
             await self.fetch_reference(key, back, pulled)
@@ -115,7 +117,7 @@ class ChunkDataset:
         """How many chunks no member could send at the last request; at most MISSING_MOST.
 
         `within_s` is the age of the last comparison with all living members. Chunks that were found missing before it
-        are forgotten: they were fetched since, or are no longer needed.
+        are forgotten: they were fetched since, or are no longer needed. With None, all are kept.
         """
         if within_s is not None:
             since_s = self._env.now() - within_s

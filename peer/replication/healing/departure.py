@@ -44,15 +44,15 @@ class Departure:
             self._note(current)
 
     def ring_changed(self, epoch: Epoch) -> None:
-        """Handle a new epoch: if this peer is not in it, begin to leave."""
+        """Handle a new epoch: if it is final and this peer is not in it, begin to leave."""
         if epoch.kind == "final" and epoch.member(self._replica.me) is None:
             self._replica.env.spawn(self._leave(), "leave")
         else:
             self._note(epoch)
 
     def _note(self, epoch: Epoch) -> None:
-        """Remember what `_reason` needs later. If this peer is still joining, it does not count as staying, as the
-        change may be aborted."""
+        """Remember for `_reason` the epoch's generation and whether this peer is meant to stay, if the epoch includes
+        it. If this peer is still joining, it does not count as staying, as the change may be aborted."""
         me = epoch.member(self._replica.me)
         if any(member.id == self._replica.me for member in epoch.everybody):
             self._generation = epoch.generation
@@ -61,8 +61,8 @@ class Departure:
             self._stays = me.state != LEAVING and not joining
 
     async def _leave(self) -> None:
-        """Send the newest epoch to the other members, wait a moment, and report the removal, unless this peer is a
-        member again."""
+        """Send the newest epoch to its voters until a majority has it, wait LEAVE_S, and report the removal, unless
+        this peer is a member again."""
         await self._replica.proposals.hand_on()
         await self._replica.env.sleep(LEAVE_S)
         epoch = self._replica.epoch
@@ -70,7 +70,8 @@ class Departure:
             self._on_removed(self._reason(epoch))
 
     def _reason(self, epoch: Epoch) -> Removed:
-        """Why this peer is not in `epoch`: an override, an automatic removal, or a removal by an operator."""
+        """Why this peer is not in `epoch`: Overruled after an override, Removed if it was leaving or still joining,
+        else Evicted, also if an operator removed it."""
         if epoch.generation > self._generation:
             return Overruled("an operator's override made a new ring without this peer")
         if self._stays:

@@ -67,7 +67,7 @@ class Eviction(Worker):
 
     def outlook(self) -> dict[str, str]:
         """Dead member's id -> whether and when it will be removed, as the end of a sentence that begins with "NAME is
-        dead"."""
+        dead". If this worker's last check is more than PAUSE_S ago, each text says how to resume it."""
         if self._looked_s is None or self.env.now() - self._looked_s <= PAUSE_S:
             return {one.member: self._words(one) for one in self._prospects}
         epoch = self._replica.epochs.current
@@ -127,7 +127,8 @@ class Eviction(Worker):
         return self._removing is not None and not self._removing.done()
 
     def _sentence(self, epoch: Epoch, held_back: list[Prospect]) -> str:
-        """Why no member is removed, for `atoll repair status`; "" if nothing prevents it."""
+        """What prevents a removal, for `atoll repair status`: no majority is seen alive, or the obstacle for
+        `held_back[0]`. "" if there is neither."""
         if self._sightings.apart:
             return "this peer does not see a majority of the members alive"
         if not held_back:
@@ -143,8 +144,8 @@ class Eviction(Worker):
         return one if wait_s is not None and one.dead_s >= self._after_s + wait_s else None
 
     async def _remove(self, epoch: Epoch, member: str) -> None:
-        """Remove a member from the ring, unless it answers a call (REMOVE-1). If that fails, try again after
-        AGAIN_S."""
+        """Remove a member from the ring, unless it answers a call (REMOVE-1). If it answers or the change fails, set
+        `last_error`, and let `step` start no removal for AGAIN_S."""
         name = _name(epoch, member)
         if not self._unchecked and await self._answers(member):
             self._sightings.answered(member)

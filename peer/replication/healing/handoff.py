@@ -74,7 +74,8 @@ class Handoff(Worker):
             self.wake()
 
     def try_again(self) -> None:
-        """End all back-offs and ask all members now, because requests that failed may succeed."""
+        """End all back-offs and make all members due, because requests that failed may succeed. Does not wake the
+        worker."""
         self._failures.clear()
         self._due_s.clear()
 
@@ -90,12 +91,12 @@ class Handoff(Worker):
         return self._hints.total + sum(self._left.values())
 
     def oldest_s(self) -> float | None:
-        """The age of the oldest hint kept here, in seconds, but at most the time since the start; None if there are none."""
+        """As `Hints.oldest_s`, for the hints kept here."""
         return self._hints.oldest_s()
 
     @property
     def owing(self) -> dict[str, int]:
-        """Member -> hints kept here for it, including those not written yet."""
+        """Member -> the number of hints kept here for it (`Hints.owing`)."""
         return self._hints.owing()
 
     def due_s(self) -> float:
@@ -125,7 +126,8 @@ class Handoff(Worker):
         return True
 
     def _next(self, epoch: Epoch) -> str | None:
-        """The member to ask now, or None if none is due. This may be the peer itself."""
+        """The member to ask now, or None if none is due. This may be the peer itself. Also adds new members to the
+        schedule, and removes those that have left."""
         now = self.env.now()
         me = self._replica.me
         # There are hints here about this peer itself if its disk refused writes that a majority took.
@@ -144,7 +146,8 @@ class Handoff(Worker):
     # --- the owner fetches what it missed
 
     async def _pull(self, member: str) -> None:
-        """Process one page of the hints that `member` keeps for this peer. Raises Unavailable, Full."""
+        """Request one page of the hints that `member` keeps for this peer, fetch what they name, and have `member`
+        delete those that are done. After the last page, set when to ask it again. Raises Unavailable, Full."""
         me, tag = self._replica.me, self._replica.tag
         after = self._after.get(member, b"")
         _, found, left = await self._ask(member, (HINTS, tag, me, after, PAGE))
@@ -173,8 +176,8 @@ class Handoff(Worker):
             self._left[member] = max(0, left - len(done))
 
     async def _registers(self, items: Sequence[Item], tag: int, pulled: Pulled) -> list[Item]:
-        """Fetch the rows that this peer lacks, or holds at a lower ballot than the hint names. Return the hints that
-        are done."""
+        """Fetch the rows that this peer lacks, or holds at a lower ballot than the hint names. Settle those that are
+        still lacking then. Return the hints that are done: all whose rows this peer owns."""
         replica, dataset = self._replica, self._replica.register_dataset
         sources: dict[str, dict[bytes, bytes]] = {}
         for item, ballot in items:
@@ -216,7 +219,8 @@ class Handoff(Worker):
         await copies.fetch(REGISTERS, source, tag, changed, pulled)
 
     async def _references(self, keeper: str, items: Sequence[Item], pulled: Pulled) -> list[Item]:
-        """Fetch the references that this peer lacks, and their chunks. Return the hints that are done. Raises Full."""
+        """Fetch the references that this peer lacks, and their chunks. No further one is begun once `pulled` exceeds
+        STEP_BYTES. Return the hints that are done. Raises Full."""
         done: list[Item] = []
 
         async def fetch(one: Item) -> None:
@@ -228,7 +232,8 @@ class Handoff(Worker):
 
     async def _reference(self, keeper: str, item: bytes, value: bytes, pulled: Pulled) -> bool:
         """Fetch the reference and the chunk that one hint names, if a head names the attempt. Return whether the hint
-        is done. Raises Full."""
+        is done: this peer has both, the attempt is dead, or no peer holds the chunk. `keeper`, which has the hint, may
+        be asked for the bytes, too. Raises Full."""
         reference = item[1:]
         if self._replica.me not in self._chunks.owners_of(reference[2:34]):
             return False  # the keeper redirects it when it has this epoch
@@ -249,9 +254,10 @@ class Handoff(Worker):
     # --- the keeper redirects hints
 
     async def _redirect(self, epoch: Epoch) -> bool:
-        """Check one page of the hints kept here. All are checked when the epoch changes, and once more a little later.
-        If the target no longer owns the item, write hints for the present owners instead. If this peer is leaving, give
-        hints for dead targets to another keeper. Return whether another page follows."""
+        """Check one page of the hints kept here. All are checked when the epoch changes, and once more a little later;
+        again and again while this peer is leaving. If the target no longer owns the item, write hints for the present
+        owners instead. If this peer is leaving, give hints for dead targets to another keeper. Return whether another
+        page follows."""
         leaving = epoch.table.partitions_of(self._replica.me) == 0
         tag, again = self._replica.tag, self._pass_again_s and self.env.now() >= self._pass_again_s
         if self._passed_tag == tag and not leaving and not again and not self._passing:
@@ -278,7 +284,9 @@ class Handoff(Worker):
         return False
 
     async def _hand_over(self, target: str, item: bytes, value: bytes) -> None:
-        """Give a hint to another member, with the chunk's bytes if they are kept here. Raises Unavailable, Full."""
+        """Give a hint for `target` to another member. If the chunk's bytes are kept here and a fallback may be alive,
+        put the chunk again instead, which makes a new hint. The caller deletes the hint here. Raises Unavailable, Full,
+        or Corrupt if the chunk is lost."""
         if item[0] == CHUNK:
             reference, back = item[1:], value[4:]
             name, attempt = reference[2:34], reference[34:]

@@ -56,7 +56,7 @@ class Merging:
 
     async def differing(self, tag: int, sources: Sequence[str], partitions: Sequence[int]) -> list[int]:
         """The partitions in which this peer and the sources hold different rows. In the others nothing has to be merged
-        (MERGE-1)."""
+        (MERGE-1). Raises CopyFailed."""
         await self._copies.build(self._dataset, partitions)
         others = [source for source in sources if source != self._me]
         asked = [self._copies.roots(REGISTERS, source, tag, partitions) for source in others]
@@ -91,7 +91,8 @@ class Merging:
         """Merge the registers of one partition from `sources`, a majority of its old owners. This peer must be among
         them if it was an owner.
 
-        Raises Unavailable if that has to be tried again. Rows merged by then stay merged.
+        Raises Unavailable, or what `RegisterDataset.settle` raises, if that has to be tried again. Rows merged by then
+        stay merged.
         """
         pulled = Pulled(1)
         leaves = await self._leaves(tag, sources, partition)
@@ -113,8 +114,8 @@ class Merging:
         return pulled
 
     def _agreed(self, found: list[bytes | None], sources: int) -> bytes | None:
-        """The ballot under which all sources hold a row (MERGE-1). None if the sources differ, or if one cannot read
-        its row."""
+        """The ballot under which all sources hold a row (MERGE-1). `found` has the ballots that they listed, and
+        `sources` is their number. None if they differ, or if one lacks the row or cannot read it."""
         if self._unsettled:
             return max(version or b"" for version in found)
         first = found[0]
@@ -160,8 +161,8 @@ class Merging:
     async def _take(
         self, tag: int, partition: int, sources: Sequence[str], agreed: dict[bytes, bytes], pulled: Pulled
     ) -> list[bytes]:  # fmt: skip
-        """Fetch and store chosen rows. Return the keys whose rows have changed since they were listed (MERGE-2). Raises
-        Unavailable if the ring changes meanwhile."""
+        """Fetch and store chosen rows; `agreed` maps their keys to their ballots. Return the keys whose rows have
+        changed since they were listed (MERGE-2). Raises Unavailable if the ring changes meanwhile."""
         others = [source for source in sources if source != self._me]
         source = others[partition % len(others)]
         changed: list[bytes] = []
@@ -175,7 +176,8 @@ class Merging:
         return changed
 
     async def _settle(self, keys: list[bytes], pulled: Pulled) -> None:
-        """Settle registers. Gates come first, because the rows behind a gate cannot be settled without it."""
+        """Have the values of these registers accepted anew (MERGE-2). The first error is raised when its batch has
+        ended. Gates come first, because the rows behind a gate cannot be settled without it."""
         for first in (True, False):
             some = [key for key in keys if (key[0] < OBJECT) == first]
             for at in range(0, len(some), SETTLES_AT_ONCE):

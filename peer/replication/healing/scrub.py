@@ -119,12 +119,13 @@ class Scrub(Worker):
         return super().slowed_by()
 
     def start(self) -> None:
-        """Begin the next pass now."""
+        """Begin the next pass now. A pass in progress is continued, and the next one follows at once."""
         self._began_us = 0
         self.wake()
 
     async def step(self) -> bool:
-        """Repair known damage, then check the next page of rows, or the segments. Begin a pass if one is due."""
+        """Repair registers known to be damaged, then check the next page of rows, or the segments. Begin a pass if one
+        is due."""
         if self._bad_registers and self.env.now() >= self._settle_not_before_s:
             await self._repair_registers()
         if self.env.now() < self._not_before_s:
@@ -196,7 +197,7 @@ class Scrub(Worker):
 
     async def _is_sound(self, name: bytes, extent: Extent) -> bool:
         """Whether the chunk's bytes on the disk match its name. Also True if the chunk was moved or deleted since its
-        row was read."""
+        row was read. Waits for the throttle first. Other errors of the read are raised."""
         await self._replica.throttle.spend(extent.record_bytes)
         result = await self._with_buffer(partial(self._disk.verify, extent, name))
         if isinstance(result, Corrupt):
@@ -218,7 +219,8 @@ class Scrub(Worker):
         return await ended
 
     async def _rebuild(self, key: bytes) -> None:
-        """Fetch a chunk that has no good bytes here, if it has a reference. If that fails, anti-entropy tries again."""
+        """Fetch a chunk that has no good bytes here, if it has an intact reference; else report it to `unreferenced`.
+        If the fetch fails, no error is raised, and anti-entropy tries again."""
         references = [(a, back) for a, back in self._store.references_of(key, 1_000) if back is not None]
         if not references:
             self._unreferenced(key)
@@ -234,8 +236,8 @@ class Scrub(Worker):
     # --- registers
 
     async def _check_registers(self, page: Sequence[tuple[bytes, bytes]]) -> int:
-        """Check the rows and inline bytes of these registers, and repair damaged ones. Return how many bytes were
-        read."""
+        """Check the rows and inline bytes of these registers, note the damaged ones, and repair up to SETTLED_A_STEP.
+        Return how many bytes were read."""
         size = 0
         damaged: list[bytes] = []
         for key, row in page:
@@ -276,8 +278,9 @@ class Scrub(Worker):
         return True
 
     def _check_register(self, key: bytes, row: bytes | None) -> int:
-        """Check a register's row, and the inline bytes beside it. Return how many bytes were read for these. Raises
-        Corrupt, also if they are missing and the row has not changed."""
+        """Check a register's row, and the inline bytes beside it. Return the stored size of the inline bytes, 0 if
+        there are none. Raises Corrupt if a checksum fails, or if the inline bytes are missing and the row has not
+        changed."""
         side_id = decode_row(key, row).side_id
         side = self._rows.get("side", side_id) if side_id else None
         if side is not None:
@@ -297,7 +300,8 @@ class Scrub(Worker):
 
     @property
     def damaged_rows(self) -> int:
-        """How many rows are known to be damaged and not yet repaired."""
+        """How many rows are known to be damaged and not yet repaired. Reads up to LOOKED_AT_ONCE of the noted rows of
+        chunks and references again, and forgets those that are intact or gone."""
         for table, key in list(islice(self._bad_others, LOOKED_AT_ONCE)):
             row = self._rows.get(table, key)
             if row is None or _is_intact(decode_reference if table == "refs" else decode_chunk_row, key, row):
@@ -307,8 +311,9 @@ class Scrub(Worker):
     # --- references
 
     async def _repair_reference(self, key: bytes) -> None:
-        """Copy a damaged reference from another owner. If all owners answered and none has it, drop it. If neither is
-        possible now, the reference no longer counts as a copy, so that anti-entropy fetches it."""
+        """Copy a damaged reference from another owner. If all owners answered and none has it, or if its key names the
+        wrong partition, drop it. Otherwise it stays if this peer is the only owner. If an owner or the commit fails,
+        the reference no longer counts as a copy, so that anti-entropy fetches it."""
         chunk, attempt = key[:NAME_END], key[NAME_END:]
         epoch = self._replica.epoch
         if key[:2] != chunk_key(chunk[2:], epoch.partition_power)[:2]:
@@ -335,7 +340,7 @@ class Scrub(Worker):
         return None
 
     def _drop(self, key: bytes) -> None:
-        """Delete a reference."""
+        """Begin to delete a reference on this peer. Does not wait for the commit, and ignores its failure."""
         self._store.drop([key], lambda _: None)
 
     # --- segments

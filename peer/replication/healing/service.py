@@ -140,7 +140,8 @@ class Healing:
     # --- what happened
 
     def ring_changed(self, epoch: Epoch) -> None:
-        """Tell the workers that another epoch is in force."""
+        """Tell the workers that another epoch is in force. If it has removed this peer, begin to leave
+        (`Departure`)."""
         log.info(
             "epoch %d.%d (%s): %d members", epoch.generation, epoch.number, epoch.kind, len(epoch.members)
         )
@@ -149,8 +150,8 @@ class Healing:
         self.departure.ring_changed(epoch)
 
     def heard(self, member: str, state: str, boot: int) -> None:
-        """Handle news of a member from gossip. If the member is alive again or was restarted, compare with it first.
-        Other news, as of a flag or an epoch, do not concern what the member holds."""
+        """Handle news of a member from gossip. If the member is alive again or was restarted, ask it for hints and
+        compare with it first. Other news, such as a changed flag or epoch, says nothing about what the member holds."""
         if state != "alive":
             self._reached.pop(member, None)
         elif self._reached.get(member) != boot:
@@ -174,8 +175,8 @@ class Healing:
     # --- what is out of order
 
     def to_fetch(self, gone: Collection[str]) -> int:
-        """How many partitions' chunks this peer still has to fetch. A leaving member stays in the ring until this is 0
-        on all others.
+        """How much this peer still has to fetch from former owners, in comparisons (`AntiEntropy.to_fetch`). A leaving
+        member stays in the ring until this is 0 on all others.
 
         The members `gone` are not waited for, unless chunks or rows are missing or damaged here, as those members may
         have them. If this peer gives up all its own partitions, its hints are counted as well. It has to hand them over

@@ -83,7 +83,8 @@ class Transition(Worker):
     # --- Worker
 
     def queue(self) -> int:
-        """How many partitions this peer still has to merge."""
+        """How many partitions this peer still has to merge. 0 until the worker has planned for the present epoch;
+        `pending` does not depend on that."""
         return len(self._todo) if self._has_planned() else 0
 
     @property
@@ -105,7 +106,8 @@ class Transition(Worker):
         return self._has_planned() and not self._todo
 
     def oldest_s(self) -> float | None:
-        """How many seconds ago the present epoch began, if this peer still has partitions to merge; else None."""
+        """How many seconds ago this worker planned for the present epoch, if this peer still has partitions to merge;
+        else None."""
         return self.env.now() - self._since_s if self.queue() else None
 
     async def step(self) -> bool:
@@ -157,8 +159,9 @@ class Transition(Worker):
     # --- before the merge (PROGRESS-1)
 
     async def _clean(self) -> bool:
-        """Delete what this peer still holds of some partitions from an earlier time as owner. Return whether there was
-        anything to do."""
+        """Delete what this peer still holds of some partitions from an earlier time as owner: rows and purge floors.
+        Mark the emptied partitions CLEAN, so that this peer answers for them. Return whether there was anything to
+        do."""
         unclean = [partition for partition in self._todo if self._replica.unclean(partition)]
         if not unclean:
             return False
@@ -171,7 +174,7 @@ class Transition(Worker):
         return True
 
     async def _discard(self, partition: int) -> bool:
-        """Delete up to SLICE_ROWS registers of a partition. Return whether there were any."""
+        """Delete up to SLICE_ROWS registers of a partition, and drop its digest. Return whether there were any."""
         for start, end in ranges_of(partition):
             rows = self._rows.scan("rows", start, end, SLICE_ROWS)
             if rows:
@@ -197,7 +200,9 @@ class Transition(Worker):
     async def _advance(
         self, tag: int, partitions: list[int], state: int, besides: Sequence[Write] = ()
     ) -> None:
-        """Store the new state of these partitions in one commit with the writes `besides`, then use it (PROGRESS-2)."""
+        """Store the new state of these partitions in one commit with the writes `besides`, then use it (PROGRESS-2).
+        With CLEAN, this peer answers for them from then on. The state is not used if the epoch `tag` has ended. Raises
+        the error of a failed commit."""
         progress = self._replica.progress
         writes = [*besides, *progress.writes(tag, partitions, state)]
         await durable(self.env, partial(self._rows.commit, writes))
@@ -209,7 +214,8 @@ class Transition(Worker):
     # --- the merge
 
     async def _merge(self, epoch: Epoch) -> bool:
-        """Merge the next partitions. False if that failed: the worker then rests before it tries others."""
+        """Merge the next partitions. False if that failed: the worker then rests before it tries others. The error goes
+        to `last_error`, and a source that did not answer is asked last for SHUN_S."""
         assert epoch.previous is not None
         tag = self._tag
         first = self._sources(epoch, self._todo[0])
@@ -249,7 +255,7 @@ class Transition(Worker):
 
     async def _merged(self, tag: int, sources: tuple[str, ...], partitions: list[int]) -> None:
         """Complete partitions whose rows are merged: take over the purge floors, and store that the partitions are
-        merged."""
+        merged. Does nothing if the epoch `tag` has ended. Raises CopyFailed, or the error of a failed commit."""
         if not partitions or not self._is_current(tag):
             return
         floors = await self._merging.floors(tag, sources, partitions)
@@ -264,7 +270,8 @@ class Transition(Worker):
 
     def _sources(self, epoch: Epoch, partition: int) -> tuple[str, ...]:
         """The majority of the old owners from which to merge a partition. This peer comes first if it is one (MERGE-3),
-        then living ones, a different one first for each partition. Empty if too few are alive."""
+        then living ones, rotated by the partition's number, with those that failed lately last. Empty if too few are
+        alive."""
         assert epoch.previous is not None
         old = epoch.previous.owners(partition)
         need = len(old) // 2 + 1
@@ -309,7 +316,8 @@ class Transition(Worker):
             self.last_error = str(error)
 
     def _my_turn(self) -> bool:
-        """Whether this peer may propose now: the first living voter at once, each next one TURN_S later."""
+        """Whether this peer may propose now: the first living voter at once, each next one TURN_S later. The time
+        counts from the plan for this epoch. False if this peer is no voter."""
         me = self._replica.me
         if me not in self._voters:
             return False
@@ -317,7 +325,9 @@ class Transition(Worker):
         return self.env.now() - self._since_s >= TURN_S * living.index(me)
 
     async def _continue_change(self, epoch: Epoch) -> None:
-        """In a final epoch, remove a leaving member that is no longer needed, or propose the next step of a change."""
+        """In a final epoch, remove a leaving member that is no longer needed, or propose the next step of a change.
+        Acts only in this peer's turn, and when no member has anything left to fetch. A failed proposal sets
+        `last_error`."""
         leaving = [member.id for member in epoch.members if member.state == LEAVING]
         if not self._my_turn() or not (leaving or self._unbalanced):
             return
@@ -352,7 +362,8 @@ class Transition(Worker):
         return left or await self._ask_left(others, gone)
 
     async def _ask_left(self, members: list[str], gone: Collection[str]) -> int:
-        """Ask these members how many partitions they still have to merge or to fetch, and return the sum (`_left`)."""
+        """Ask these members how many partitions they still have to merge or to fetch, and return the sum (`_left`).
+        Sets `_unfinished` to those that have some left."""
         poll = Poll(self.env, self._replica.send, (MERGED, self._tag, list(gone)), members, ASK_S)
         await poll.run()
         answered = {member: int(reply[1]) + (member in gone) for member, reply in poll.oks}

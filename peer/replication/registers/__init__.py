@@ -1,7 +1,7 @@
 """Registers: each piece of metadata is a key whose value changes only by consensus among its owners (CASPaxos).
 
 coordinator     changes and reads a register through its owners; start here
-judges          what several rooms have a change decide: delete a value, or replace it if it is still the same
+judges          common decisions of a change: delete a value, or replace it if it is still the same
 acceptor        one owner: promises, accepts, answers reads
 promises        the acceptor's promises, in memory under one durable bound
 gates           the row that says whether a shard of a bucket takes requests

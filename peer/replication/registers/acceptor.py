@@ -124,7 +124,8 @@ class Acceptor:
 
     def prepare(self, message: messages.Prepare, reply: Reply) -> None:
         """Promise the ballot, and answer with the accepted state, whether the disk is full, and the purge floor. If a
-        ballot as high was promised before, answer CONFLICT with that one."""
+        ballot as high was promised before, answer CONFLICT with that one. Other answers: the gate's refusal, ABSTAIN
+        for a damaged row (ACC-4), and BUSY, READ_ONLY or IS_FULL if the disk prevents a promise (ACC-6, BOUND-1)."""
         key, ballot = message.key, message.ballot
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
@@ -158,7 +159,8 @@ class Acceptor:
 
     def accept(self, message: messages.Accept, reply: Reply) -> None:
         """Store (ballot, value) durably and answer OK, or CONFLICT with the higher ballot. A repeated accept is
-        answered like the first one. Refuses with the gate's refusal, or for lack of room."""
+        answered like the first one. Refuses with the gate's refusal, or for lack of room (ACC-5). Raises ProtocolError
+        if the value for a gate is malformed."""
         key, ballot, value = message.key, message.ballot, message.value
         if key[0] == GATE and not is_gate(value):
             raise ProtocolError("ACCEPT: expected the state of a gate in the field 'value'")
@@ -242,8 +244,8 @@ class Acceptor:
         return IS_FULL
 
     def learn(self, key: bytes, ballot: bytes, value: bytes, side: bytes | None, reply: Reply) -> None:
-        """Store a value that is known to be chosen. Answers OK once it is durable, or CONFLICT if this owner has accepted a
-        ballot as high.
+        """Store a value that is known to be chosen. Answers OK once it is durable, or CONFLICT if this owner has
+        accepted a ballot as high. IS_FULL, READ_ONLY or BUSY if it cannot be stored.
 
         Promises are not checked. They exist so that a later prepare sees what was chosen, and a coordinator that
         prepared a higher ballot has already seen this value at another owner. The promise stays in force.
@@ -281,7 +283,8 @@ class Acceptor:
         self._rows.commit(writes, discarded)
 
     def _store(self, key: bytes, entry: Entry, new: Accepted, side: bytes | None, reply: Reply) -> None:
-        """Queue the commit of an accept that passed all checks."""
+        """Queue the commit of an accept that passed all checks. `entry` and the cache of gates change at once. `side`
+        are the new inline bytes, if any; the old ones are deleted. `reply` is called when the commit has ended."""
         ballot, value = new.ballot, new.value
         if is_tombstone(value):
             self.tombstones[partition_in(key)] += 1
@@ -317,7 +320,8 @@ class Acceptor:
         )
 
     def read(self, message: messages.Read, reply: Reply) -> None:
-        """Answer with the accepted state, with its inline bytes if wanted."""
+        """Answer with the accepted state, with its inline bytes if wanted, after any pending commit of the row (ACC-2).
+        Other answers: the gate's refusal, and ABSTAIN for a damaged row (ACC-4)."""
         key = message.key
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
@@ -331,7 +335,8 @@ class Acceptor:
         reply((OK, accepted.ballot, accepted.value, side))
 
     def ballot(self, message: messages.Ballot, reply: Reply) -> None:
-        """Answer with the accepted ballot alone."""
+        """As `read`, but answer with the accepted ballot alone. If it is in memory, the row is not checked for
+        damage."""
         key = message.key
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
@@ -363,8 +368,8 @@ class Acceptor:
         raise Corrupt(f"the inline value of the metadata row {key.hex()} is missing")
 
     def _entry(self, key: bytes) -> Entry:
-        """The register's entry, read from its row if it is not in memory. A damaged row is reported to `on_damage`, and
-        counts as never accepted: the value that is about to be stored replaces it (ACC-4)."""
+        """The register's entry, read from its row and kept in memory if it is not there yet. A damaged row is reported
+        to `on_damage`, and counts as never accepted: the value that is about to be stored replaces it (ACC-4)."""
         entry = self.promises.get(key)
         if entry is None:
             pending = self._pending.get(key)  # its entry may have been evicted
@@ -389,7 +394,8 @@ class Acceptor:
         error: AtollError | None, reply: Reply,
     ) -> None:  # fmt: skip
         """Called when the commit of an accept has ended: update the state in memory, answer, and handle the messages
-        that waited."""
+        that waited. `old` is the ballot that was replaced (None: no row), `bound` the write from `Promises.cover`, if
+        any."""
         if bound is not None:
             self.promises.settled(bound, error)
         pending = self._pending.get(key)
@@ -435,7 +441,7 @@ class Acceptor:
     # --- weights
 
     def _weight(self, key: bytes, accepted: Accepted) -> Weight | None:
-        """What a value weighs; UNKNOWN while there are no sums."""
+        """What a value adds to the sums of usage; None if it does not count, UNKNOWN while there are no sums."""
         return UNKNOWN if self.sums is None else self.sums.weigh(key, accepted.value)
 
     def _weight_before(self, key: bytes, entry: Entry) -> Weight | None:
@@ -454,7 +460,7 @@ class Acceptor:
 
     def _weights(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, Weight | None]]:
         """(key, weight) of at most `limit` committed rows. A row with a queued commit has its weight before that
-        commit."""
+        commit. The weight is None if the row does not count or its weight is unknown, as for a damaged row."""
         found: list[tuple[bytes, Weight | None]] = []
         for key, row in self._rows.scan("rows", start, end, limit):
             pending, entry = self._pending.get(key), self.promises.get(key)
@@ -473,11 +479,13 @@ class Acceptor:
         return None if pending is None else pending.accepted.value
 
     def stored(self, key: bytes) -> tuple[Accepted, bytes | None]:
-        """The committed accepted state, with its inline bytes. Raises Corrupt."""
+        """The committed accepted state, with its inline bytes (None if there are none); NOTHING if there is no row.
+        Raises Corrupt."""
         return self._accepted(key, True)
 
     def promised(self, key: bytes) -> bytes:
-        """The highest ballot this peer may have promised for a row."""
+        """The highest ballot this peer may have promised for a row. A promise for the whole partition
+        (`Floors.promised`) is not included."""
         entry = self.promises.get(key)
         return entry.promised if entry is not None else max(self.promises.floor, self.ballot_of(key))
 

@@ -208,8 +208,9 @@ class Registers:
         """Return the chosen value. One owner sends it, and the rest of a majority their ballots. If these differ, an
         identity change runs first, so that no later read returns an older value (REG-2).
 
-        Raises Unavailable or GateRefused. May repair replicas, but never changes the value. With `want_side`, the value
-        comes with its inline bytes.
+        Raises Unavailable or GateRefused; Full or ReadOnly if no majority agrees and the owners cannot store the
+        repair. May repair replicas, but never changes the value. With `want_side`, the value comes with its inline
+        bytes.
         """
         self.counts["reads"] += 1
         until_s = self._env.now() + BUDGET_S
@@ -227,7 +228,8 @@ class Registers:
             return answer
 
     async def _read_once(self, key: bytes, gate: int, want_side: bool, until_s: float) -> Current | None:
-        """The value if a majority holds it under one ballot; None if their ballots differ."""
+        """Read without repair: the value if a majority holds it under one ballot, None if their ballots differ. If no
+        majority answers, retry or raise as `after_refusal` decides; with two sets of owners return None instead."""
         env, ring, shared = self._env, self._ring, self._shared
         while True:
             owners = ring.owners_of_row(key)
@@ -270,16 +272,16 @@ class _Shared:
         }  # fmt: skip
 
     async def agreed(self, key: bytes, gate: int, want_side: bool) -> Current | None:
-        """The value that a majority holds under one ballot, if there is one. Such a value is chosen (REG-2), even while
-        owners cannot store a repair."""
+        """Ask all owners, and return the value that a majority holds under one ballot; None if the answers show none.
+        Such a value is chosen (REG-2), even while owners cannot store a repair."""
         owners, message = self.ring.owners_of_row(key), (READ, self.ring.tag, key, gate, want_side)
         most = await agreed_by_most(self.env, self.send, owners, message, ROUND_S)
         return None if most is None else Current(most[1], payload_of(most[2]), most[3])
 
     async def after_refusal(self, rounds: Sequence[Round | ReadRound], until_s: float, sent: bool) -> None:
-        """Handle rounds that found no majority. If an owner has a newer epoch or is fenced, deal with that and return:
-        the caller tries again. Otherwise raise UnknownOutcome if accepts were `sent`, else GateRefused, Full, ReadOnly
-        or Unavailable."""
+        """Handle rounds that found no majority. If an owner has a newer epoch or is fenced, and the time `until_s` has
+        not come, fetch the epoch or lift the fence, and return: the caller tries again. Otherwise raise UnknownOutcome
+        if accepts were `sent`, else GateRefused, Full, ReadOnly or Unavailable."""
         for status in (STALE, FENCED):
             for one in rounds:
                 refusal = one.refused_with(status)
@@ -351,7 +353,7 @@ class _Change:
     async def _attempt(self) -> Current | None:
         """Make one attempt: prepare, then accept. None means that another one is needed, with a higher ballot. Raises
         Unavailable if this peer has left the ring, UnknownOutcome if the outcome of an earlier attempt cannot be
-        learned, and what `_decide` raises."""
+        learned, and what `_failed` and `_decide` raise."""
         shared = self.shared
         ring = shared.ring
         if not ring.is_member:  # ATTEMPT-2
@@ -405,8 +407,12 @@ class _Change:
 
     async def _decide(self, ballot: bytes, member: str, best: Any, chosen: bool) -> Current | None:
         """Call the judge with the value of the highest ballot, and carry out its decision. None means that another
-        attempt is needed. Raises the judge's error, and the refusal of owners without room; then nothing has
-        changed."""
+        attempt is needed. Raises the judge's error, and the refusal of owners without room; then nothing has changed. A
+        failed accept raises as `_failed`.
+
+        `best` is the PREPARE reply with the highest accepted ballot, and `member` its sender. `chosen`: whether its
+        value is known to be chosen.
+        """
         floor = max(reply[5] for _, reply in self.prepared.oks)
         current = Current(best[1], payload_of(best[2]), best[3], under=ballot, floor=floor, value=best[2])
         wanted = self.judge(current)
@@ -427,7 +433,7 @@ class _Change:
 
     async def _lack_of_room(self, payload: bytes | None, ballot: bytes) -> AtollError | None:
         """The error to raise if too many disks are full for a majority to accept this payload: Full or Unavailable.
-        Else None.
+        Else None. May send the PREPARE for `ballot` to further owners.
 
         This is a prediction from what owners reported. If it is wrong, writes are refused for a few seconds without
         need.
@@ -438,8 +444,9 @@ class _Change:
         return await self.shared.full_disks.refusal(self.shared.send, message, self.owners, self.prepared)
 
     async def _identity(self, ballot: bytes, member: str, best: Any, chosen: bool) -> Current | None:
-        """Make sure that the judged value is chosen: `chosen` says that it is already; if not, have it accepted anew
-        (REG-2). None means that another attempt is needed."""
+        """Return the value in `best` once it is chosen: unless it is already, have it accepted anew under `ballot`
+        (REG-2). None means that another attempt is needed. Arguments as in `_decide`. Raises as `_failed`; with `anew`,
+        also the error of `_lack_of_room`."""
         if chosen:
             return Current(best[1], payload_of(best[2]), best[3])
         if refusal := await self._lack_of_room(payload_of(best[2]), ballot):
@@ -464,8 +471,8 @@ class _Change:
         return None
 
     async def _side_of(self, member: str, ballot: bytes) -> Any | None:
-        """Fetch the value with its inline bytes from the owner that reported this ballot; None if it no longer holds
-        it."""
+        """Fetch the value with its inline bytes from the owner that reported this ballot, and return the READ reply.
+        None if the owner fails, refuses, or holds another ballot by now."""
         shared = self.shared
         message = (READ, self.tag, self.key, self.gate, True)
         fetch = Round(shared.env, shared.send, message, 1, self._round_s())
@@ -474,8 +481,9 @@ class _Change:
         return None
 
     async def _accept(self, ballot: bytes, value: bytes, side: bytes | None, *, new: bool = False) -> bool:
-        """Send accepts to all owners and return whether a majority took them. With `new`, the value was made by this
-        change: unless a majority took it, the outcome is in doubt.
+        """Send accepts to all owners and return True if a majority took them. Otherwise return False if another attempt
+        may succeed, or raise (`_failed`). With `new`, the value was made by this change: unless a majority took it, the
+        outcome is in doubt.
 
         REG-3: there is no doubt if every owner refused it for lack of room. None holds the value then, and none will
         take it later, as each has promised a higher ballot first (ACC-5). One owner that took it, was silent or may
@@ -503,7 +511,9 @@ class _Change:
         return False
 
     async def _failed(self, one: Round) -> None:
-        """Handle a round without a majority: raise the error, unless another attempt may succeed."""
+        """Handle a round without a majority. Return if another attempt may succeed; its ballot will be above any
+        conflicting one. Otherwise raise as `after_refusal`, or Unavailable (SlowDown) if conflicts used up the time and
+        no accept is in doubt."""
         shared = self.shared
         seen = one.conflict()
         if seen is not None:
@@ -530,7 +540,7 @@ class _Change:
         await env.sleep(most * (0.5 + env.rng.random() / 2) * (0.2 if self.tries == 1 else 1.0))
 
     def _round_s(self) -> float:
-        """The deadline of the next round: ROUND_S, or the time that is left for the change."""
+        """Seconds for the next round: the time that is left for the change, at least 0.05 and at most ROUND_S."""
         return max(0.05, min(ROUND_S, self.until_s - self.shared.env.now()))
 
 
@@ -619,7 +629,7 @@ class FullDisks:
             self._until_s.pop(member, None)
 
     def among(self, owners: Iterable[str]) -> list[str]:
-        """Those of the owners whose disks are full."""
+        """Those of the owners that reported a full disk within FULL_FOR_S. Older reports are forgotten."""
         now = self._env.now()
         self._until_s = {member: until_s for member, until_s in self._until_s.items() if until_s > now}
         return [owner for owner in owners if owner in self._until_s]

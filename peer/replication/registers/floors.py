@@ -89,7 +89,8 @@ class Floors:
 
     def take_over(self, partition: int, promised: bytes, floor: bytes) -> list[Write]:
         """Raise the promised ballot and the floor at least to these, and return the writes that store them. Both apply
-        from now on, before the writes are committed (FLOOR-5)."""
+        from now on, before the writes are committed (FLOOR-5). There are no writes if both are as high in memory
+        already."""
         mine = self.known(partition)
         if promised <= mine[0] and floor <= mine[1]:
             return []

@@ -122,8 +122,8 @@ class Gates:
         self._known.pop(gate_key, None)
 
     def _load(self, gate_key: bytes) -> tuple[int, int] | None:
-        """Read a gate from its queued commit or its row into the cache. _DAMAGED if the row fails its checksum; that is
-        not cached."""
+        """Read a gate from its queued commit or its row into the cache, and return (state, generation). None if there
+        is no gate. _DAMAGED if the row fails its checksum; that is not cached."""
         pending = self._pending(gate_key)
         if pending is not None:
             return self._keep(gate_key, _decode(pending))

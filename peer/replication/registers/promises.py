@@ -80,7 +80,7 @@ class Promises:
 
     def may_promise(self, ballot: bytes, resume: Callable[[AtollError | None], None]) -> bool:
         """Whether H covers the ballot (BOUND-1). If not, raise H and call `resume` when that is durable, or with the
-        error."""
+        error. If H covers it only narrowly, H is raised in the background, and `resume` is not called."""
         counter = counter_of(ballot)
         if self._ignore_bound:
             return True

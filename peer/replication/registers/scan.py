@@ -91,7 +91,8 @@ def answer_scan(
     rows: RowStore, gates: Gates, waits_for: Callable[[bytes, Callable[[], None]], bool], message: messages.Scan,
     reply: Reply,
 ) -> None:  # fmt: skip
-    """Answer with the rows of each shard, or their digest. `waits_for`: see `Acceptor` (SCAN-4)."""
+    """Answer with the rows of each shard, or their digest. If the gate of one shard refuses, that refusal is the whole
+    answer (SCAN-3). `waits_for`: see `Acceptor` (SCAN-4)."""
     start, end, limit = message.start, message.end, min(message.limit, ROWS_MOST + 1)
     walk = min(message.walk, WALK_ROWS)
     answers: list[tuple[Any, ...]] = []
@@ -115,7 +116,8 @@ def answer_scan(
 def _answer_shard(
     rows: RowStore, start: bytes, stop: bytes, limit: int, mode: int
 ) -> tuple[bool, bytes, Any]:
-    """Return (truncated, last key if so, rows or digest)."""
+    """Read up to `limit` rows with start <= key < stop, tombstones included. Return (truncated, last key if so, rows),
+    or their digest in place of the rows in mode DIGEST."""
     if mode == ROWS:
         found = rows.scan("rows", start, stop, limit)
         kept = _that_fit([len(key) + len(row) for key, row in found], limit)
@@ -243,7 +245,7 @@ class _Asked:
 
 
 def _least_bound(answers: list[Any]) -> bytes | None:
-    """The smallest last key among truncated answers, None if none is truncated (SCAN-2)."""
+    """The smallest last key among truncated answers, without its shard prefix; None if none is truncated (SCAN-2)."""
     return min((last[PREFIX_BYTES:] for truncated, last, *_ in answers if truncated), default=None)
 
 
@@ -264,10 +266,12 @@ class Scans:
         self, space: Space, start: bytes, end: bytes, limit: int, gate: int, *, shard: int | None = None
     ) -> Page:
         """List up to `limit` live keys from `start` (inclusive) to `end` (exclusive; b"": no end), of all shards or
-        only of `shard`.
+        only of `shard`. A page may be short, or even empty, although more keys follow: continue after `Page.bound`
+        until that is None.
 
         `gate` is the generation of the bucket's configuration, or BEHIND - g to list behind gates that were closed at
-        generation g. Raises Unavailable, or GateRefused if the bucket's configuration has changed.
+        generation g. Raises Unavailable, or GateRefused if the bucket's configuration has changed. A key on which
+        owners differ is read with `Registers.read`, which may repair it, or raise Full.
         """
         self.counts["pages"] += 1
         for tries_left in reversed(range(EPOCHS_MOST)):
@@ -285,8 +289,8 @@ class Scans:
     async def _page(
         self, space: Space, start: bytes, end: bytes, limit: int, gate: int, only: int | None
     ) -> Page:
-        """Make one attempt, under one epoch, because answers of different epochs do not add up to a majority. Raises as
-        `page`, and Stale."""
+        """Make one attempt, under one epoch, because answers of different epochs do not add up to a majority. `only`:
+        the one shard to list, None for all. Raises as `page`, and Stale."""
         numbers = range(space.shards) if only is None else range(only, only + 1)
         per_shard = min(limit, limit * 3 // (2 * space.shards) + 8) if len(numbers) > 1 else limit
         shards = []
@@ -314,7 +318,8 @@ class Scans:
     async def _first_round(self, shards: list[_Shard], ask: _Range, *, walks: bool) -> None:
         """Ask the first owner of each shard for rows, and the rest of a majority for digests. After HEDGE_S, send the
         requests of late owners to the next ones as well. Each owner gets only one of the two requests for a shard, so
-        that rows and digests come from different owners (SCAN-1). `walks` says whether owners can pass tombstones."""
+        that rows and digests come from different owners (SCAN-1). `walks` says whether owners can pass tombstones. The
+        answers are stored in `shards`; missing ones raise no error."""
         batches: dict[tuple[str, int], list[_Shard]] = {}
         for shard in shards:
             batches.setdefault((shard.order[0], ROWS), []).append(shard)
@@ -340,8 +345,9 @@ class Scans:
         await self._gather(asked, shards, self._complete, SCAN_S)
 
     async def _second_round(self, shards: list[_Shard], ask: _Range) -> None:
-        """Ask every owner of the doubtful shards for rows. If all answer, few differences need a read. So wait ALL_S
-        for all answers, then for those of a majority. Raises Stale, GateRefused or Unavailable if these do not come."""
+        """Ask every owner of the doubtful shards for rows, which go to `answers` of each shard; its `rows` are cleared.
+        If all answer, few differences need a read. So wait ALL_S for all answers, then for those of a majority. Raises
+        Stale, GateRefused or Unavailable if these do not come."""
         batches: dict[tuple[str, int], list[_Shard]] = {}
         for shard in shards:
             shard.rows = None
@@ -368,7 +374,8 @@ class Scans:
     def _ask_all(
         self, batches: dict[tuple[str, int], list[_Shard]], ask: _Range, *, second: bool = False
     ) -> list[_Asked]:
-        """Send the requests for these batches of shards, SHARDS_A_MESSAGE in each message. `second`: as for `_ask`."""
+        """Send the requests for these batches, which map (member, mode) to shards, SHARDS_A_MESSAGE in each message.
+        `second`: as for `_ask`."""
         return [
             self._ask(member, mode, batch[at : at + SHARDS_A_MESSAGE], ask, second=second)
             for (member, mode), batch in batches.items()
@@ -438,8 +445,9 @@ class Scans:
         )
 
     async def _merge(self, shards: list[_Shard], bound: bytes | None, limit: int, gate: int) -> Page:
-        """Build a page of at most `limit` keys. It ends at `bound`, or earlier where the answer of an owner about a doubtful
-        shard was truncated (SCAN-2)."""
+        """Build a page of at most `limit` keys. It ends at `bound`, or earlier where the answer of an owner about a
+        doubtful shard was truncated (SCAN-2). Keys whose rows are damaged or in doubt are read as registers, so this
+        raises as `Registers.read`."""
         second = _least_bound([answer for shard in shards for answer in shard.answers.values()])
         if bound is None or (second is not None and second < bound):
             bound = second
@@ -479,7 +487,8 @@ class Scans:
     def _compare(
         shard: _Shard, bound: bytes | None, entries: list[tuple[bytes, bytes]], unsure: list[bytes]
     ) -> None:
-        """Add the keys whose newest value a majority holds to `entries` (REG-2), and others to `unsure`, to be read.
+        """Compare the owners' rows up to `bound`. If a majority holds a key's newest value, add it to `entries`
+        (REG-2), unless it is a tombstone. Add the other row keys, and those of damaged rows, to `unsure`, to be read.
 
         If a majority lacks a tombstone, the key is absent and needs no read: the tombstone was purged there, or never
         chosen. A read would store it again.

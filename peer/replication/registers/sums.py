@@ -93,8 +93,8 @@ class Sums:
         return None
 
     def drop(self, partition: int) -> None:
-        """Drop the sums of a partition and count it anew, because its rows changed without `fold` or one cannot be
-        read."""
+        """Drop the sums of a partition and put it into `todo` to be counted anew, because its rows changed without
+        `fold` or one cannot be read."""
         known = self._known.pop(partition, None)
         if known is not None:
             for label, (size, count) in known.held.items():
@@ -124,7 +124,7 @@ class Sums:
         return [_total(totals[label] for totals in groups if label in totals) for label in labels]
 
     def all(self, counts: Callable[[Owners], bool], label_bytes: int) -> tuple[int, int]:
-        """(size, count) of all labels that are `label_bytes` long together, over the partitions for whose owners
+        """(size, count) summed over all labels of the length `label_bytes`, and over the partitions for whose owners
         `counts` returns True."""
         groups = [totals for owners, totals in self._groups.items() if counts(owners)]
         return _total(
@@ -132,7 +132,7 @@ class Sums:
         )
 
     def held(self, partition: int) -> Totals:
-        """The sums of one partition."""
+        """The sums of one partition, as far as it is counted; empty if counting has not begun."""
         known = self._known.get(partition)
         return {} if known is None else known.held
 
