@@ -18,7 +18,8 @@ EXHAUSTED_PAUSE_S = 0.2
 async def accept(
     listening: socket.socket, name: object, accepted: Callable[[socket.socket, Any], None]
 ) -> NoReturn:
-    """Call `accepted(socket, address)` for each connection, until cancelled. `name` names the port in the log."""
+    """Call `accepted(socket, address)` for each connection, until cancelled. `name` names the port in the log. A failed
+    accept is tried again, and raises nothing."""
     loop = asyncio.get_running_loop()
     while True:
         try:

@@ -11,7 +11,7 @@ def address_text(host: str, port: int) -> str:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine reaches `host`, an address or a name. Nothing is resolved."""
+    """Whether `host` is a loopback address or the name "localhost". Other names are not resolved, and give False."""
     if host == "localhost":
         return True
     try:

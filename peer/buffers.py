@@ -57,7 +57,7 @@ class Buffer:
         return len(self.record) - PAGE_BYTES
 
     def payload(self, n: int | None = None) -> memoryview:
-        """The `n` bytes behind the header; without `n`, all of them."""
+        """A writable view of the `n` bytes after the header; without `n`, up to the buffer's end, beyond `capacity`."""
         return self.record[HEADER_BYTES:] if n is None else self.record[HEADER_BYTES : HEADER_BYTES + n]
 
     def swap(self, other: Buffer) -> None:
@@ -166,7 +166,8 @@ class BufferPool:
         raise self._no_buffer(timeout_s)
 
     def give(self, buffer: Buffer) -> None:
-        """Return a buffer that was taken from this pool. The caller must not use views of it any more."""
+        """Return a buffer that was taken from this pool; the first waiter gets it, if there is one. The caller must not
+        use views of it any more."""
         with self._lock:
             assert buffer.lent, "a buffer was given back twice"
             while self._waiters:
@@ -226,6 +227,7 @@ class BufferPool:
         return buffer
 
     def _enqueue(self, waiter: _Waiter) -> None:
+        """Queue a waiter, and count the wait. The caller holds the lock."""
         self._waits += 1
         self._waiters.append(waiter)
 
@@ -246,7 +248,7 @@ class BufferPool:
             waiter.future.set_result(buffer)
 
     def _expire(self, waiter: _Waiter, deadline_s: float) -> None:
-        """Fail a waiter whose deadline has passed."""
+        """Dequeue a waiter after `deadline_s` seconds. Unless its future is done, fail it and count a timeout."""
         self._withdraw(waiter)
         assert waiter.future is not None
         if not waiter.future.done():

@@ -53,7 +53,8 @@ class Failures:
         self._lock = threading.Lock()
 
     def caught(self, what: str, error: BaseException) -> None:
-        """Log and count an unexpected error. `what` says in words what failed."""
+        """Count an unexpected error, and log it unless its place was logged within the last AGAIN_S. `what` says in
+        words what failed."""
         name, where = type(error).__name__, line_of(error)
         fault = not isinstance(error, _OUTSIDE)
         times = self._count(self._places, (name, where), fault)
@@ -63,13 +64,15 @@ class Failures:
             log.error("%s (%s at %s, %d times so far): %s", what, name, where, times, error)
 
     def refused(self, sender: str, error: ProtocolError) -> None:
-        """Log a malformed message of another peer: one line for each peer and operation, then counts."""
+        """Count a malformed message of another peer, and log it, once a minute at most for each sender and operation.
+        `sender` is "" if it is not known."""
         if times := self._count(self._refusals, (sender, str(error).partition(":")[0]), False):
             log.warning("a message from %s is refused (%d so far): %s", sender or "a stranger", times, error)
 
     def _count(self, places: dict[Key, _Place], key: Key, fault: bool) -> int:
-        """Count one error at a place. Returns the number so far if it should be logged now: at the first error, then once a
-        minute at most. Otherwise returns 0."""
+        """Count one error at a place. Returns the number so far if it should be logged now: at the first error, then
+        once a minute at most. Otherwise returns 0. `fault`: add it to `faults`, too. Beyond PLACES_MOST places, the one
+        whose last error is the oldest is forgotten."""
         now = time.monotonic()
         with self._lock:
             place = places.pop(key, None) or _Place(fault, 0, time.time_ns() // 1000, now, now - AGAIN_S)
@@ -85,8 +88,9 @@ class Failures:
             return place.count
 
     def latest(self) -> list[dict[str, Any]]:
-        """The places of the latest faults, the newest first: `at` (file:line), `error` (its type), `count`, `since_us` (Unix
-        time of the first one) and `ago_s` (seconds since the last one)."""
+        """At most REPORTED_MOST places with a fault within the last REPORTED_S, the newest first: `at` (file:line),
+        `error` (its type), `count`, `since_us` (Unix time of the first one) and `ago_s` (seconds since the last
+        one)."""
         now = time.monotonic()
         with self._lock:
             latest = [
@@ -118,7 +122,8 @@ def in_short(error: BaseException) -> str:
 
 
 def line_of(error: BaseException) -> str:
-    """file:line of the innermost line of this project in the error's traceback; of the innermost line if there is none."""
+    """file:line of the innermost frame of this project in the error's traceback, else of the innermost frame of all;
+    "nowhere" without a traceback."""
     found, ours, trace = "nowhere", False, error.__traceback__
     while trace is not None:
         module = str(trace.tb_frame.f_globals.get("__name__", "?"))

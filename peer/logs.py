@@ -86,6 +86,7 @@ class ThreadHandler(logging.StreamHandler[TextIO]):
         threading.Thread(target=self._write, name="log", daemon=True).start()
 
     def emit(self, record: logging.LogRecord) -> None:
+        """Queue a record for the thread, without blocking. If the queue is full, drop the record and count it."""
         try:
             self._lines.put_nowait(self.format(record) + self.terminator)
         except queue.Full:
@@ -105,7 +106,8 @@ class ThreadHandler(logging.StreamHandler[TextIO]):
             pass
 
     def _write(self) -> None:
-        """Runs in the thread: writes lines as they come, and a warning if lines were dropped."""
+        """Runs in the thread: writes lines as they come, and a warning if lines were dropped. A line that the stream
+        refuses is lost. An event in the queue is set, which ends the wait of `flush`."""
         while True:
             line = self._lines.get()
             if isinstance(line, threading.Event):
@@ -126,7 +128,8 @@ class ThreadHandler(logging.StreamHandler[TextIO]):
 def set_up(level: str, form: str, stream: TextIO | None = None, who: LoggingPeer = PEER) -> None:
     """Set up the log of this process: to `stream`, or without one to standard error (`ThreadHandler`).
 
-    `form` is "text", "json", or "auto" for text on a terminal and JSON elsewhere.
+    `form` is "text", "json", or "auto" for text on a terminal and JSON elsewhere. `level` is a name in lower case, such
+    as "info"; `who.debugs` is set from it. If the root logger has a handler already, its level and handlers stay.
     """
     target = stream if stream is not None else sys.stderr
     handler = logging.StreamHandler(target) if stream is not None else ThreadHandler(target)

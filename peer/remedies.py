@@ -40,7 +40,7 @@ def remedy(code: str, peers: Collection[str] = ()) -> str:
 
 
 def names(peers: Collection[str]) -> str:
-    """ "peer-1", "peer-1 and peer-2", "peer-1, peer-2, peer-3 and 4 others"."""
+    """Names as a phrase: "peer-1 and peer-2"; from five on, "peer-1, peer-2, peer-3 and 4 others"; "" for none."""
     some = list(peers)
     if len(some) > NAMED_MOST + 1:
         some = [*some[:NAMED_MOST], f"{len(some) - NAMED_MOST} others"]
@@ -48,5 +48,5 @@ def names(peers: Collection[str]) -> str:
 
 
 def listed(words: Sequence[str]) -> str:
-    """ "a", "a and b", "a, b and c"."""
+    """Words as a phrase: "a", "a and b", "a, b and c"; "" for none."""
     return " and ".join([", ".join(words[:-1]), words[-1]] if len(words) > 1 else words)

@@ -25,5 +25,6 @@ def is_sane(text: str) -> bool:
 
 
 def id_in_message(value: object) -> str:
-    """The request id in a message of another peer; "" if it is malformed."""
+    """Return `value`, the request id from another peer's message, if it is printable text of at most MOST characters;
+    else ""."""
     return value if type(value) is str and len(value) <= MOST and value.isprintable() else ""

@@ -24,5 +24,6 @@ def iso_millisecond(us: int) -> str:
 
 @lru_cache(4096)
 def _iso_second(second: int) -> str:
-    """Cached, because many objects in a listing were stored within the same few seconds."""
+    """Unix time as 2026-11-21T01:02:03, in UTC. Cached, because many objects in a listing were stored within the same
+    few seconds."""
     return datetime.fromtimestamp(min(second, LAST_SECOND), UTC).strftime("%Y-%m-%dT%H:%M:%S")
