@@ -39,8 +39,12 @@ LISTINGS: Final = frozenset({"objects", "versions", "uploads"})
 
 
 def check_bucket(call: Call, bucket: str, part: str, key: bytes | None) -> None:
-    """Check a request for a bucket, or for a part of it. `key`: the key in the path, None if there is none. Raises
-    Denied."""
+    """Raise Denied unless the grants of the sender's access key allow a request under /v1/buckets/{bucket}.
+
+    `part`: the path segment after the bucket, such as "objects"; "" for the bucket itself. `key`: the object's key,
+    None if the path has none; a listing is then checked by its `prefix`. Senders without grants always pass, and so do
+    the parts IN_BODY, which their handlers check.
+    """
     principal = call.principal
     if principal.grants is None or part in IN_BODY:
         return
@@ -55,12 +59,13 @@ def check_bucket(call: Call, bucket: str, part: str, key: bytes | None) -> None:
 
 
 def is_view(call: Call, path: str) -> bool:
-    """Whether a request only reads the state of the cluster."""
+    """Whether a request is a GET of a path that viewers may read: one of VIEWS, or one below NODE."""
     return call.method == "GET" and (path in VIEWS or path.startswith(NODE))
 
 
 def check_other_path(call: Call, path: str) -> None:
-    """Check a request for any other path. Raises Denied."""
+    """Raise Denied unless the sender may request this path outside of buckets. EVERYBODY and OWN are for all users,
+    views (`is_view`) for viewers and operators, and all other paths for operators."""
     if path in EVERYBODY or path.startswith(OWN):
         return
     if is_view(call, path):

@@ -68,14 +68,18 @@ async def command_workers(call: Call, rest: str) -> web.StreamResponse:
 
 
 def _plan(call: Call) -> bool:
-    """Whether only the plan is wanted."""
+    """Whether the query asks for a dry run (`plan=true`). Raises Invalid for any other parameter."""
     call.only("plan")
     return truth(call, "plan")
 
 
 @contextmanager
 def _noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
-    """Write an operator's request and its result into the journal and the audit log, unless it only asks for a plan."""
+    """Write an operator's request and its result into the journal and the audit log, unless `plan` (a dry run).
+
+    The journal's code is `code` if the block succeeds, CODE_refused after an AtollError, and CODE_unknown after any
+    other exception. Exceptions are raised again.
+    """
     note, path = call.context.journal.note, call.request.raw_path.partition("?")[0][:200]
     asked = f"{call.method} {path} (request {call.id})"
     if not plan:

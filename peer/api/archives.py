@@ -67,8 +67,7 @@ class Selection(NamedTuple):
 
     @property
     def keys(self) -> list[bytes]:
-        """Keys of single objects, and prefixes: those that are empty or end with a slash, and the selection's own one if
-        it has no names."""
+        """The full key of each name, which is a prefix if it ends with a slash. Without names, only `prefix`."""
         return [self.prefix + name.encode() for name in self.names] or [self.prefix]
 
 
@@ -87,7 +86,8 @@ class ArchivedObject(NamedTuple):
 
 
 async def plan_archive(call: Call) -> web.StreamResponse:
-    """Answer with the number and size of an archive's objects, and the address that sends it."""
+    """Answer with the number and size of an archive's objects, and the URL path that sends it. For a sender with a
+    session, the path is signed. Raises Invalid (SelectionTooLarge) if the names do not fit into a URL."""
     call.only()
     asked = Fields(await read_json(call, 4 * SELECTED_BYTES), "the archive")
     bucket, prefix, title = asked.need("bucket"), asked.text("prefix") or "", asked.text("title")
@@ -119,7 +119,8 @@ async def plan_archive(call: Call) -> web.StreamResponse:
 
 async def _inverted(call: Call, selection: Selection) -> Selection:
     """Describe the selection by what it leaves out of its folder, which is shorter if nearly all is selected. Return it
-    unchanged if that is not possible: one of the names is not there, or the folder is too large."""
+    unchanged if that is not possible: one of the names is not there, or the folder is too large. Raises Denied unless
+    the sender may read the whole folder."""
     call.principal.need(READ, selection.bucket, selection.prefix)
     behind, there = len(selection.prefix), set[str]()
     after: bytes | None = b""
@@ -143,7 +144,8 @@ async def get_archive(call: Call, name: str) -> web.StreamResponse:
 
 
 async def get_signed_archive(call: Call, path: str, seal: str) -> web.StreamResponse:
-    """As `get_archive`, for a browser, which sends no credentials except the signature in the address."""
+    """As `get_archive`, for a browser, which sends no credentials except the signature in the address. `seal`: that
+    signature; `path`: the path as it was sent. The call then acts for the user who signed."""
     selection = _selection(call.query)
     address = path + "?" + _query(selection)
     call.act_for(await call.context.accounts.credentials.of_pass(seal, _sealed(address)))
@@ -153,7 +155,7 @@ async def get_signed_archive(call: Call, path: str, seal: str) -> web.StreamResp
 
 def _title(selection: Selection) -> str:
     """The name of an archive if the request gives none: that of the only selected folder, or of the folder around all
-    names."""
+    names, or else of the bucket."""
     (one, *more) = selection.names or ("",)
     within = selection.folder.decode() if more or not one.endswith("/") else one
     return within.removesuffix("/").rpartition("/")[2] or selection.bucket
@@ -166,7 +168,7 @@ def _sealed(address: str) -> str:
 
 
 def _query(selection: Selection) -> str:
-    """The parameters that describe a selection; always the same for one selection."""
+    """The query string that describes a selection; always the same for one selection."""
     told = {
         "bucket": selection.bucket,
         "prefix": selection.prefix.decode(),
@@ -214,9 +216,12 @@ def _unpacked(packed: str) -> tuple[str, ...]:
 async def _planned(
     call: Call, selection: Selection, *, guest: bool = False
 ) -> AsyncIterator[tuple[list[ArchivedObject], Plan]]:
-    """The objects, each once, and the plan of their archive. Their names count towards the peer's limit
-    (`context.ArchiveNames`) until the caller is done. Raises NotFound, Invalid, Denied, Unavailable. `guest`: as for
-    `ArchiveNames.take`."""
+    """Yield the selected objects, each once, and the plan of their archive. Their names count towards the peer's limit
+    (`context.ArchiveNames`) until the block ends. `guest`: the sender has only a share link.
+
+    Raises Denied; NotFound if there is no object, or a named one is missing; Invalid for more than NAMES_MOST objects;
+    Unavailable, also if the peer's limit is reached.
+    """
     for key in selection.keys:
         call.principal.need(READ, selection.bucket, key)
     found: dict[bytes, ArchivedObject] = {}
@@ -247,7 +252,8 @@ def _plan(stored: list[ArchivedObject], behind: int) -> Plan:
 
 
 def _name(one: ArchivedObject, behind: int) -> str:
-    """The name of an object in the archive. If it has bytes, but a name like a folder's, `_` is added."""
+    """The name of an object in the archive: its key without the first `behind` bytes. If the object has content, but
+    that name is empty or ends with a slash, `_` is appended."""
     name = one.key[behind:].decode()
     return (
         f"{name}_" if one.size and name[-1:] in ("", "/") else name
@@ -255,7 +261,8 @@ def _name(one: ArchivedObject, behind: int) -> str:
 
 
 async def _stored(call: Call, selection: Selection) -> AsyncGenerator[ArchivedObject]:
-    """The objects of a selection. Some of them may come twice."""
+    """Yield the objects of a selection; overlapping names yield an object twice. Raises NotFound if an object that is
+    named singly is missing."""
     single, but = [], frozenset(selection.but)
     for key in selection.keys:
         if selection.names and not key.endswith(b"/"):
@@ -296,6 +303,7 @@ async def _objects_below(call: Call, bucket: str, prefix: bytes) -> AsyncGenerat
 
 
 def _note(key: bytes, head: Head) -> ArchivedObject:
+    """What an archive needs of an object's head."""
     return ArchivedObject(key, head.size, head.modified_us, head.etag, None if head.is_null else head.version)
 
 
@@ -320,7 +328,12 @@ async def _find_ahead(finds: Iterator[Callable[[], Awaitable[Found]]]) -> AsyncG
 async def send_archive(
     call: Call, selection: Selection, name: str, permit: Permit | None = None
 ) -> web.StreamResponse:
-    """Answer with the archive as a download. `permit` is called before the first byte, and can refuse with an error."""
+    """Answer with the archive as a download with the file name `name`; for HEAD with its headers.
+
+    `permit` is for share links. It is called before the first byte, except for HEAD, and can refuse with an error. With
+    it, the archive counts towards the limit for guests. An error after the first byte aborts the connection
+    (ARCHIVE-3).
+    """
     async with _planned(call, selection, guest=permit is not None) as (stored, planned):
         headers = {
             "Content-Type": "application/zip",
@@ -355,7 +368,8 @@ async def send_archive(
 
 
 async def _unchanged(call: Call, bucket: str, one: ArchivedObject) -> Found:
-    """Return the object if it is the same as when the archive was planned (ARCHIVE-3). Raises NotFound, Unavailable."""
+    """Look up the object again, and return it. Raises NotFound if it is gone, and Unavailable (ObjectReplaced) if its
+    size or ETag has changed since the archive was planned (ARCHIVE-3)."""
     found = await call.context.objects.find(bucket, one.key, version=one.version)
     if (found.head.size, found.head.etag) != (one.size, one.etag):
         raise Unavailable(
@@ -377,6 +391,7 @@ class _Sending:
         self.transfer = Transfer(call.request, call.context.transfers)
 
     async def begin(self) -> None:
+        """Send the status line and the headers."""
         await self._response.prepare(self._call.request)
 
     async def member(self, member: Member, content: Found | bytes) -> None:
@@ -403,11 +418,12 @@ class _Sending:
             self._call.request.transport.abort()
 
     async def _add(self, piece: bytes) -> None:
+        """Pass a piece of the current member's content to the archive, and write it."""
         self._archive.add(piece)
         await self._write(piece)
 
     async def _write(self, piece: bytes) -> None:
-        """Send bytes once WRITTEN_BYTES have been collected."""
+        """Collect a piece, and send all collected pieces once they have WRITTEN_BYTES."""
         self._held.append(piece)
         self._held_bytes += len(piece)
         if self._held_bytes >= WRITTEN_BYTES:

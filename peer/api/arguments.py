@@ -48,7 +48,8 @@ _SURROGATE = re.compile("[\ud800-\udfff]")
 
 
 class Fields:
-    """The fields of a JSON object, read one by one. `what` names the object in errors. Every method raises Invalid."""
+    """The fields of a JSON object, read one by one. `what` names the object in errors. Reading a field consumes it, so
+    a second read finds it missing. A value of the wrong type or form raises Invalid."""
 
     def __init__(self, fields: dict[str, Any], what: str) -> None:
         self._left = dict(fields)
@@ -56,8 +57,8 @@ class Fields:
         self._what = what
 
     def _take(self, name: str, kind: type, called: str) -> Any:
-        """Take a field out of those that are left; None if it is missing or null. `called`: the type in words, for
-        errors."""
+        """Consume a field, and return its value; None if it is missing or null. Raises Invalid unless its type is
+        exactly `kind`. `called`: that type in words, for the error."""
         self._known.append(name)
         value = self._left.pop(name, None)
         if value is not None and type(value) is not kind:
@@ -84,7 +85,8 @@ class Fields:
         return value
 
     def time_us(self, name: str) -> int | None:
-        """A time in ISO 8601 with its zone, in microseconds since 1970; None if the field is missing or null."""
+        """A time in ISO 8601 with its zone, in microseconds since 1970, and at least 1; None if the field is missing or
+        null."""
         value = self.text(name)
         if value is None:
             return None
@@ -112,7 +114,7 @@ class Fields:
         return value
 
     def words(self, name: str, most: int) -> list[str] | None:
-        """A list of 1 to `most` texts, None if the field is missing or null."""
+        """A list of 1 to `most` texts that are not empty, None if the field is missing or null."""
         value: list[str] | None = self._take(name, list, "a list")
         if value is None:
             return None
@@ -123,7 +125,7 @@ class Fields:
         return value
 
     def need(self, name: str) -> str:
-        """A text. Raises Invalid if the field is missing."""
+        """A text. Raises Invalid if the field is missing or null."""
         if (value := self.text(name)) is None:
             raise Invalid(f"{self._what}: {name} is missing", code="InvalidArgument")
         return value

@@ -21,7 +21,8 @@ from peer.times import iso_time
 
 
 async def register(call: Call) -> web.StreamResponse:
-    """Make an account for the sender, if this cluster allows it. With `code`, confirm an address with a code from a mail."""
+    """Make an account for the sender, if this cluster allows it. With `code`, confirm an email address with a code from
+    a mail."""
     call.only()
     fields = await _fields(call)
     registration = call.context.accounts.registration
@@ -35,7 +36,7 @@ async def register(call: Call) -> web.StreamResponse:
 
 
 async def login(call: Call) -> web.StreamResponse:
-    """Begin a session."""
+    """Check name and password, and begin a session, or ask for a second factor first (`_begin`)."""
     call.only()
     fields = await _fields(call)
     name, password = fields.need("user"), fields.need("password")
@@ -53,7 +54,8 @@ async def link(call: Call) -> web.StreamResponse:
 
 
 async def _begin(call: Call, signing_in: Awaitable[NewSession]) -> web.StreamResponse:
-    """Answer with the token of a session, or with the error that a code is needed first."""
+    """Await a sign-in, and answer with the session's token. If a second factor is needed, answer with an error that has
+    the `challenge` for the handler `code`, and the user's `factors`."""
     try:
         return _begun(await signing_in)
     except SecondFactorRequired as error:
@@ -68,7 +70,8 @@ async def _begin(call: Call, signing_in: Awaitable[NewSession]) -> web.StreamRes
 
 
 async def code(call: Call) -> web.StreamResponse:
-    """Begin the session of a sign-in that waits for a code. With `send`, send a new code instead."""
+    """Check the second factor's code for a `challenge` from a sign-in, and begin the session. With `send` in the body,
+    send the user a new code instead."""
     call.only()
     fields, accounts = await _fields(call), call.context.accounts
     challenge, send = fields.need("challenge"), fields.text("send")
@@ -116,7 +119,8 @@ async def set_password(call: Call) -> web.StreamResponse:
 
 
 async def set_email(call: Call) -> web.StreamResponse:
-    """Mail a code to a new address. The sender gets the address when `register` receives the code."""
+    """Check the sender's password, and mail a code to a new address. The address takes effect when `register` receives
+    the code."""
     call.only()
     fields, accounts = await _fields(call), call.context.accounts
     email, password = fields.need("email"), fields.need("password")
@@ -128,7 +132,11 @@ async def set_email(call: Call) -> web.StreamResponse:
 
 
 async def begin_factor(call: Call) -> web.StreamResponse:
-    """Begin to switch a second factor on, or replace the recovery codes."""
+    """Check the sender's password, and begin to switch a second factor on; `confirm_factor` completes that.
+
+    For an authenticator app, answer with its secret and a QR code. For other factors, send a code and answer with {}.
+    The kind RECOVERY instead replaces the recovery codes at once, and answers with them.
+    """
     user, kind = await _sender_and_kind(call, "begin")
     factors = call.context.accounts.factors
     if kind == RECOVERY:
@@ -143,7 +151,8 @@ async def begin_factor(call: Call) -> web.StreamResponse:
 
 
 async def confirm_factor(call: Call) -> web.StreamResponse:
-    """Switch a second factor on, with a code that proves that it works."""
+    """Switch a second factor on, with a code that proves that it works. The answer has recovery codes if it is the
+    user's first factor."""
     call.only()
     fields = await _fields(call)
     kind, shown = fields.need("kind"), fields.need("code")
@@ -156,14 +165,15 @@ async def confirm_factor(call: Call) -> web.StreamResponse:
 
 
 async def remove_factor(call: Call) -> web.StreamResponse:
-    """Switch a second factor off."""
+    """Check the sender's password, and switch a second factor off."""
     user, kind = await _sender_and_kind(call, "remove")
     await call.context.accounts.factors.remove(user, kind)
     return web.Response(status=204)
 
 
 async def _sender_and_kind(call: Call, verb: str) -> tuple[User, str]:
-    """Return the sender, whose password has to be in the body, and the kind of factor."""
+    """Read the body, check the password in it, and return the sender and the kind of factor. The request is audited as
+    factor.VERB. Raises Invalid, Denied."""
     call.only()
     fields = await _fields(call)
     kind, password = fields.need("kind"), fields.need("password")
@@ -179,7 +189,8 @@ async def me(call: Call) -> web.StreamResponse:
 
 
 async def sender_fields(call: Call) -> dict[str, Any]:
-    """The sender as answers describe it."""
+    """The sender as answers describe it. Email, phone and factors are empty for the root key and for access keys with
+    grants."""
     principal, accounts = call.principal, call.context.accounts
     tenant = await accounts.tenants.get(principal.caller.tenant)
     shown: dict[str, Any] = {
@@ -200,7 +211,8 @@ async def sender_fields(call: Call) -> dict[str, Any]:
 
 
 async def sessions(call: Call) -> web.StreamResponse:
-    """List the sender's sessions, the last used one first; none for the root key."""
+    """List the sender's valid sessions, the last used one first; none for the root key. Raises Denied for an access key
+    with grants."""
     call.only()
     accounts, principal = call.context.accounts, call.principal
     found: list[Session] = []
@@ -223,7 +235,7 @@ async def end_others(call: Call) -> web.StreamResponse:
 
 
 async def end_session(call: Call, session: str) -> web.StreamResponse:
-    """End one session of the sender."""
+    """End one session of the sender; `session` is its id in hex."""
     call.only()
     call.audit("session.end", session)
     call.principal.need_user()
@@ -236,6 +248,7 @@ async def end_session(call: Call, session: str) -> web.StreamResponse:
 
 
 def _begun(begun: NewSession) -> web.Response:
+    """The answer with the token of a new session, and its expiry."""
     return _secret_answer({"token": begun.token, "expires": iso_time(begun.session.until_us)})
 
 

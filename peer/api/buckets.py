@@ -32,7 +32,8 @@ TITLE_CHARACTERS = 100
 
 
 async def list_buckets(call: Call) -> web.StreamResponse:
-    """List the buckets of the sender's tenant. Operators can ask for those of another tenant."""
+    """List a page of the buckets of the sender's tenant; for an access key with grants, only those that these cover.
+    Operators can ask for the buckets of another tenant."""
     call.only("after", "limit", "tenant")
     limit = parse_int(call.argument("limit", str(LIST_MOST)), "limit", 1, LIST_MOST)
     buckets, after = call.context.objects.buckets, call.argument("after")
@@ -49,7 +50,7 @@ async def list_buckets(call: Call) -> web.StreamResponse:
 
 
 async def get_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Answer with a bucket. Operators also get its tenant."""
+    """Answer with a bucket's settings. Operators can ask for a bucket of any tenant, and also get the tenant's name."""
     call.only()
     buckets = call.context.objects.buckets
     if not call.principal.operator:
@@ -59,7 +60,8 @@ async def get_bucket(call: Call, name: str) -> web.StreamResponse:
 
 
 async def change_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Change the title of a bucket of the sender's tenant. Operators can change the limits or the tenant of any bucket."""
+    """Change the title of a bucket of the sender's tenant. Operators can change the limits or the tenant of any bucket.
+    A title has to be the only field of the body."""
     call.only()
     call.audit("bucket.change", name)
     given = await read_json(call)
@@ -108,7 +110,7 @@ async def create_bucket(call: Call, name: str) -> web.StreamResponse:
 
 
 def _title(given: object) -> str:
-    """Return the title in a request. Raises Invalid."""
+    """Return a title from a request without spaces at its ends; "" for None. Raises Invalid."""
     if given is None:
         return ""
     if type(given) is not str or not given.isprintable() or len(given) > TITLE_CHARACTERS:
@@ -133,6 +135,7 @@ def _limited(limits: Limits, bucket: Bucket) -> Bucket:
 
 
 async def _with_tenant(call: Call, bucket: Bucket) -> web.Response:
+    """Answer with a bucket and the name of its tenant, "" if the tenant is gone."""
     tenant = await call.context.accounts.tenants.fresh.get(bucket.tenant)
     return web.json_response(entry_of(bucket) | {"tenant": "" if tenant is None else tenant.name})
 

@@ -48,12 +48,13 @@ async def lookup(call: Call) -> web.StreamResponse:
 
 
 async def views(call: Call) -> web.StreamResponse:
+    """Answer with which peer believes which others alive."""
     call.only()
     return web.json_response(await call.context.cluster.views())
 
 
 async def log(call: Call) -> web.StreamResponse:
-    """List the last events of the journal. Only operators see those about mails."""
+    """List the newest entries of the journals of all peers, oldest first. Only operators see those about mails."""
     call.only("limit")
     limit = parse_int(call.argument("limit", str(KEPT)), "limit", 1, KEPT)
     told = await call.context.cluster_journal.listed(limit)
@@ -63,7 +64,7 @@ async def log(call: Call) -> web.StreamResponse:
 
 
 async def history(call: Call) -> web.StreamResponse:
-    """Answer with the history of the last hour: 60 KB, which compression reduces to a tenth."""
+    """Answer with the request rates and latencies of the last hour: 60 KB, which compression reduces to a tenth."""
     call.only()
     answer = web.json_response(await call.context.history.listed())
     answer.enable_compression()

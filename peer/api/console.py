@@ -39,7 +39,8 @@ SIGNED_MOST: Final = 1000
 
 
 async def page(call: Call, path: str) -> web.StreamResponse:
-    """Answer with a file of the page."""
+    """Answer with a static file of the console. Raises NotFound, and Denied (405) for methods other than GET and
+    HEAD."""
     if call.method not in ("GET", "HEAD"):
         raise Denied("the page can only be read; use GET", status=405)
     if path in PAGES:
@@ -71,8 +72,8 @@ def _sent(call: Call, file: File, headers: dict[str, str]) -> web.Response:
 
 
 def check_origin(call: Call) -> web.Response | None:
-    """Let a page of another member read the answer, by headers in `call.extra_headers`. Return the answer if the request
-    is a preflight, else None."""
+    """Handle CORS: if the request's Origin is the API of a member, set `call.extra_headers` so that its page may read
+    the answer. Return the answer to a preflight from such an origin, else None. No request is refused here."""
     origin = call.request.headers.get("Origin")
     if origin is None or origin not in call.context.endpoints.origins:
         return None
@@ -87,11 +88,17 @@ def check_origin(call: Call) -> web.Response | None:
 
 
 def _cookie(call: Call) -> str:
+    """The name of the session cookie, which is specific to this cluster."""
     return f"atoll-{call.context.replica.epoch.cluster_id[:8]}"
 
 
 async def console(call: Call) -> web.StreamResponse:
-    """Answer who uses the page, with a new pass. `user` is null if nobody has signed in, or the session has ended."""
+    """POST /v1/console: answer with the cluster's members and settings, the user of the page, and a new pass.
+
+    The user comes from the Authorization header, else from the cookie. `user` and `pass` are null without a valid
+    session. A session token in the header is stored in the cookie; an invalid header raises Denied. The cookie is
+    deleted if it is invalid, or if the body has `leave`, which does not end the session itself.
+    """
     call.only()
     request, accounts = call.request, call.context.accounts
     given = request.headers.get("Authorization")
@@ -150,7 +157,8 @@ def over_tls(call: Call) -> bool:
 
 
 def _is_own(call: Call) -> bool:
-    """Whether a page of this cluster sends the request. A cookie alone does not prove that (CONSOLE-3)."""
+    """Whether a page of this cluster sends the request: its Origin is the API of a member, or matches its Host. A
+    cookie alone does not prove that (CONSOLE-3)."""
     origin = call.request.headers.get("Origin")
     host = call.request.headers.get("Host", "")
     return origin is not None and (
@@ -162,8 +170,8 @@ def _is_own(call: Call) -> bool:
 
 
 async def signed(call: Call, path: str) -> web.StreamResponse:
-    """Answer with the object at a signed address. Browsers show only some types, save the others, and run no scripts in
-    any."""
+    """Check the signature of a URL, act for the user who signed, and answer with the object or archive there. Browsers
+    show only some types, save the others, and run no scripts in any."""
     seal, save = call.query.pop(SIGNED), call.query.pop("save", "")
     if path.startswith(ARCHIVES):
         return await get_signed_archive(call, path, seal)
@@ -187,7 +195,8 @@ async def signed(call: Call, path: str) -> web.StreamResponse:
 
 
 async def sign(call: Call) -> web.StreamResponse:
-    """Answer with addresses under which the browser itself can read objects, in the order of the objects in the body."""
+    """Answer with signed URL paths under which a browser can read objects for SIGNED_S seconds, in the order of the
+    body. The objects are not looked up. Raises Denied if the sender has no session."""
     call.only()
     if not call.principal.session:
         raise Denied("signed addresses end with the session that made them; sign in, or make a share link")
@@ -212,6 +221,6 @@ def _address(path: str, version: str | None) -> str:
 
 
 def _in_path(key: bytes) -> str:
-    """The end of a path that names a key. Browsers treat `.` and `..` as steps, however they are encoded, so these keys
-    go into the query."""
+    """The end of a path that names a key. Browsers treat `.` and `..` as relative path segments, however they are
+    encoded, so these keys go into the query."""
     return f"?key={key.decode()}" if key in (b".", b"..") else quote(key, safe="")

@@ -73,7 +73,7 @@ class ArchiveNames:
         self._guests += count if guest else 0
 
     def give(self, count: int, *, guest: bool) -> None:
-        """Free this room."""
+        """Release room for `count` names that `take` has reserved with the same `guest`."""
         self.count -= count
         self._guests -= count if guest else 0
 

@@ -49,7 +49,8 @@ async def copy_object(call: Call, bucket: str) -> web.StreamResponse:
 
 
 async def move_object(call: Call, bucket: str) -> web.StreamResponse:
-    """Copy an object of this bucket, then delete it here unless it has changed since."""
+    """Copy an object of this bucket, then delete it here unless it has changed since. Conditions in the headers apply
+    to the target. A retry with the same operation id succeeds although the source is gone."""
     call.only()
     asked = Fields(await read_json(call), "the body")
     source, _, to_bucket, to_key = _names(asked, bucket, versions=False)
@@ -74,7 +75,8 @@ async def move_object(call: Call, bucket: str) -> web.StreamResponse:
 
 
 def _names(asked: Fields, bucket: str, *, versions: bool = True) -> tuple[bytes, str | None, str, bytes]:
-    """Source key and version, target bucket and key. Raises Invalid."""
+    """Read (source key, source version, target bucket, target key) from the body. The target's bucket or key defaults
+    to the source's; Invalid is raised if both are missing. Without `versions`, no version is read."""
     key = check_key(_encoded(asked.need("key")))
     version = asked.text("version") if versions else None
     to_bucket, to_key = asked.text("to_bucket"), asked.text("to_key")
@@ -84,7 +86,8 @@ def _names(asked: Fields, bucket: str, *, versions: bool = True) -> tuple[bytes,
 
 
 async def _found(call: Call, bucket: str, key: bytes, asked: Fields, version: str | None) -> Found:
-    """Return the source. Raises the error for an unmet condition if it does not match `if_match`."""
+    """Read `if_match` as the last field of `asked`, and look up the source. Raises Invalid if other fields are left,
+    NotFound, and Conflict if the source's ETag does not match."""
     if_match = asked.text("if_match")
     asked.end()
     wanted = None if if_match is None else Conditions(parse_etags(if_match, "if_match"))
@@ -95,8 +98,8 @@ async def _found(call: Call, bucket: str, key: bytes, asked: Fields, version: st
 
 
 def _metadata(source: Head, described: dict[str, str] | None, own: dict[str, str] | None) -> dict[str, str]:
-    """Return the source's metadata, with other headers or other entries of the user if they are given. They are checked
-    like those of a put. Raises Invalid."""
+    """Return the metadata for a copy. `described` replaces all stored HTTP headers of the source, and `own` all its
+    user metadata; None keeps that part. They are checked like those of a put. Raises Invalid."""
     old_headers, old_own = split(source.metadata)
     headers = CIMultiDict(old_headers if described is None else described)
     for name in headers:
@@ -114,7 +117,7 @@ def own_metadata(own: dict[str, str]) -> dict[str, str]:
 
 
 def _kept(headers: CIMultiDict[str], own: dict[str, str]) -> dict[str, str]:
-    """Return metadata as a put stores it, from headers and entries of the user. Raises Invalid."""
+    """Add the user metadata `own` to `headers`, in place, and return both as a put stores them. Raises Invalid."""
     for name, value in own.items():
         headers.add(METADATA_PREFIX + name, value)
     return metadata_of(headers, METADATA_PREFIX) or {}

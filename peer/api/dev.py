@@ -24,7 +24,8 @@ TICKET: Final = "x-atoll-dev"
 
 
 async def holder(call: Call, ticket: str) -> Principal:
-    """Return the sender of a request with a ticket. Raises Denied unless it is the ticket of the running `atoll dev`."""
+    """Return an anonymous operator as the sender of a request with a ticket. Raises Denied unless it is the ticket of
+    the running `atoll dev`."""
     try:
         await call.context.lab.ask({"verb": "check", "ticket": ticket})
     except Conflict as error:
@@ -33,7 +34,8 @@ async def holder(call: Call, ticket: str) -> Principal:
 
 
 async def show(call: Call) -> web.StreamResponse:
-    """Answer with the failures that each peer has on purpose, and the ticket."""
+    """Answer with the faults injected into each peer, and the ticket (DEV-1). Outside of `atoll dev`, both are
+    empty."""
     call.only()
     lab = call.context.lab
     told = await lab.ask({"verb": "show"}) if lab.exists else {"peers": [], "ticket": ""}
@@ -42,7 +44,8 @@ async def show(call: Call) -> web.StreamResponse:
 
 
 async def act(call: Call, verb: str) -> web.StreamResponse:
-    """Cause a failure of a peer, or undo it. A retry with the same `x-atoll-operation` does nothing more."""
+    """Have `atoll dev` inject a fault, undo faults or add a peer (VERBS), and note that in the journal. A retry with
+    the same `x-atoll-operation` does not repeat the action."""
     call.only()
     if verb not in VERBS:
         raise NotFound(f"there is no {verb[:20]!r}; use one of {', '.join(VERBS)}", code="NoSuchPath")

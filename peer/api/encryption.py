@@ -21,7 +21,8 @@ async def view(call: Call) -> web.StreamResponse:
 
 
 async def change(call: Call) -> web.StreamResponse:
-    """Set whether new buckets are encrypted from the beginning."""
+    """Set whether new buckets are encrypted from the beginning. Switching it on requires the newest master key on the
+    peers (`_need_masters`)."""
     call.only()
     wanted = _truth(await read_json(call), "new_buckets")
     call.audit("encryption.set", "new buckets" if wanted else "no new buckets")
@@ -32,7 +33,8 @@ async def change(call: Call) -> web.StreamResponse:
 
 
 async def rotate(call: Call) -> web.StreamResponse:
-    """Reseal the keys of all buckets with the newest master key."""
+    """Reload this peer's master keys, and reseal the keys of all buckets with the newest one, which the peers must have
+    (`_need_masters`). Answer with the number of keys resealed."""
     call.only()
     if await read_json(call):
         raise Invalid("rotate takes no body", code="InvalidArgument")
@@ -43,7 +45,8 @@ async def rotate(call: Call) -> web.StreamResponse:
 
 
 async def encrypt_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Encrypt what a bucket holds, and what will be written to it. This cannot be undone."""
+    """Switch a bucket to encryption, which cannot be undone. Objects that it holds already are encrypted in the
+    background, after the answer."""
     call.only()
     if not _truth(await read_json(call), "encrypted"):
         raise Invalid(
@@ -92,7 +95,8 @@ async def _settings(call: Call) -> dict[str, Any]:
 
 async def _need_masters(call: Call) -> bytes:
     """Return the fingerprint of the newest master key. Raises MissingMaster if this peer has none, and Conflict if
-    another living peer lacks the newest one, because that peer could not serve what is encrypted next."""
+    another living peer lacks the newest one, because that peer could not serve what is encrypted next. The peers are
+    asked anew; those that do not answer are not checked."""
     prints = call.context.objects.keys.masters.fingerprints
     if not prints:
         raise missing_master()

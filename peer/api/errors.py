@@ -16,8 +16,8 @@ def member_names(replica: Replica) -> dict[str, str]:
 
 
 def error_fields(error: AtollError, names: Mapping[str, str]) -> dict[str, Any]:
-    """An error for an answer: code, message, whether a retry may help, and the argument that this version does not know.
-    Ids of members in the message are replaced by their `names`."""
+    """An error for an answer: code, message, whether a retry may help, and for UnknownArgument the argument's name. Ids
+    of members in the message are replaced by their `names`."""
     message = str(error)
     for member, name in names.items():
         if member in message:

@@ -80,7 +80,8 @@ async def upload_form(call: Call, bucket: str) -> web.StreamResponse:
 
 
 async def _files(call: Call, bucket: str, body: Body) -> AsyncIterator[tuple[BodyPartReader, bytes]]:
-    """The files of a form, with their keys. Raises Invalid."""
+    """Yield the `file` fields of a form that have a file name, each with its key; skip other fields. Raises Invalid,
+    and Denied at a key that the sender may not write."""
     reader = MultipartReader(call.request.headers, call.request.content)
     prefix = call.argument("prefix")
     fields = 0
@@ -122,10 +123,12 @@ class FormFiles:
 
     @property
     def stored(self) -> list[dict[str, Any]]:
+        """Key, size and ETag of the files stored so far, in the order of the form."""
         return [told for _, told in sorted(self._results.items()) if not isinstance(told, str)]
 
     @property
     def taken(self) -> list[str]:
+        """The keys of the files that were left out because they existed already, in the order of the form."""
         return [told for _, told in sorted(self._results.items()) if isinstance(told, str)]
 
     async def take(self, key: bytes, source: FormPart, headers: Mapping[str, str]) -> None:
@@ -151,8 +154,9 @@ class FormFiles:
     async def _store(
         self, number: int, key: bytes, body: ReadAhead, size: int | None, kind: str, time: int
     ) -> None:
-        """Store one file, and note the result. `number`: its position in the form; `time`: how many files of this key
-        there were, with this one."""
+        """Store one file, and note it as `stored`, or as `taken` if the condition fails. `number`: its position in the
+        form. `size`: None if unknown. `kind`: its content type. `time`: 1 for the form's first file with this key, 2
+        for the second, and so on."""
         operation = self._operation and _operation(self._operation, time, key)
         try:
             head = await self._call.context.objects.put(
@@ -167,7 +171,7 @@ class FormFiles:
             self._results[number] = {"key": key.decode(), "size": head.size, "etag": head.etag}
 
     def _done(self, key: bytes, task: asyncio.Task[None]) -> None:
-        """Note that a file is stored, or the first error."""
+        """Remove a finished task from those under way, and keep its error if it is the first one."""
         del self._under_way[key]
         if not task.cancelled():
             self._error = self._error or task.exception()
@@ -218,8 +222,8 @@ class ReadAhead:
 
 
 def _operation(form: bytes, time: int, key: bytes) -> bytes:
-    """The id for the write of one file, from the form's id, the key, and whether it is the first, second... file with
-    this key. It is the same if the form is sent again, even with fewer files."""
+    """The operation id for the write of one file, from the form's id, the key, and `time` (1 for the first file with
+    this key, 2 for the second). It is the same if the form is sent again, even with fewer files."""
     return hashlib.sha256(form + time.to_bytes(4, "big") + key).digest()[: len(form)]
 
 

@@ -36,7 +36,7 @@ async def cluster(call: Call) -> web.StreamResponse:
 
 async def authority(call: Call) -> web.StreamResponse:
     """GET /ca.pem: the certificate of the cluster's own authority. Clients that get it here have to compare its
-    fingerprint with one that they got in another way."""
+    fingerprint with one that they got in another way. Raises NotFound if this peer has no such certificate."""
     certificates = call.context.certificates
     pem = certificates.authority if certificates is not None else None
     if pem is None:

@@ -39,7 +39,8 @@ async def list_keys(call: Call) -> web.StreamResponse:
 
 
 async def create_key(call: Call) -> web.StreamResponse:
-    """Create a key for the sender. Operators can create one for another user. Only this answer has the secret."""
+    """Create a key for the sender. Operators can create one for another user. Only this answer has the secret. If an
+    access key that expires sends the request, its expiry is the default, and a later one raises Denied."""
     call.only()
     accounts = call.context.accounts
     asked = Fields(await read_json(call), "the key")
@@ -76,7 +77,8 @@ async def revoke_key(call: Call, access_key: str) -> web.StreamResponse:
 
 
 async def _owner(call: Call, name: str) -> User:
-    """Return the user whose keys a request is about: the sender, or the user with this name. Raises Denied, NotFound."""
+    """Return the user with this name; for "" the sender. Only operators may name another user. Raises Denied, also for
+    an access key with grants; NotFound; and Invalid if the root key gives no name."""
     users, principal = call.context.accounts.users, call.principal
     if name and (name != principal.name or not principal.caller.user):
         principal.need_operator()
@@ -88,7 +90,8 @@ async def _owner(call: Call, name: str) -> User:
 
 
 async def _find(call: Call, access_key: str) -> tuple[AccessKey, str]:
-    """Return a key and its user's name. Only operators find the keys of others. Raises NotFound."""
+    """Return a key and its user's name. Only operators find the keys of others. Raises NotFound, and Denied for a
+    sender that is limited by grants."""
     accounts, principal = call.context.accounts, call.principal
     if not principal.operator:
         principal.need_user()

@@ -96,7 +96,7 @@ async def delete_object(call: Call, bucket: str, key: bytes) -> web.StreamRespon
 
 
 async def list_bucket(call: Call, bucket: str) -> web.StreamResponse:
-    """List the objects of a bucket, by key. With `metadata`, include the metadata of users."""
+    """List a page of a bucket's objects, sorted by key. With `metadata=true`, include their user metadata."""
     call.only("prefix", "delimiter", "after", "limit", "metadata")
     limit = parse_int(call.argument("limit", str(MAX_LIMIT)), "limit", 0, MAX_LIMIT)
     with_metadata = truth(call, "metadata")
@@ -132,7 +132,7 @@ def _entry(key: bytes, head: Head, with_metadata: bool) -> str:
 
 
 def cut_of(headers: Any) -> dict[str, str] | None:
-    """Return the field of a head for the rule in the header CUT; None without the header. Raises Invalid."""
+    """Return {CUT: rule} from the header CUT, for a head's `more`; None without the header. Raises Invalid."""
     given = headers.get(CUT)
     if given is None:
         return None
@@ -142,14 +142,14 @@ def cut_of(headers: Any) -> dict[str, str] | None:
 
 
 def _cut_header(head: Head) -> dict[str, str]:
-    """The header with this rule, if the object has one."""
+    """The header CUT with the rule by which the object was cut into parts; {} if it has none."""
     cut = (head.more or {}).get(CUT)
     return {} if cut is None else {CUT: str(cut)}
 
 
 def operation_of(headers: Any) -> bytes:
-    """Return the id that a client draws for a write, and repeats if it sends the write again; b"" if there is none.
-    Raises Invalid."""
+    """Return the idempotency key of a write: the 8 bytes in the header OPERATION, which a client chooses at random and
+    repeats in retries. b"" without the header. Raises Invalid."""
     given = headers.get(OPERATION)
     if given is None:
         return b""

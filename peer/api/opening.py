@@ -76,12 +76,14 @@ async def open_link(call: Call, token: str, name: bytes) -> web.StreamResponse:
 
 
 async def take_password(call: Call, token: str, name: bytes) -> web.StreamResponse:
-    """Check the password from the form. A cookie for this link alone remembers that it was right."""
+    """Check the password from the form, and redirect to the link. A cookie for this link alone remembers that it was
+    right. `name` is not used."""
     return await _for_people(call, _enter(call, token))
 
 
 async def _for_people(call: Call, answer: Awaitable[web.StreamResponse]) -> web.StreamResponse:
-    """Return the answer. If it is an error and a browser asks for a page, return a page that explains the error."""
+    """Await and return the answer. If it raises an AtollError and a browser asks for a page, return a page that
+    explains the error, or asks for the password. For other clients the error is raised."""
     try:
         return await answer
     except AtollError as error:
@@ -112,6 +114,7 @@ def _page(page: str, status: int = 200) -> web.Response:
 
 
 def _cookie(token: str) -> str:
+    """The name of the cookie that proves that a link's password was entered."""
     return f"atoll-link-{token[-8:]}"
 
 
@@ -146,7 +149,9 @@ def _password(header: str | None) -> str | None:
 
 
 async def _open(call: Call, token: str, name: bytes) -> web.StreamResponse:
-    """Find the link of a token, act for its user, and answer with what the link opens."""
+    """Find the link of a token, act for its user, and answer with what the link opens. `name`: as for `open_link`.
+    Raises PasswordNeeded unless the password, if there is one, is proven by Basic authentication or the cookie;
+    NotFound if the link is not valid."""
     links, credentials = call.context.accounts.links, call.context.accounts.credentials
     headers, proof = call.request.headers, call.request.cookies.get(_cookie(token), "")
     link = await links.open(token, _password(headers.get("Authorization")), call.origin.network, proof)
@@ -171,7 +176,8 @@ def _folder(link: Link) -> bytes:
 
 
 async def _object(call: Call, link: Link, key: bytes, version: str | None) -> web.StreamResponse:
-    """Answer with the object: as a page for people, as a download, or as the content that the page shows."""
+    """Answer with the object: as a page for people, as a download, or as the content that the page shows. Sending the
+    content counts as a download of the link, except a preview (`show`) of a link without a limit."""
     call.only("download", "show")
     _check(link, key)
     shows, reads = truth(call, "show"), call.method == "GET"
@@ -201,7 +207,7 @@ async def _object(call: Call, link: Link, key: bytes, version: str | None) -> we
 
 async def _file(call: Call, link: Link, key: bytes, found: Found) -> web.StreamResponse:
     """Return the page of an object. If downloads are limited, it has no preview, because a preview would count as a
-    download."""
+    download. Raises NotFound (410) if none is left."""
     head, left = found.head, _left(link)
     previews = left is None
     is_text = previews and kind_of(head.content_type) == TEXT
@@ -225,7 +231,8 @@ def _left(link: Link) -> int | None:
 
 
 async def _beginning(call: Call, found: Found) -> str:
-    """Return the first TEXT_BYTES of a text; "" if the object is no text."""
+    """Return the object's first TEXT_BYTES, decoded as UTF-8; "" if a zero byte near its start shows it to be
+    binary."""
     read = b""
     pieces = call.context.objects.read(found, 0, min(found.head.size, TEXT_BYTES), ahead=False)
     async with contextlib.aclosing(pieces) as every:  # type: ignore[type-var]
@@ -244,8 +251,8 @@ def _check(link: Link, key: bytes) -> None:
 
 
 async def _same_bucket(call: Call, link: Link) -> None:
-    """Raise NotFound if the bucket was deleted and another one created under its name. Call it after the bucket was read,
-    because reading notices that."""
+    """Raise NotFound if the link's bucket was deleted and another one created under its name. Call it after a read in
+    the bucket, because that read refreshes a stale cached record of the bucket."""
     if (await call.context.objects.buckets.find(link.bucket)).id != link.bucket_id:
         raise no_link()
 
@@ -260,7 +267,8 @@ def _hidden(error: NotFound) -> NotFound:
 
 
 def _headers(found: Found, key: bytes) -> dict[str, str]:
-    """The object's headers, without the user's own metadata."""
+    """The headers for a download through a link: the object's, without user metadata and HIDDEN, as an attachment, and
+    with SECRET and UNTRUSTED."""
     own = "\0"  # no header begins so
     told = {
         name: value for name, value in object_headers(found.head, own).items() if not name.startswith(own)
@@ -271,7 +279,7 @@ def _headers(found: Found, key: bytes) -> dict[str, str]:
 
 
 def _name(found: Found, key: bytes) -> str:
-    """The name under which browsers save the object."""
+    """The name under which browsers save the object: that in its Content-Disposition, else its key's last segment."""
     given = object_headers(found.head, "").get("Content-Disposition", "")
     name = names_in(given)[1] or key.rstrip(b"/").rpartition(b"/")[2].decode()
     return name.encode("utf-8", "replace").decode()

@@ -40,8 +40,9 @@ LOOK_S = 0.1
 class RingAdmin:
     """Plans changes of the ring, and makes them.
 
-    Every method returns the plan, and the epoch after it. With `plan`, it only plans and changes nothing. Methods raise
-    NotFound for an unknown peer, Invalid, RingRefused if the ring does not allow the change, and Unavailable.
+    Every public method returns what has to be copied, `applied`, and the epoch then in force. It does not wait until
+    the data has moved. With `plan`, it is a dry run. `name` is a member's name or id, or "self". Methods raise NotFound
+    for an unknown peer, Invalid, RingRefused if the ring does not allow the change, and Unavailable.
     """
 
     def __init__(self, replica: Replica, view: ClusterView) -> None:
@@ -49,7 +50,7 @@ class RingAdmin:
         self._view = view
 
     async def drain(self, name: str, *, plan: bool) -> dict[str, Any]:
-        """Move all data off a peer, which stays a member."""
+        """Begin to move all data off a peer, which stays a member."""
         node = self._view.find(name)
         return await self._run(f"drain {node.name}", lambda base: drained(base, node.id), plan)
 
@@ -63,7 +64,8 @@ class RingAdmin:
 
         A living peer hands over its data first. A dead one is removed at once, and its data is copied from the other
         replicas. If a change under way would wait for the dead peer, it is made again without that peer, or given up if
-        too few peers would be left for it.
+        too few peers would be left for it. For a suspect, it first waits up to SUSPECT_S for gossip to decide, even
+        with `plan`.
         """
         node = self._view.find(name)
         word = f"remove {node.name}"
@@ -73,7 +75,7 @@ class RingAdmin:
         return await self._run(word, lambda base: self._without(base, node), plan, make)
 
     async def change_member(self, name: str, wanted: dict[str, Any], *, plan: bool) -> dict[str, Any]:
-        """Give a peer another capacity in bytes, another zone, or both."""
+        """Give a peer the `capacity_bytes`, the `zone` or both from `wanted`, the request's body, which is emptied."""
         node = self._view.find(name)
         capacity, zone = wanted.pop("capacity_bytes", None), wanted.pop("zone", None)
         if wanted or (capacity is None and zone is None):
@@ -87,8 +89,8 @@ class RingAdmin:
         )
 
     async def set_replicas(self, wanted: dict[str, Any], *, plan: bool) -> dict[str, Any]:
-        """Change the number of replicas. More replicas than living peers are refused, because the change would wait for a
-        dead peer."""
+        """Change the number of replicas to `replicas` from `wanted`, the request's body, which is emptied. An increase
+        beyond the number of living active peers is refused, because the change would wait for a dead peer."""
         replicas = wanted.pop("replicas", None)
         if wanted or type(replicas) is not int:
             raise Invalid('give {"replicas": NUMBER}, and nothing else', code="InvalidArgument")
@@ -101,7 +103,8 @@ class RingAdmin:
         return await self._run(f"format level {READS}", self._upgraded, plan)
 
     async def abort(self) -> dict[str, Any]:
-        """Give up the change of the ring that is under way. The ring stays as it was before the change."""
+        """Give up the change of the ring that is under way. The ring stays as it was before the change. Raises
+        RingRefused if there is none."""
         epoch = self._replica.epoch
         if epoch.kind != "joint":
             raise RingRefused("no change of the ring is under way", code="NoChangeUnderWay")
@@ -112,8 +115,9 @@ class RingAdmin:
     async def _run(
         self, word: str, change: Change, plan: bool, make: Callable[[Epoch], Awaitable[Epoch]] | None = None
     ) -> dict[str, Any]:
-        """Plan a change of the present ring, and make it unless `plan`. `make` is used instead of the usual way to make
-        it."""
+        """Plan a change of the present ring, and make it unless `plan`. `word` names the change in the result.
+        `make(epoch)`, if given, makes it instead of `Replica.change_ring`. A ChangeRefused from planning is raised as
+        RingRefused, or as NotFound for an unknown peer."""
         base = self._replica.epoch
         await self._view.refresh()
         try:
@@ -153,8 +157,8 @@ class RingAdmin:
         return stands
 
     async def _lives(self, node: Member) -> bool:
-        """Whether a peer is alive. Wait for gossip to decide about a suspect, so that a peer that was just killed can be
-        removed at once."""
+        """Whether a peer is alive. For a suspect, wait up to SUSPECT_S for gossip to decide, so that a peer that was
+        just killed can be removed at once. A peer that is still a suspect then counts as alive."""
         env = self._replica.env
         until_s = env.now() + SUSPECT_S
         while self._view.state(node.id) == "suspect" and env.now() < until_s:
@@ -162,7 +166,8 @@ class RingAdmin:
         return self._view.lives(node.id)
 
     def _with_replicas(self, base: Epoch, replicas: int) -> Epoch:
-        """Return the ring with another number of replicas. Raises ChangeRefused if too few peers are alive."""
+        """Return the ring with another number of replicas. Raises ChangeRefused if the ring does not allow it, or for
+        an increase beyond the number of living active peers."""
         wanted = with_replicas(base, replicas)
         dead = [one.name for one in base.members if one.state == ACTIVE and not self._view.lives(one.id)]
         living = sum(one.state == ACTIVE for one in base.members) - len(dead)
@@ -207,7 +212,8 @@ class RingAdmin:
         }
 
     def _bytes_a_replica(self, base: Epoch) -> float:
-        """The mean size of a replica of a partition, computed from the used bytes that living peers report."""
+        """The mean size of a replica of a partition, computed from the used bytes that living peers report; 0 without
+        reports."""
         used = held = 0
         for member in base.members:
             size = self._view.used_bytes(member.id)
@@ -218,5 +224,5 @@ class RingAdmin:
 
 
 def _before(base: Epoch) -> Epoch:
-    """The ring whose table says where the data is now. A change of `base` starts from it."""
+    """The ring from which moves are counted: `base`, or for a joint epoch the ring before the change under way."""
     return aborted(base) if base.kind == "joint" else base

@@ -248,7 +248,7 @@ OPEN = frozenset(
 """Paths that need no credentials."""
 
 KEY = "key"
-"""The parameter for a key that cannot be in the path: browsers treat `.` and `..` there as steps."""
+"""The parameter for a key that cannot be in the path: browsers treat `.` and `..` there as relative segments."""
 
 _FIXED = {path: route for path, route in ROUTES.items() if "{" not in path}
 _BUCKET = ROUTES["/v1/buckets/{bucket}"]
@@ -292,13 +292,16 @@ def handler_of(call: Call, route: Route) -> Handler:
 
 
 def of_link(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
-    """Begin to answer a request for a path under /s/, which a share link opens."""
+    """Return the handler's awaitable for a path under /s/, which a share link opens. `raw` is the path as it was sent.
+    Raises MethodNotAllowed."""
     token, _, key = raw[len(LINKS) :].partition("/")
     return handler_of(call, ROUTES["/s/{token}"])(call, token, decode_segment(key))
 
 
 def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
-    """Begin to answer a request for a path under /v1/buckets/. `raw` is the path as it was sent."""
+    """Check the sender's grants for a path under /v1/buckets/, and return its handler's awaitable. `raw` is the path as
+    it was sent. If its key is empty, the parameter KEY is taken out of the query instead. Raises Denied, NotFound,
+    MethodNotAllowed."""
     raw_name, slash, tail = raw[len(BUCKETS) + 1 :].partition("/")
     name = decode_name(raw_name)
     part, of_key, raw_key = tail.partition("/")
@@ -315,8 +318,9 @@ def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
 
 
 def answer_other_path(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
-    """Begin to answer a request for any other path. An unknown path is refused before rights are checked, so the answer
-    is the same for everybody."""
+    """Check the sender's rights for a path outside of buckets and share links, and return its handler's awaitable.
+    Raises NotFound, Denied, MethodNotAllowed. An unknown path is refused before rights are checked, so the answer is
+    the same for everybody."""
     found = _route_of(raw)
     if found is None:
         raise NotFound(f"there is nothing at {raw[:200]!r}; see /openapi.json", code="NoSuchPath")

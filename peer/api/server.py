@@ -42,7 +42,11 @@ class ApiServer(Server[ApiContext]):
         super().__init__(context, context.replica.me[:8])
 
     async def answer(self, call: Call) -> web.StreamResponse:
-        """Answer one request. Paths in OPEN, the page and share links need no credentials."""
+        """Authenticate one request, and pass it to its handler.
+
+        Paths in OPEN, the console's files, preflights of members' pages, share links and public metrics need no
+        credentials. A signed URL, or a ticket for /v1/dev, stands in for credentials.
+        """
         headers = call.request.headers
         raw, _, query = call.request.raw_path.partition("?")
         if is_page(raw):
@@ -75,7 +79,9 @@ class ApiServer(Server[ApiContext]):
         return await answer_other_path(call, raw)
 
     async def _sender(self, call: Call, path: str) -> Principal:
-        """Return the sender of a request that needs credentials. Raises Denied, Unavailable."""
+        """Return the sender that the Authorization header proves. If accounts are unavailable, the pass in the header
+        VIEW is accepted instead, for views only (PASS-3). Raises Denied, Unavailable, and WrongPort for an S3
+        client."""
         credentials, headers = self.context.accounts.credentials, call.request.headers
         given = headers.get("Authorization")
         if credentials.is_root(given):
@@ -91,6 +97,7 @@ class ApiServer(Server[ApiContext]):
             return credentials.of_views(view)
 
     def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
+        """The answer for an error: JSON, but XML for WrongPort; without a body for HEAD."""
         if isinstance(error, WrongPort):
             content = b"" if method == "HEAD" else as_xml(error, request_id)
             return web.Response(status=error.status, body=content, content_type="application/xml")

@@ -50,6 +50,7 @@ async def create_share(call: Call) -> web.StreamResponse:
 
 
 async def list_shares(call: Call) -> web.StreamResponse:
+    """List the sender's links, the newest first."""
     call.only()
     links = await call.context.accounts.links.of(_user(call))
     links.sort(key=lambda link: link.created_us, reverse=True)
@@ -57,7 +58,7 @@ async def list_shares(call: Call) -> web.StreamResponse:
 
 
 async def revoke_share(call: Call, named: str) -> web.StreamResponse:
-    """End a link. A few seconds later no peer opens it."""
+    """End a link of the sender; `named` is its id or its token. A few seconds later no peer opens it."""
     call.only()
     user = _user(call)
     call.audit("share.revoke", named if len(named) == ID_CHARACTERS else "")
@@ -66,7 +67,7 @@ async def revoke_share(call: Call, named: str) -> web.StreamResponse:
 
 
 def _user(call: Call) -> bytes:
-    """The user whose links a request is about. Raises Denied."""
+    """The sender's user id; ROOT_USER for the root key. Raises Denied for an access key with grants."""
     if call.principal is ROOT:
         return ROOT_USER
     call.principal.need_user()
@@ -74,8 +75,8 @@ def _user(call: Call) -> bytes:
 
 
 async def _until(call: Call, asked: Fields) -> int:
-    """When the link ends, in µs; 0: never. If an access key makes the link, the link ends with the key at the latest.
-    Raises Invalid."""
+    """When the link ends, in µs since 1970: at `expires`, 0 for `forever`, and by default after LIFE_S. If an access
+    key makes the link, the link ends with the key at the latest. Raises Invalid."""
     until_us, forever = asked.time_us("expires"), asked.truth("forever")
     if forever and until_us is not None:
         raise Invalid("a link either expires or lasts forever", code="InvalidArgument")

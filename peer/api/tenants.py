@@ -46,7 +46,8 @@ async def get_tenant(call: Call, name: str) -> web.StreamResponse:
 
 
 async def change_tenant(call: Call, name: str) -> web.StreamResponse:
-    """Change the limits or the state. The users of a disabled tenant are refused, and its buckets stay."""
+    """Change the limits or the state. The users of a disabled tenant are refused, and its buckets stay. Raises Conflict
+    if the sender would disable its own tenant."""
     call.only()
     call.audit("tenant.change", name)
     tenants = call.context.accounts.tenants

@@ -79,7 +79,7 @@ async def own_uploads(call: Call) -> web.StreamResponse:
 
 
 async def list_uploads(call: Call, bucket: str) -> web.StreamResponse:
-    """List the unfinished uploads of a bucket, by key, then by age."""
+    """List a page of a bucket's unfinished uploads, sorted by key, then by age."""
     call.only("prefix", "delimiter", "after", "after_upload", "limit")
     page = await call.context.objects.multipart.uploads(
         bucket,
@@ -204,6 +204,7 @@ def _upload(call: Call) -> str:
 
 
 def _begun(one: UnfinishedUpload) -> dict[str, Any]:
+    """An unfinished upload as listings describe it."""
     return {"key": one.key.decode("utf-8", "replace"), "upload": one.id, "begun": iso_time(one.begun_us)}
 
 

@@ -28,8 +28,8 @@ PAGE_MOST: Final = 1000
 
 
 async def list_users(call: Call) -> web.StreamResponse:
-    """List all users, or those of a tenant, in no particular order. With `search`, list those whose name or address
-    contains a text, in the order of names."""
+    """List all users, or those of a tenant, in no particular order. With `search`, list those whose name or email
+    address contains a text, in the order of names."""
     call.only("tenant", "after", "limit", "search")
     accounts = call.context.accounts
     start, limit = page_of(call)
@@ -72,7 +72,13 @@ async def get_user(call: Call, name: str) -> web.StreamResponse:
 
 
 async def change_user(call: Call, name: str) -> web.StreamResponse:
-    """Change the fields that the body names."""
+    """Change the fields that the body names. `reset_factors` switches all second factors off, and `end_sessions` signs
+    the user out everywhere. This takes several writes, so after an error some changes may have been made.
+
+    An operator who loses that role moves from the operators' tenant to a new one, unless the body names a tenant. A
+    tenant that was made for the user is deleted if the user leaves it empty. Raises Conflict if the sender would demote
+    or disable itself.
+    """
     call.only()
     call.audit("user.change", name)
     accounts = call.context.accounts
@@ -125,8 +131,8 @@ async def set_password(call: Call, name: str) -> web.StreamResponse:
 
 
 async def make_link(call: Call, name: str) -> web.StreamResponse:
-    """Answer with an address that signs a user in once, without the password. The secret follows the `#`, because
-    browsers do not send that part to a server."""
+    """Answer with a URL that signs a user in once, within LINK_S seconds, without the password. The secret follows the
+    `#`, because browsers do not send that part to a server."""
     call.only()
     call.audit("user.link", name)
     Fields(await read_json(call), "the body").end()
@@ -141,7 +147,8 @@ async def make_link(call: Call, name: str) -> web.StreamResponse:
 
 
 async def delete_user(call: Call, name: str) -> web.StreamResponse:
-    """Delete a user with all its access keys and sessions. Buckets belong to the tenant and stay."""
+    """Delete a user with all its access keys and sessions. Buckets belong to the tenant and stay. Raises Conflict if
+    the user is the sender."""
     call.only()
     call.audit("user.delete", name)
     accounts = call.context.accounts
@@ -152,7 +159,7 @@ async def delete_user(call: Call, name: str) -> web.StreamResponse:
 
 
 def page_of(call: Call) -> tuple[bytes, int]:
-    """The start of a page of records, and how many it may have, from the query. Raises Invalid."""
+    """The cursor (b"" for the first page) and the page size, from the query's `after` and `limit`. Raises Invalid."""
     limit = parse_int(call.argument("limit", str(PAGE_MOST)), "limit", 1, PAGE_MOST)
     try:
         return bytes.fromhex(call.argument("after")), limit
@@ -166,7 +173,7 @@ def next_of(start: bytes | None) -> str | None:
 
 
 async def tenants_of(call: Call, users: Sequence[User]) -> dict[bytes, str]:
-    """The names of the users' tenants by id, without tenants that are gone."""
+    """Tenant id -> name, for the tenants of these users that still exist."""
     tenants = await read_records(
         call.context.accounts.tenants.fresh.get, sorted({user.tenant for user in users})
     )
@@ -200,7 +207,7 @@ def _entry(user: User, tenant: str) -> dict[str, Any]:
 
 
 def _check_other(call: Call, user: User) -> None:
-    """Raise Conflict if operators would take away their own rights."""
+    """Raise Conflict if `user` is the sender: operators must not lock themselves out."""
     if user.id == call.principal.caller.user:
         raise Conflict(
             "you would lock yourself out; ask another operator, or use the root key",

@@ -35,7 +35,7 @@ async def set_versioning(call: Call, name: str) -> web.StreamResponse:
 
 
 async def list_versions(call: Call, name: str) -> web.StreamResponse:
-    """List versions by key, newest first within a key, including delete markers."""
+    """List a page of versions, sorted by key, newest first within a key, including delete markers."""
     call.only("prefix", "delimiter", "after", "after_version", "limit")
     page = await call.context.objects.versions(
         name,
