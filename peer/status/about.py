@@ -73,8 +73,8 @@ def full_disk(why: str | None, roomy: bool) -> str:
 
 
 def not_alive(sources: Sources) -> dict[str, MemberView | None]:
-    """The members that this peer does not believe alive, by id, with what gossip knows about each: None if it never heard of
-    the member."""
+    """Member id -> what gossip knows about it (None if nothing), for the members whose state is not "alive", suspects
+    included. Empty before gossip has started."""
     membership, replica = sources.running.membership, sources.replica
     if membership is None:
         return {}

@@ -44,8 +44,8 @@ def answers_of(cluster: Cluster) -> dict[str, Any]:
 
 
 def _remedies(cluster: Cluster) -> list[dict[str, Any]]:
-    """What to do, the most urgent first: one entry for each health code, with the peers concerned and the first reason. The
-    address of a missing peer is cut off."""
+    """What to do, the most urgent first: one entry for each code of the cluster's reasons and warnings that has a
+    remedy. It has the peers concerned and the first message, without the address of a missing peer."""
     by_code: dict[str, list[Mapping[str, str]]] = {}
     for reason in (*cluster["reasons"], *cluster["warnings"]):
         by_code.setdefault(reason["code"], []).append(reason)
@@ -67,7 +67,7 @@ def _down(cluster: Cluster) -> list[str]:
 
 
 def _stuck(cluster: Cluster) -> list[str]:
-    """The peers that take no new data."""
+    """The names of the peers whose disk is full or read-only, by their gossip flags."""
     return [node["name"] for node in cluster["nodes"] if NO_WRITES.intersection(node["flags"])]
 
 
@@ -78,7 +78,7 @@ def _spare(cluster: Cluster) -> int:
 
 
 def _title(cluster: Cluster, work: str) -> tuple[str, str]:
-    """The title, and how serious the state is. `work` is that of the answer about work."""
+    """The title, and how serious the state is (FINE, MIND or ACT). `work` is the `look` in the result of `_work`."""
     down, codes = len(_down(cluster)), {reason["code"] for reason in cluster["reasons"]}
     if work == ACT:
         return "Not all can work", ACT
@@ -135,7 +135,7 @@ def _work(cluster: Cluster) -> dict[str, str]:
 
 
 def _lost(cluster: Cluster) -> dict[str, str]:
-    """The answer about losses: whether some data cannot be found."""
+    """The answer about losses: "Perhaps" with the reason `chunks_missing`, else "No", even if peers are down."""
     question, redundancy = "Is anything lost?", cluster["redundancy"]
     if any(reason["code"] == "chunks_missing" for reason in cluster["reasons"]):
         return _answer(question, "Perhaps", "some data is on no peer that answers", ACT)

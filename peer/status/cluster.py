@@ -62,11 +62,12 @@ class ClusterView:
         return self.state(member) in LIVING
 
     async def refresh(self) -> None:
-        """Ask the other peers for their state, unless that was done a moment ago."""
+        """Ask the other peers for their state, unless that was done a moment ago. Raises Unavailable before this peer
+        has a ring."""
         await self._infos.refresh()
 
     def snapshot(self) -> Snapshot:
-        """What this peer knows about every member now."""
+        """What this peer knows about every member now. Raises Unavailable before this peer has a ring."""
         members, infos, epoch = self._members(), self._infos, self._replica.epoch
         views = {view.id: view for view in members.members()} if members is not None else {}
         told = {member.id: infos.of(member.id) for member in epoch.everybody}
@@ -93,7 +94,8 @@ class ClusterView:
         return found[0]
 
     def members_below(self, level: int) -> list[str]:
-        """The members that, as far as gossip knows, do not read this format level: their names, each with the reason."""
+        """The members that are not known to read this format level, each as "name (reason)". Those that gossip has not
+        heard of are included."""
         snapshot = self.snapshot()
         found = []
         for member in in_order(snapshot.epoch.members):
@@ -152,7 +154,8 @@ class ClusterView:
         return reasons
 
     def verdict(self, snapshot: Snapshot | None = None) -> dict[str, Any]:
-        """{"verdict", "reasons", "warnings", "tolerates", "partitions"}. Raises Unavailable before this peer has a ring."""
+        """The cluster's health (`health.verdict`), from `snapshot` or else a new one: {"verdict", "reasons",
+        "warnings", "tolerates", "partitions"}. Raises Unavailable before this peer has a ring."""
         snapshot = snapshot or self.snapshot()
         return verdict(snapshot, self._count(snapshot), self.waits_for())
 
@@ -172,7 +175,7 @@ class ClusterView:
         return self.overview_of(self.snapshot())
 
     def overview_of(self, snapshot: Snapshot) -> dict[str, Any]:
-        """The answer of /v1/cluster, from a snapshot."""
+        """The answer of /v1/cluster, from a snapshot. Raises Unavailable if this peer has left the ring."""
         epoch, me = snapshot.epoch, self.find(self._replica.me)
         infos = {member.id: snapshot.info(member.id) for member in snapshot.living}
         redundancy = Redundancy(
@@ -199,7 +202,8 @@ class ClusterView:
         return iso_time(self._replica.env.wall_us())
 
     def peer(self, me: Member | None = None) -> dict[str, str]:
-        """Id, name and version of this peer, whose view the answers show."""
+        """Id, name and version of this peer, whose view the answers show. `me`: its entry in the ring, if the caller
+        has it. Outside of the ring, the name is the id."""
         me = me or self._replica.epoch.member(self._replica.me)
         name = me.name if me is not None else self._replica.me
         return {"id": self._replica.me, "name": name, "version": self._version}
@@ -268,7 +272,7 @@ class ClusterView:
         return node
 
     def _nodes(self, snapshot: Snapshot) -> list[dict[str, Any]]:
-        """All members for /v1/cluster/nodes, sorted by name."""
+        """All members for /v1/cluster/nodes, sorted as by `in_order`."""
         epoch = snapshot.epoch
         placed = sum(epoch.table.partitions_of(member.id) for member in epoch.members) or 1
         weights = sum(member.weight for member in epoch.members)

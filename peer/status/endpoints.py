@@ -11,7 +11,8 @@ KEPT_S: Final = 2.0
 
 
 class Endpoint(NamedTuple):
-    """Where clients reach a member. `url`: its HTTP API. `alive`: whether this peer believes it alive."""
+    """Where clients reach a member. `url`: its HTTP API. `alive`: whether this peer believes it alive, or only suspects
+    it."""
 
     id: str
     name: str
@@ -31,7 +32,7 @@ class Endpoints:
 
     @property
     def all(self) -> list[Endpoint]:
-        """The addresses of all members. They are looked up again after KEPT_S."""
+        """The addresses of all members, this peer's own first. The list is cached for KEPT_S."""
         if self._env.now() >= self._until_s:
             snapshot = self._cluster.snapshot()
             self._known = [

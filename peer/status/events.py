@@ -89,13 +89,13 @@ class Subscription:
         self._ready.set()
 
     def end(self) -> None:
-        """End the stream of this client."""
+        """End the stream of this client. Events that are still queued are not sent."""
         self._over = True
         self._ready.set()
 
     async def next(self) -> bytes | None:
-        """Wait for events, and return all that are queued; a comment if none came within HEARTBEAT_S; None at the end of the
-        stream."""
+        """Wait for events, then remove and return all that are queued; a comment if none came within HEARTBEAT_S; None
+        at the end of the stream."""
         try:
             async with asyncio.timeout(HEARTBEAT_S):
                 await self._ready.wait()
@@ -131,8 +131,9 @@ class Events:
     # --- clients
 
     def subscribe(self, types: Collection[str], *, mails: bool = False) -> Subscription:
-        """Begin to follow these types. `mails`: also send log entries that hold mails (`journal.MAIL`). Raises
-        Unavailable if too many clients follow, or if the peer is stopping."""
+        """Return a subscription to these types, with the recent log entries and the last states queued. The first
+        client starts the task that polls the cluster; each must call `leave` at its end. `mails`: also send log entries
+        that hold mails (`journal.MAIL`). Raises Unavailable if too many clients follow, or if the peer is stopping."""
         if self._over:
             raise Unavailable("this peer is stopping; follow the events of another one")
         if len(self._clients) >= CLIENTS_MOST:
@@ -205,7 +206,7 @@ class Events:
     # --- states
 
     async def _watch(self) -> None:
-        """Look every EVERY_S, until the last client has left."""
+        """Run `check` every EVERY_S, until `leave` cancels it. Errors are logged."""
         now = asyncio.get_running_loop().time
         while True:
             began_s = now()
@@ -213,12 +214,12 @@ class Events:
                 await self.check()
             except AtollError as error:
                 log.debug("no state to tell: %s", error)
-            except Exception as error:  # noqa: BLE001 - the next one must still come
+            except Exception as error:  # noqa: BLE001 - one failure must not end the loop
                 caught("a look at the cluster for events failed", error)
             await asyncio.sleep(max(PAUSE_S, began_s + EVERY_S - now()))
 
     async def check(self) -> None:
-        """Look at the cluster once, and send the states that changed."""
+        """Poll the peers once. Send the states that have changed or are due, always `requests`, and new log entries."""
         await self._cluster.refresh()
         snapshot = self._cluster.snapshot()
         infos = {member.id: snapshot.info(member.id) for member in snapshot.answering}
@@ -242,7 +243,8 @@ class Events:
             self._send(_part_of_log(entry), encoded(LOG, entry))
 
     def _state(self, kind: str, state: Any, matters: Any) -> None:
-        """Send a state if its important part, `matters`, has changed, or if it is due again (AGAIN_S)."""
+        """Send a state if its important part, `matters`, has changed, or if it is due again (AGAIN_S). A change of a
+        large state is left to a later call if it would exceed BYTES_S. The event sent is kept for new clients."""
         now = asyncio.get_running_loop().time()
         told_s, before, event = self._told.get(kind, (0.0, None, b""))
         news = matters != before and now - told_s >= len(event) / BYTES_S - EVERY_S

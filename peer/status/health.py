@@ -37,7 +37,8 @@ class Partitions:
         self._counted: list[tuple[Owners, int]] = []
 
     def grouped(self, epoch: Epoch) -> list[tuple[Owners, int]]:
-        """Pairs of owners and the number of partitions that they own."""
+        """Pairs of owners and the number of partitions that they own. `epoch` must be the one in force, because
+        `owners_of` answers for that one."""
         if self._epoch is not epoch:
             self._counted = list(Counter(map(self._owners_of, range(1 << epoch.partition_power))).items())
             self._epoch = epoch
@@ -47,9 +48,11 @@ class Partitions:
 def count(
     snapshot: Snapshot, partitions: Iterable[tuple[Owners, int]], gone: Collection[str] = ()
 ) -> dict[str, int]:
-    """Count the partitions by their copies: all there (`full`), a majority (`degraded`), or less (`unavailable`).
+    """Count the partitions: `total`, `full` (no owner may lack a copy, and the owners are not changing), `degraded`
+    (not full, but a majority votes) and `unavailable`. `partitions` is the result of `Partitions.grouped`.
 
-    `tolerates` is how many more peers may fail while every partition keeps its majority. Members in `gone` count as dead.
+    `tolerates` is how many more peers may fail while every partition keeps a majority of owners that lack nothing; at
+    least 0. Members in `gone` count as dead.
     """
     non_voting = snapshot.non_voting.union(gone)
     lacking = snapshot.lacking.union(gone)
@@ -76,8 +79,12 @@ def count(
 
 
 def verdict(snapshot: Snapshot, counts: dict[str, int], not_ready: Iterable[str]) -> dict[str, Any]:
-    """{"verdict", "reasons", "warnings", "tolerates", "partitions"}. `counts` is the result of `count`, from which
-    `tolerates` is removed; `not_ready` has the reasons why this peer does not take part in the ring."""
+    """The cluster's health: {"verdict", "reasons", "warnings", "tolerates", "partitions"}. It is "unavailable" if a
+    partition has no majority, else "degraded" if there is a reason, else "healthy".
+
+    `counts` is the result of `count`; this function removes `tolerates` from it, in place. `not_ready` has the reasons
+    why this peer does not take part in the ring.
+    """
     tolerates = counts.pop("tolerates")
     reasons = _down(snapshot) + _outdated(snapshot)
     if counts["unavailable"]:
@@ -176,7 +183,8 @@ def skew_of(skew_s: float) -> str:
 
 
 def unhealed(snapshot: Snapshot) -> list[Sentence]:
-    """Reasons for faults that living members have found and repair by themselves."""
+    """Reasons about living members that are silent or catching up, have damaged chunks or rows, have missed changes, or
+    lack chunks that no owner could supply."""
     found = [_behind(member.name, member.id in snapshot.silent)
              for member in snapshot.living if member.id in snapshot.behind]  # fmt: skip
     for member in snapshot.living:
@@ -204,7 +212,8 @@ def _behind(name: str, silent: bool) -> Sentence:
 
 
 def _missed(snapshot: Snapshot, healing: list[Mapping[str, Any]]) -> list[Sentence]:
-    """Reasons for changes and chunks that some owner lacks."""
+    """Reasons for hints that wait for a living owner, for hints that were dropped since some peer's last comparison,
+    and for chunks that no owner could supply. `healing`: `Snapshot.healing` of each living member."""
     found = []
     waiting = sum(
         count for info in healing for owner, count in info.get("hints", {}).items() if snapshot.lives(owner)

@@ -27,7 +27,8 @@ LEVELS = {"healthy": INFO, "degraded": WARNING, "unavailable": ERROR}
 
 
 class HealthJournal:
-    """Belongs to one peer; `watch` runs for as long as the peer does."""
+    """Writes changes of the verdict and of clock skew into this peer's journal. `watch` runs for as long as the peer
+    does."""
 
     def __init__(self, replica: Replica, cluster: ClusterView, journal: Journal) -> None:
         self._replica = replica
@@ -37,18 +38,19 @@ class HealthJournal:
         self._skewed: dict[str, str] = {}  # member -> its name
 
     async def watch(self) -> NoReturn:
-        """Look every EVERY_S."""
+        """Run `check` every EVERY_S, until cancelled. Errors are logged."""
         while True:
             await asyncio.sleep(EVERY_S)
             try:
                 await self.check()
             except AtollError as error:
                 log.debug("no verdict to write down: %s", error)
-            except Exception as error:  # noqa: BLE001 - the next one must still come
+            except Exception as error:  # noqa: BLE001 - one failure must not end the loop
                 caught("a look at the verdict failed", error)
 
     async def check(self) -> None:
-        """Write what has changed since the last look, if this peer is the one that writes these entries."""
+        """If this peer is the living member with the lowest id, poll the peers and write what has changed since the
+        last check. Otherwise forget that state, so that it is written anew when this peer takes over."""
         living = self._cluster.snapshot().living
         if not living or min(member.id for member in living) != self._replica.me:
             self._word, self._skewed = "", {}
@@ -72,7 +74,7 @@ class HealthJournal:
         self._journal.note(LEVELS[self._word], RING, f"verdict_{self._word}", message)
 
     def _clocks(self, snapshot: Snapshot) -> None:
-        """Write when a clock is wrong, and when it is right again."""
+        """Write one entry when a clock's skew begins to exceed SKEW_S, and one when that ends."""
         names = {member.id: member.name for member in snapshot.epoch.members}
         for member, skew_s in snapshot.skews.items():
             if abs(skew_s) > SKEW_S and member not in self._skewed and member in names:

@@ -78,7 +78,7 @@ class Hour:
     def add(self, slot: int, infos: Mapping[str, Info]) -> None:
         """Take a sample of what the peers have counted since the last one. `infos` has what each peer reported just
         now. A peer without an earlier answer is included from the next sample on, or at once if it started less than
-        two slots ago."""
+        two slots ago. If no peer can be included, no sample is added."""
         before, self._before = self._before, {member: counters_of(info) for member, info in infos.items()}
         rates, took, peers = [0.0] * 4, [0] * (2 * CLASSES), 0
         for member, now in self._before.items():
@@ -104,7 +104,8 @@ class Hour:
             self.samples.append(Sample(slot, peers, requests, errors, gets, puts, *parts))
 
     def pause(self) -> None:
-        """Stop taking samples, because other peers are the keepers now. The samples that this peer has stay."""
+        """Forget the peers' last counters, so that the next sample does not span a time in which this peer was no
+        keeper. The samples that this peer has stay."""
         self._before.clear()
 
 
@@ -130,7 +131,7 @@ class History:
                 await self.check()
             except AtollError:
                 self._hour.pause()  # no ring yet, or no longer
-            except Exception as error:  # noqa: BLE001 - the next one must still come
+            except Exception as error:  # noqa: BLE001 - one failure must not end the loop
                 caught("a sample of the last hour failed", error)
 
     async def check(self) -> None:
@@ -173,7 +174,9 @@ class History:
         }
 
     async def news(self, infos: Mapping[str, Info]) -> dict[str, Any] | None:
-        """The newest sample, None if it was returned already. `infos` has what each peer reported just now."""
+        """Fetch the sample of the newest settled slot (SETTLED_S) from the keepers, and return it in the form of the
+        API. None if no keeper supplies it, or if an earlier call has asked for this slot. `infos` has what each peer
+        reported just now."""
         last = self._slot(SETTLED_S) - 1
         if last == self._told:
             return None
@@ -187,7 +190,8 @@ class History:
         self._told = 0
 
     async def _asked(self, members: Collection[str], after: int, last: int) -> list[Sample]:
-        """The samples that these members have of the slots after `after`, up to `last` (HIST-3)."""
+        """Ask these members for their samples with `after` < slot <= `last`. Return one for each slot (HIST-3), oldest
+        first. Members that do not answer are skipped."""
         poll = Poll(self._replica.env, self._replica.send, (HISTORY, 0, after), sorted(members), ASK_S)
         if members:
             await poll.run()

@@ -39,11 +39,11 @@ class Infos:
         self.offsets: dict[str, float] = {}
 
     def of(self, member: str) -> dict[str, Any]:
-        """The last answer of a member; {} if it never answered."""
+        """The last answer of a member; {} if it never answered. For this peer itself, a new report."""
         return self._own() if member == self._replica.me else self._told.get(member, {})
 
     async def asked(self, member: str) -> dict[str, Any] | None:
-        """Ask this member now; None if it does not answer."""
+        """Ask this member now, and keep and return its answer; None if it does not answer. `silent` is not updated."""
         if member == self._replica.me:
             return self._own()
         try:
@@ -54,8 +54,10 @@ class Infos:
         return self._told[member]
 
     async def refresh(self, anew: bool = False) -> None:
-        """Ask all living members, unless that was done within the last EVERY_S seconds; with `anew` always. Suspects are
-        asked, too: if one does not answer, it is in `silent`, and its old answer is not taken for its present state."""
+        """Ask all living members, unless that was done within the last EVERY_S seconds; with `anew` always. Suspects
+        are asked, too: if one does not answer, it is in `silent`, and its old answer is not taken for its present
+        state. A poll under way is awaited, and is enough unless `anew`. Raises Unavailable before this peer has a
+        ring."""
         replica = self._replica
         while self._asking is not None:
             await asyncio.shield(self._asking)
@@ -86,7 +88,8 @@ class Infos:
                 del known[gone]
 
     def _send(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-        """Send a message through the replica, and read the member's clock from the answer."""
+        """Send a message through the replica. Before `done` is called, the member's entry in `offsets` is set from the
+        answer, or removed if the answer has no usable time."""
         env = self._replica.env
         sent_s, sent_us = env.now(), env.wall_us()
 

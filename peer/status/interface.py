@@ -31,7 +31,8 @@ class Interface(NamedTuple):
 
 
 def interface_of(member: Member | None) -> dict[str, str | None] | None:
-    """{"ip", "mac"} of the interface that has this peer's advertised address; None if no interface is found.
+    """{"ip", "mac"} of the interface that has the advertised address of `member`, which is this peer. None if `member`
+    is None or no interface is found. Cached for KEPT_S at most.
 
     If no interface has that address, as with a host name or behind a NAT, the first one with a MAC address is taken.
     """
@@ -59,7 +60,7 @@ def chosen(host: str, found: list[Interface]) -> Interface | None:
 
 
 def interfaces() -> Iterator[Interface]:
-    """The first IPv4 address of each interface, then all IPv6 addresses that others can reach."""
+    """The first IPv4 address of each interface, loopback included, then all IPv6 addresses of global scope."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asked:
         for name in _names():
             try:

@@ -151,7 +151,8 @@ class ClusterJournal:
     async def news(self, infos: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
         """The entries written since the last call, oldest first; at the first call the newest FIRST of all peers.
         `infos` has what each peer reports about itself. It shows which peers have new entries, and only these are
-        asked."""
+        asked. The entries are also appended to `recent`. One call returns at most the newest FIRST of a peer and KEPT
+        in all; older ones are skipped for good."""
         marks = {one: _mark(info["journal"]) for one, info in infos.items() if "journal" in info}
         behind = {
             one: self._seen.get(one, START)
@@ -173,8 +174,8 @@ class ClusterJournal:
     async def _asked(
         self, marks: Mapping[str, Mark], limit: int
     ) -> tuple[dict[str, list[Entry]], dict[str, str]]:
-        """Ask members for their newest entries after these marks. Returns the entries by member, and the reasons why some
-        members gave none."""
+        """Ask each member in `marks` for its newest `limit` entries after its mark. Returns member id -> entries, and
+        member id -> reason for the members without a usable answer."""
         polls = {}
         for mark in set(marks.values()):
             some = [member for member, one in marks.items() if one == mark]
@@ -214,7 +215,7 @@ class ClusterJournal:
         }
 
     def _names(self) -> dict[str, str]:
-        """The names of all members by id, with former members while the ring is being changed."""
+        """Member id -> name, with former members while the ring is being changed."""
         members: tuple[Member, ...] = self._replica.epoch.everybody
         return {member.id: member.name for member in members}
 

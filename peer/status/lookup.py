@@ -41,8 +41,9 @@ class Lookup:
     async def find(self, bucket: str, key: bytes | None, chunks_from: int | None = None) -> dict[str, Any]:
         """The members that own a key; without a key, the owners of the bucket's shard 0.
 
-        With `chunks_from`, also which of them hold the newest head, and the object's chunks from that number on. Raises
-        Invalid without a bucket, NotFound for an unknown one, and the errors of a read.
+        With a key and `chunks_from`, also which of them hold the newest head, and `object`: at most CHUNKS_MOST chunks
+        from that number on, or None if there is no such object. That reads the object's head, which may repair it.
+        Raises Invalid without a bucket, NotFound for an unknown one, and the errors of a read.
         """
         if not bucket:
             raise Invalid("name a bucket: /v1/cluster/ring/lookup?bucket=B&key=K", code="InvalidArgument")
@@ -79,7 +80,7 @@ class Lookup:
 
     async def _heads(self, row: bytes, gate: int, owners: Sequence[str]) -> dict[str, bool | None]:
         """Owner -> whether it holds the newest head that any of these owners has. None if it did not answer, or if
-        there is no head at all."""
+        there is no head at all. `row`: the head's row key. `gate`: the generation of the bucket's configuration."""
         living = [owner for owner in owners if self._replica.may_be_alive(owner)]
         poll = Poll(
             self._replica.env, self._replica.send, (BALLOT, self._replica.tag, row, gate), living, ASK_S
@@ -92,8 +93,8 @@ class Lookup:
         return {owner: ballots[owner] == newest if owner in ballots else None for owner in owners}
 
     async def _object(self, bucket: str, key: bytes, first: int) -> dict[str, Any] | None:
-        """Size, ETag and at most CHUNKS_MOST chunks from number `first` on; None if there is no such object. Raises the
-        errors of a read."""
+        """Size, ETag and at most CHUNKS_MOST chunks from number `first` on, each with its owners and other holders;
+        None if there is no such object. Raises the errors of a read."""
         try:
             found = await self._objects.find(bucket, key, inline=False)
         except NotFound as error:
@@ -151,7 +152,8 @@ class Lookup:
         return found
 
     async def _held(self, places: Mapping[bytes, Iterable[str]]) -> dict[tuple[str, bytes], bool]:
-        """(member, chunk) -> whether the member holds it, for the members that answer."""
+        """Ask the members in `places` (chunk name -> members) which of these chunks they hold. Returns (member, chunk
+        name) -> whether it does, for the members that answer."""
         wanted: dict[str, list[bytes]] = {}
         for name, members in places.items():
             for member in members:
@@ -169,6 +171,7 @@ class Lookup:
         return held
 
     def _on_holds(self, message: messages.Holds, reply: Reply) -> None:
-        """(HOLDS, 0, [chunk name]) -> OK, [whether this peer's durable rows have the chunk]."""
+        """(HOLDS, 0, [chunk name]) -> OK, [whether this peer's durable rows have the chunk]. Names beyond CHUNKS_MOST
+        are ignored."""
         store = self._objects.chunks.store
         reply((OK, [store.find(name) is not None for name in message.names[:CHUNKS_MOST]]))

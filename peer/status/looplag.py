@@ -90,6 +90,7 @@ class LoopLag:
     # --- on the loop
 
     def _beat(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Run `beat`, and schedule the next one."""
         self.beat()
         self._timer = loop.call_later(BEAT_S, self._beat, loop)
 
@@ -117,8 +118,9 @@ class LoopLag:
             self.check()
 
     def check(self) -> bool:
-        """Look for an overdue beat. Called in the thread every BEAT_S. Returns whether it has just logged the loop's
-        stack."""
+        """Log the loop's stack if a beat is LATE_S overdue, once for each standstill, unless the whole process was
+        stopped. Returns whether it has logged. Called in the thread every BEAT_S, whose own delay it notes for
+        `beat`."""
         now = self._now()
         self._slept_s = max(self._slept_s, now - self._looked_s - BEAT_S)
         self._looked_s = now

@@ -79,7 +79,7 @@ class Snapshot:
         return healing
 
     def number(self, member: str, count: str) -> int:
-        """A number in the member's `healing`; 0 if it is missing."""
+        """The counter named `count` in the member's `healing`; 0 if it is missing."""
         return int(self.healing(member).get(count, 0))
 
     def called_at(self, member: str) -> tuple[str, int] | None:
@@ -114,7 +114,7 @@ class Snapshot:
 
     @cached_property
     def answering(self) -> tuple[Member, ...]:
-        """The living members that answered when asked last: their `info` is current."""
+        """The living members that are not `silent`, this peer included. After a refresh, their `info` is current."""
         return tuple(member for member in self.living if member.id not in self.silent)
 
     @cached_property
@@ -144,7 +144,7 @@ class Snapshot:
 
     @cached_property
     def lacking_changes(self) -> frozenset[str]:
-        """Members that have missed changes, which a living member keeps for them."""
+        """Members that have missed changes, for which a living member keeps hints."""
         return frozenset(owner for m in self.living for owner in self.healing(m.id).get("hints", {}))
 
     @cached_property
@@ -209,5 +209,5 @@ def flags_of(view: MemberView) -> list[str]:
 
 
 def in_order(members: Iterable[Member]) -> list[Member]:
-    """Members sorted by name, with peer-2 before peer-10."""
+    """Members sorted by the length of their names, then by name, so that peer-2 comes before peer-10."""
     return sorted(members, key=lambda member: (len(member.name), member.name, member.id))

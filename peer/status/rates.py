@@ -36,7 +36,7 @@ class Rates:
     ) -> dict[str, Any]:
         """The event `requests` without its time. `nodes` is the list in the overview. `infos` has the reports of the
         peers that answered just now. Rates of the other peers are null, and so are the bytes of a peer whose version
-        does not count them."""
+        does not count them. Rates cover the time since the previous call, whose counters this call replaces."""
         shown = [self._of(node, infos.get(node["id"])) for node in nodes]
         for gone in self._counted.keys() - {node["id"] for node in shown}:
             del self._counted[gone]
@@ -44,7 +44,8 @@ class Rates:
         return {"nodes": shown, **sums, "backlog": sum(map(_backlog, infos.values()))}
 
     def _of(self, node: Mapping[str, Any], info: Mapping[str, Any] | None) -> dict[str, Any]:
-        """The rates of one peer. They are null if `info` is None, because the peer did not answer."""
+        """The rates of one peer since the previous call; its counters are kept for the next. If `info` is None, because
+        the peer did not answer, the rates are null and its counters are forgotten."""
         one = {key: node[key] for key in ("id", "name", "used_bytes", "last_heard_s")}
         if info is None:
             self._counted.pop(node["id"], None)

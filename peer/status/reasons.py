@@ -53,7 +53,7 @@ def reasons_of(reports: Iterable[Report]) -> list[Sentence]:
 
 
 def warnings_of(reports: Iterable[Report]) -> list[Sentence]:
-    """The faults of these peers because of which no copy is missing."""
+    """The faults of these peers that cost no copy, and the notification targets that have refused events for long."""
     reports = list(reports)
     found = []
     for name, info, flags in reports:
@@ -103,7 +103,8 @@ def _refusing(reports: Iterable[Report]) -> list[Sentence]:
 
 
 def lacks_master(info: Mapping[str, Any]) -> str:
-    """Why a peer cannot serve encrypted buckets; "" if it can, or if there are no such buckets."""
+    """Why a peer cannot serve encrypted buckets: it can read no master key, or lacks one that is needed. "" if its
+    report `info` shows neither."""
     told = info.get("encryption") or {}
     if (problem := told.get("problem")) and not told.get("masters"):
         return f"its master keys cannot be read: {problem}"

@@ -47,7 +47,8 @@ class Redundancy:
         self.objects = round(self._per_partition * self._partitions)
 
     def to_map(self) -> dict[str, Any]:
-        """{"whole", "lacking", "objects", "left_s", "message"}."""
+        """`whole`: whether all copies are there. `lacking`, `left_s` and `message`: as from `_judge`, but the message
+        is never empty. `objects`: the estimated number of all objects."""
         lacking, left_s, message = self._judge()
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
         return {
@@ -60,7 +61,8 @@ class Redundancy:
 
     def _judge(self) -> tuple[int, float | None, str]:
         """How many objects lack a copy, for how many more seconds (None if unknown), and a sentence about it, "" if all
-        copies are there."""
+        copies are there. Only the worst cause is reported. The number is an estimate, and 0 if it is unknown; for
+        damage it counts chunks or rows."""
         for look in (
             self._of_the_dead,
             self._of_moves,
@@ -160,7 +162,7 @@ class Redundancy:
         return self._sum("objects") / counted if counted else 0.0
 
     def _sum(self, what: str) -> int:
-        """The sum of a number over the reports of all living peers."""
+        """The sum of the counter named `what` over the `healing` reports of all living peers."""
         return sum(told.get(what, 0) for told in self._told.values())
 
     def _owners(self, partition: int) -> tuple[str, ...]:
@@ -174,7 +176,7 @@ class Redundancy:
         return round(self._per_partition * min(partitions, self._partitions))
 
     def _waiting(self) -> dict[str, int]:
-        """Living member -> number of changes that others keep for it."""
+        """Living member -> number of hints that others keep for it."""
         found: dict[str, int] = {}
         for told in self._told.values():
             for target, count in told.get("hints", {}).items():
@@ -192,7 +194,9 @@ class Redundancy:
         return max((seconds for seconds in left if seconds is not None), default=None)
 
     def _catch_up_s(self, waiting: Mapping[str, int]) -> float | None:
-        """Seconds until no member is behind any more; None if one of them makes no progress, or does not report a time."""
+        """Estimated seconds until no member is behind, and all hints in `waiting` (from `_waiting`) are delivered. None
+        if one of these members is blocked (`_stuck`), or is behind and has no estimate, or if there is no such
+        member."""
         left = []
         for member in self._behind | set(waiting):
             if self._stuck(member):
@@ -224,7 +228,8 @@ class Redundancy:
         return f"About {lacking:,} of {max(self.objects, lacking):,} objects"
 
     def _time_left(self, left_s: float | None, members: Collection[str]) -> str:
-        """The remaining time, or why these members make no progress, as the end of a sentence."""
+        """The remaining time, or why these members make no progress, as the end of a sentence; "" if neither is
+        known."""
         if pauses := self._pauses(members):
             return pauses
         return "" if left_s is None else f"; {_span(left_s)} left"

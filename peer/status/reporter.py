@@ -26,7 +26,7 @@ Info = Mapping[str, Any]
 
 
 class Reporter:
-    """Belongs to one peer. Call all methods on the event loop's thread."""
+    """Turns news and changes of one peer into entries of its journal. Call all methods on the event loop's thread."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
@@ -45,8 +45,9 @@ class Reporter:
         self._journal.note(level, PROCESS, code, message)
 
     def member(self, view: MemberView) -> None:
-        """Write the news that gossip has about a member. There is no entry when gossip first hears of a member that is
-        alive: `epoch` reports joins, and after its start each peer would write an entry for every other one."""
+        """Write an entry if a member's state in gossip has changed, or if it was restarted. There is no entry when
+        gossip first hears of a member that is alive: `epoch` reports joins, and after its start each peer would write
+        an entry for every other one."""
         before, boot = self._states.get(view.id, ("", 0))
         if (view.state, view.boot) == (before, boot):
             return
@@ -94,11 +95,12 @@ class Reporter:
     # --- changes in what the peer says of itself
 
     async def watch(self, info: Callable[[], Info]) -> NoReturn:
-        """Look every LOOK_S; never returns. `info()` returns what this peer reports about itself (`about`)."""
+        """Run `check` every LOOK_S, until cancelled. Errors are logged. `info()` returns what this peer reports about
+        itself (`about`)."""
         while True:
             try:
                 self.check(info())
-            except Exception as error:  # noqa: BLE001 - the next one must still come
+            except Exception as error:  # noqa: BLE001 - one failure must not end the loop
                 caught("a look for the journal failed", error)
             await asyncio.sleep(LOOK_S)
 
@@ -130,15 +132,17 @@ class Reporter:
             self._journal.note(INFO, REPAIR, "worker_works", f"{name} works again")
 
     def _standstills(self, before: Info, now: Info) -> None:
-        """Write when the event loop stood still."""
+        """Write an entry about the last standstill of the event loop, if there was one between these two results of
+        `Vitals.info`."""
         if now.get("standstills", 0) > before.get("standstills", 0) and (blocked := now.get("blocked")):
             what = "the process was stopped" if blocked["stopped"] else "the event loop was blocked"
             self.process("standstill", f"{what} for {blocked['lasted_s']:g} s", WARNING)
 
     def _damage(self, what: str, present: int, found: int) -> None:
-        """Write an entry if something is damaged, and one when all of it is repaired. `found` is the number found
-        damaged since the last look, of which some may be repaired already. `present` is the number damaged now. More
-        damage is an entry only when the number has doubled, so that a failing disk does not fill the journal."""
+        """Write an entry if something is damaged, and one when all of it is repaired. `what` is "chunks" or "rows".
+        `found` is the number found damaged since the last look, of which some may be repaired already. `present` is the
+        number damaged now. More damage is an entry only when the number has doubled, so that a failing disk does not
+        fill the journal."""
         noted, count = self._bad.get(what, 0), max(present, found)
         one, many = UNITS[what]
         if (count and not noted) or (noted and present >= 2 * noted):
@@ -152,7 +156,7 @@ class Reporter:
             self._journal.note(INFO, DAMAGE, f"{what}_mended", f"no {one} is damaged here any more")
 
     def _missing(self, before: int, now: int) -> None:
-        """Write when chunks cannot be fetched from any owner, and when none is missing any more."""
+        """Write an entry if the number of chunks that no owner could supply has risen from 0, or fallen to 0."""
         if now and not before:
             chunks = counted(now, "chunk")
             self._journal.note(
@@ -172,14 +176,14 @@ class Reporter:
             self.process("certificate_unusable", message, WARNING)
 
     def _evicted(self, before: int, now: int) -> None:
-        """Write when this peer has removed a dead member from the ring."""
+        """Write an entry if the number of dead members that this peer has removed from the ring has grown."""
         if now > before:
             message = "this peer has removed a member from the ring, because it was dead for too long"
             self._journal.note(WARNING, RING, "evicted", message)
 
 
 def changes(before: Epoch, after: Epoch) -> list[str]:
-    """The differences between the members and settings of two epochs, in words."""
+    """The differences between two epochs in members, number of replicas and generation, as sorted phrases."""
     told = []
     old = {member.id: member for member in before.members}
     new = {member.id: member for member in after.members}

@@ -30,8 +30,8 @@ class RingView:
         self._new_partitions: dict[str, bytearray] = {}
 
     def to_map(self, snapshot: Snapshot) -> dict[str, Any]:
-        """The answer of /v1/cluster/ring. It has `pending` (a bitmap in Base64) while data moves, and `before` (the
-        former owners) in a joint epoch."""
+        """The answer of /v1/cluster/ring. It has `pending` (a bitmap in Base64) while data moves. In a joint epoch it
+        always has `pending`, and `before` (the former owners)."""
         epoch = snapshot.epoch
         if self._epoch is not epoch:
             self._fixed, self._new_partitions = _fixed(epoch), _new_partitions(epoch)

@@ -40,7 +40,8 @@ class _Disk:
         self._tried_s = float("-inf")
 
     def check(self) -> None:
-        """Judge the measurements, and have the disk tested if it is slow or read-only."""
+        """Update `slow` from the monitor, and log when it begins or ends. While the disk is slow or read-only, start a
+        test write in a thread, every TRY_OUT_S at most, without waiting for it."""
         before, self.slow = self.slow, self.monitor.slow()
         if self.slow is not None and before is None:
             log.warning("%s is slow: one %s took %.1f s", self.monitor, *self.slow)
@@ -86,7 +87,8 @@ class Vitals:
         return self._flags
 
     def flag(self, states: Iterable[tuple[str, bool]]) -> None:
-        """Set or clear flags, given as pairs (flag, whether it is set), and tell the listener if any has changed."""
+        """Set or clear flags, given as pairs (flag, whether it is set), and tell the listener if any has changed. If
+        READ_ONLY or FULL is cleared, the listener's `writable` is called first."""
         flags = set(self._flags)
         for name, raised in states:
             (flags.add if raised else flags.discard)(name)
@@ -97,7 +99,8 @@ class Vitals:
             self._listener.flags(self._flags)
 
     async def watch(self) -> NoReturn:
-        """Look every LOOK_S; never returns. It does not wait for the disk, so a disk that hangs is reported, too."""
+        """Run the loop's watchdog (`lag`), and `check` every LOOK_S, until cancelled. It does not wait for the disk, so
+        a disk that hangs is reported, too."""
         self.lag.start(asyncio.get_running_loop())
         try:
             while True:
@@ -107,7 +110,8 @@ class Vitals:
             self.lag.stop()
 
     def check(self) -> None:
-        """Check the disks and the loop, and report what has changed."""
+        """Check the disks (`_Disk.check`) and the loop, and set or clear SLOW, READ_ONLY and BLOCKED by `flag`. FULL is
+        not checked here."""
         for disk in self._disks:
             disk.check()
         slow = any(disk.slow is not None for disk in self._disks)

@@ -48,8 +48,12 @@ class WorkersView:
         return {"workers": workers, "failed": self._failed(self._members(), infos, "it did not answer")}
 
     async def command(self, verb: str, worker: str, node: str | None, value: float) -> dict[str, Any]:
-        """Send a command to all members, or to one node. `value` is for `throttle`. Returns the workers concerned in
-        their new state, and the members that did not answer. Raises NotFound for an unknown verb, worker or node."""
+        """Send a command (VERBS) for one worker, or for ALL, to one node, or to all members if `node` is None. `value`
+        is for `throttle`: items a second, 0 for no limit.
+
+        Returns `workers`, those concerned in their new state, and `failed`, the members that did not answer or could
+        not execute it. Raises NotFound for an unknown verb, worker or node.
+        """
         if verb not in VERBS:
             raise NotFound(
                 f"no command {verb[:80]!r} for workers; there are {', '.join(VERBS)}", code="NoSuchPath"
@@ -94,7 +98,7 @@ class WorkersView:
         answer_later(self._replica.env, partial(self._execute, message), reply, "a command to workers")
 
     async def _execute(self, message: messages.Workers, reply: Reply) -> None:
-        """Execute a command, and reply with the new status of the workers."""
+        """Execute a command, and reply with the new status of the workers, or with FAILED and the error."""
         verb, names = message.verb, list(message.workers)
         try:
             if verb == "pause":
