@@ -20,7 +20,7 @@ CHECKS = ("probes", "probes_failed", "accusations", "refutations", "deaths", "pa
 
 
 def families(replica: Replica, membership: Membership | None, view: ClusterView) -> Families:
-    """The families about gossip, ring and health. While this peer is in no ring, only those about gossip."""
+    """The families about gossip, ring and health. Before this peer has a ring, only those about gossip."""
     yield from _gossip(replica, membership)
     try:
         verdict = view.verdict()

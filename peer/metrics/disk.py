@@ -15,6 +15,7 @@ from peer.storage.sqlite import SqliteRows
 
 
 def families(sources: Sources) -> Families:
+    """The families about flags, disk latencies, database, segments and buffers. Disk space is in `of_space`."""
     yield from _behaviour(sources.vitals)
     yield from _rows(sources.rows)
     yield from _segments(sources.files)
@@ -45,6 +46,7 @@ def of_space(sources: Sources) -> Families:
 
 
 def _behaviour(vitals: Vitals) -> Families:
+    """The families about this peer's fault flags, and the durations of disk operations."""
     flags = vitals.flags
     yield gauges(
         "atoll_peer_flag",

@@ -21,7 +21,7 @@ Sample = tuple[tuple[str, ...], float]
 
 
 def gauge(name: str, text: str, value: float) -> Metric:
-    """A family without labels, for a value that can rise and fall."""
+    """A family without labels, for a value that can rise and fall. `text` is its HELP line, here and below."""
     return GaugeMetricFamily(name, text, value=value)
 
 
@@ -57,7 +57,7 @@ def histogram(
 
 
 def each(numbers: Mapping[str, float]) -> Iterator[Sample]:
-    """The samples of a family with one label, from numbers by the label's value."""
+    """The samples of a family with one label, from a mapping of label value -> number."""
     return (((name,), number) for name, number in numbers.items())
 
 

@@ -91,6 +91,7 @@ def _hints(hints: Hints) -> Families:
 
 
 def _lacking(told: dict[str, Any]) -> Families:
+    """The families about what this peer has still to repair, and the objects it holds. `told`: `Healing.info()`."""
     for name, text in (
         ("behind", "1 while this peer may lack what was written when it was away."),
         (

@@ -49,7 +49,8 @@ class Metrics:
             collector(registry=self._registry)
 
     async def render(self, accept: str) -> tuple[bytes, str]:
-        """The page and its Content-Type: OpenMetrics if `accept` allows it, else Prometheus' text format 0.0.4."""
+        """The page and its Content-Type: OpenMetrics if the Accept header `accept` asks for it, else Prometheus' text
+        format 0.0.4. The other peers are polled first, which takes a second if one is silent."""
         try:
             await self._view.refresh()
         except Unavailable:
@@ -78,6 +79,7 @@ class Metrics:
 
 
 def _identity(sources: Sources, view: ClusterView) -> Families:
+    """The families about this peer's version, identity and readiness, and the faults of its software."""
     yield gauges(
         "atoll_build_info", "The version of this peer; always 1.", ["version"], [((__version__,), 1.0)]
     )

@@ -37,6 +37,7 @@ def families() -> Families:
 
 
 def _stat() -> list[str]:
+    """The fields of /proc/self/stat that follow the name of the process."""
     return STAT.read_text().rpartition(")")[2].split()
 
 
