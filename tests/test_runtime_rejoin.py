@@ -166,3 +166,25 @@ def test_it_is_what_the_ring_made_it(tmp_path: Path, monkeypatch: pytest.MonkeyP
     asyncio.run(come_back(config, directory, bytes(32), Forgot("away")))
     assert [(one.zone, one.weight) for one in asked] == [("attic", 123 << 30)]
     directory.close()
+
+
+@pytest.mark.parametrize("first_ended", [False, True])
+@pytest.mark.parametrize("overrides", [(True, False), (True, True), (False, True), (False, False)])
+def test_a_database_from_before_an_override_outlives_other_returns(
+    tmp_path: Path, overrides: tuple[bool, bool], first_ended: bool
+) -> None:
+    """REJOIN-2: a peer returns twice. Each database that it had before an override is still there afterwards."""
+    directory = DataDir.open(tmp_path / "data")
+    directory.rows_path.parent.mkdir(exist_ok=True)
+    me = FORMER
+    for number, override in enumerate(overrides):
+        directory.write_json(PEER_FILE, {"id": me})
+        directory.rows_path.write_text(str(number))
+        me = rejoin._begin(directory, keep=override).id
+        rejoin._put_aside(directory.rows_path, directory.lost_path)
+        if number or first_ended:
+            rejoin._finish(directory, me, ring_of(member(1), member(2), replace(member(3), id=me)))
+    kept = {int(file.read_text()) for file in directory.path.rglob(directory.rows_path.name)}
+    directory.close()
+    assert kept >= {number for number, override in enumerate(overrides) if override}
+    assert any(overrides) or not kept

@@ -10,7 +10,7 @@ REJOIN-1  The new id is durable (DIR/return.json) before any member is asked to 
 REJOIN-2  The former database stays in place until the ring has admitted the peer. Admission needs a majority, from which
     the peer then copies its registers. The former database is moved to `rows/lost/`, and deleted when the ring is final
     without the former id. After an override it is not deleted: it may hold the only copy of some registers, and `atoll
-    recover export` reads it.
+    recover export` reads it. A later return only renames it.
 REJOIN-3  If a member still answers under the former id, it is not replaced (`join.admit`). So a copied directory does
     not become a second peer.
 REJOIN-4  If the directory has no `peer.json`, the database does not count as lost, because the disk may not be mounted yet.
@@ -19,6 +19,7 @@ REJOIN-4  If the directory has no `peer.json`, the database does not count as lo
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 import random
 import secrets
@@ -154,10 +155,24 @@ def _begin(directory: DataDir, *, keep: bool) -> Return:
     former = peer_id_in(directory)
     back = pending(directory)
     if back is None or back.former != former:
+        if back is None or back.keep or keep:
+            _preserve(directory.lost_path)
         back = Return(secrets.token_hex(8), former, keep)
     back = replace(back, keep=back.keep or keep)
     directory.write_json(RETURN_FILE, asdict(back))
     return back
+
+
+def _preserve(lost: Path) -> None:
+    """Rename what an earlier return has left in `lost` to the first free one of `lost-1`, `lost-2` and so on. So the next
+    return neither deletes it, nor keeps it instead of the present database (REJOIN-2)."""
+    if lost.exists():
+        names = (lost.with_name(f"{lost.name}-{number}") for number in itertools.count(1))
+        kept = lost.rename(next(name for name in names if not name.exists()))
+        sync_directory(lost.parent)
+        log.warning(
+            "%s, from an earlier return to the ring, is now %s; remove it when it is not needed", lost, kept
+        )
 
 
 async def _admitted(config: PeerConfig, member: Any, peers: Peers, former: str) -> Epoch:
