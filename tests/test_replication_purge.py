@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 
 from peer.errors import UnknownOutcome
 from peer.replication import messages
 from peer.replication.agreement.proposals import RingRefused
+from peer.replication.env import durable
 from peer.replication.garbage import purge as module
 from peer.replication.garbage.purge import Purge
 from peer.replication.healing.antientropy import AntiEntropy
@@ -20,6 +22,7 @@ from peer.replication.registers.coordinator import Keep, _Change
 from peer.replication.workers import Workers
 from ring.changes import drained
 from ring.epoch import Epoch
+from tests.replication_owner import Owner
 from tests.replication_world import KEY, SPACE, Peer, World, error_of, simulate
 from tests.waiting import until
 
@@ -349,3 +352,22 @@ def test_who_slept_through_a_purge_does_not_know_its_outcome() -> None:
         assert isinstance(await error_of(slept.run()), UnknownOutcome)
 
     simulate(scenario)
+
+
+def test_floors_are_stored_by_the_attempt_after_a_failed_commit() -> None:
+    """FLOOR-5: the writes of a first attempt to take floors over, or to forget them, are lost. Those of the second attempt
+    make the change durable."""
+    owner = Owner()
+    ballot = bytes(19) + b"\1"
+
+    async def scenario() -> None:
+        for change, stored in (
+            (lambda floors: floors.take_over(7, ballot, ballot), ballot),
+            (lambda floors: floors.forget([7]), b""),
+        ):
+            change(owner.acceptor.floors)
+            await durable(owner.env, partial(owner.rows.commit, change(owner.acceptor.floors)))
+            owner.crash()
+            assert owner.acceptor.floors.known(7) == (stored, stored)
+
+    owner.run(scenario())

@@ -89,19 +89,22 @@ class Floors:
 
     def take_over(self, partition: int, promised: bytes, floor: bytes) -> list[Write]:
         """Raise the promised ballot and the floor at least to these, and return the writes that store them. Both apply
-        from now on, before the writes are committed (FLOOR-5). There are no writes if both are as high in memory
-        already."""
-        mine = self.known(partition)
-        if promised <= mine[0] and floor <= mine[1]:
+        from now on, before the writes are committed (FLOOR-5). A repeated call returns the writes again, because their
+        first commit may have failed. There are none if both arguments are NONE."""
+        if (promised, floor) == _NOTHING:
             return []
+        mine = self.known(partition)
         self._known[partition] = max(mine[0], promised), max(mine[1], floor)
         return [self._write(partition)]
 
     def forget(self, partitions: Iterable[int]) -> list[Write]:
         """Forget the promises and floors of these partitions at once, and return the writes that delete them
-        (FLOOR-5)."""
-        known = [partition for partition in partitions if self._known.pop(partition, None) is not None]
-        return [meta.remove(_PREFIX + partition.to_bytes(2, "big")) for partition in known]
+        (FLOOR-5). Each partition gets a write, because the commit after an earlier call may have failed."""
+        writes = []
+        for partition in partitions:
+            self._known.pop(partition, None)
+            writes.append(meta.remove(_PREFIX + partition.to_bytes(2, "big")))
+        return writes
 
     def _write(self, partition: int) -> Write:
         """The write that stores a partition's promised ballot and floor."""
