@@ -90,16 +90,45 @@ def test_two_peers_that_take_each_other_for_the_owner_do_not_both_let_go(deaf: b
     simulate_stores(scenario, 2, founded=False)
 
 
-async def keep(store: Store, attempt: bytes) -> None:
+def test_a_former_owner_stops_deleting_when_the_ring_changes() -> None:
+    """Schedule 1: the owner has confirmed two chunks, so another peer begins to delete its copies. After the first one it
+    becomes the owner itself, and keeps the second."""
+
+    async def scenario(world: World, a: Store, b: Store) -> None:
+        old = one_copy(ring_of(a.peer.member, b.peer.member))
+        await asyncio.gather(a.peer.start(old), b.peer.start(old))
+        contents = (b"%d" % number for number in range(100))
+        two = [data for data in contents if a.chunks.owners_of(name_of(data)) == (b.peer.id,)][:2]
+        orphans, _ = Collected(a, walks=False).garbage.orphans, Collected(b, walks=False)
+        remove = orphans._remove
+
+        async def remove_and_change_ring(*arguments: Any) -> int:
+            size = await remove(*arguments)
+            await a.peer.replica.epochs.install(drained_to(old, b.peer))
+            return size
+
+        orphans._remove = remove_and_change_ring  # type: ignore[method-assign,assignment]
+        with a.peer.replica.attempts.one() as attempt:
+            for store, data in itertools.product((a, b), two):
+                await keep(store, attempt, data)
+            for data in two:
+                orphans.add(chunk_key(name_of(data), 8), 0.0)
+            await orphans.step()
+            assert sum(a.holds(name_of(data)) for data in two) == 1
+
+    simulate_stores(scenario, 2, founded=False)
+
+
+async def keep(store: Store, attempt: bytes, data: bytes = SMALL) -> None:
     """Store the chunk and a reference on this store alone."""
     buffer = await store.pool.take(1)
-    buffer.payload(len(SMALL))[:] = SMALL
+    buffer.payload(len(data))[:] = data
     stored = store.peer.env.future()
-    store.files.append(buffer, len(SMALL), name_of(SMALL), stored.set_result)
+    store.files.append(buffer, len(data), name_of(data), stored.set_result)
     extent = await stored
     store.pool.give(buffer)
     named = store.peer.env.future()
-    store.chunks.store.commit(name_of(SMALL), extent, attempt, KEY, named.set_result)
+    store.chunks.store.commit(name_of(data), extent, attempt, KEY, named.set_result)
     assert await named is None
 
 

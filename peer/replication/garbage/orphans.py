@@ -102,17 +102,21 @@ class Orphans:
             if self._rows.get("chunks", chunk) is not None:
                 chunks.append(chunk)
         mine = [chunk for chunk in chunks if self.owns(chunk)]
-        size = 0
+        size, tag = 0, self._cluster.tag
         for chunk in await self._unnamed([chunk for chunk in mine if not self._store.referenced(chunk)]):
-            size += await self._remove(chunk)
+            size += await self._remove(tag, chunk)
         foreign = [chunk for chunk in chunks if chunk not in mine]
         for chunk, attempts in (await self._held_by_owners(foreign)).items():
-            size += await self._remove(chunk, attempts)
+            size += await self._remove(tag, chunk, attempts)
         return len(chunks), size
 
-    async def _remove(self, chunk: bytes, references: Sequence[bytes] | None = None) -> int:
+    async def _remove(self, tag: int, chunk: bytes, references: Sequence[bytes] | None = None) -> int:
         """Delete a chunk, with the references of these attempts (`ChunkStore.remove`). Returns the number of bytes
-        deleted; 0 if the chunk has to stay after all."""
+        deleted; 0 if the chunk has to stay after all. `tag`: the epoch in which it was found to be an orphan. If that
+        epoch has ended, the chunk is checked again later."""
+        if self._cluster.tag != tag:
+            self.add(chunk, RETRY_S)
+            return 0
         removed = self._env.future()
         self._store.remove(chunk, removed.set_result, references)
         size = await removed
@@ -178,7 +182,7 @@ class Orphans:
         done = {}
         for chunk in chunks:
             owners = {owner for one in sets[chunk] for owner in one}
-            if owners <= held_by[chunk] and self._cluster.tag == tag:
+            if owners <= held_by[chunk]:
                 done[chunk] = references[chunk]
             else:
                 self.add(chunk, RETRY_S)
