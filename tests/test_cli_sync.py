@@ -159,6 +159,25 @@ def test_an_empty_source_deletes_nothing_unasked(atoll: Atoll, cluster: FakeClus
     assert atoll("sync", "--delete", "--yes", "void", "box/p").code == 0 and not stored(cluster)
 
 
+def test_a_dry_run_keeps_the_times(atoll: Atoll, cluster: FakeCluster) -> None:
+    """Goal: a dry run changes neither side if only a file's time differs, and counts the file as unchanged."""
+    atoll("sync", "src", "box/p")
+    file, before = atoll.home / "src/a", dict(cluster.buckets["box"]["p/a"].meta)
+    os.utime(file, ns=(7, 7))
+    for places in (("src", "box/p"), ("box/p", "src")):
+        planned = atoll("sync", "-n", *places)
+        assert cluster.buckets["box"]["p/a"].meta == before and file.stat().st_mtime_ns == 7
+        assert "would change nothing; 5 unchanged" in planned.err
+
+
+def test_a_dry_run_asks_nothing(atoll: Atoll, cluster: FakeCluster) -> None:
+    """Goal: with an empty source, a dry run shows what --delete would remove without a confirmation."""
+    atoll("sync", "src", "box/p")
+    (atoll.home / "void").mkdir()
+    planned = atoll("sync", "--delete", "-n", "void", "box/p")
+    assert planned.code == 0 and "would delete 5" in planned.err and len(stored(cluster)) == 5
+
+
 def test_files_and_folders_change_places(atoll: Atoll, cluster: FakeCluster) -> None:
     """Goal: only --delete replaces a file by a folder of the same name, or a folder by a file."""
     source, back = atoll.home / "src", atoll.home / "back"

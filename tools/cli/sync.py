@@ -151,11 +151,11 @@ class _Sync:
         """Run the command and return its exit code. Nothing is deleted if a transfer has failed. If the source is
         empty, deleting needs a confirmation; UnsafeRefusal is raised without one."""
         self._compare()
+        if self._manner.dry_run:
+            return self._tell()
         if self._surplus and not self._sources:
             with self._transfers.paused():
                 confirm(f"{self._way.origin} is empty. Delete everything ({self._surplus:,}) in the target?")
-        if self._manner.dry_run:
-            return self._tell()
         blocked = self._move(self._steps(), self._tally)
         if self._surplus and self._tally.failed:
             self._transfers.say("atoll: nothing was deleted, as some files could not be transferred")
@@ -254,11 +254,11 @@ class _Sync:
 
     def _is_same(self, step: _Step) -> bool:
         """Whether a step needs no transfer after all. Entries of equal size are compared by content, or by time if that
-        is not possible. Equal contents also change the target: `Way.adopt` gives it the source's modification time."""
+        is not possible. If the contents are equal, the target gets the source's modification time, except in a dry run."""
         if step.sure or step.new is None or step.old is None:
             return False
         same = self._way.same_bytes(step.new, step.old)
-        if same:
+        if same and not self._manner.dry_run:
             self._way.adopt(step.new, step.old)
         return same if same is not None else same_time(step.new.modified_ns, step.old.modified_ns)
 
@@ -292,7 +292,9 @@ class _Sync:
         for step in self._steps():
             if step.new is None:
                 self._record("delete", step)
-            elif not self._is_same(step):
+            elif self._is_same(step):
+                self._transfers.unchanged()
+            else:
                 files, size = files + 1, size + step.size
                 self._record(self._way.action, step)
         self._records.end()
