@@ -8,7 +8,7 @@ import os
 import re
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from io import BytesIO
 from typing import Any
@@ -433,6 +433,35 @@ def test_locks(old: Store, new: Store, capsys: pytest.CaptureFixture[str]) -> No
     assert work.run([("box", "plain", "")], []) == 7 and len(new.keys("plain")) == 3
     work.close()
     assert "retention and legal holds: plain has no object lock" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("failing", ["/box/", "/box?versions"])
+def test_a_first_pass_that_fails(
+    old: Store, new: Store, capsys: pytest.CaptureFixture[str], failing: str
+) -> None:
+    """Goal: if the first pass gives up on the objects or cannot list them, a later one copies the default retention,
+    after the objects. A setting that cannot be copied is still reported, once."""
+    old.ask("create_bucket", Bucket="box", ObjectLockEnabledForBucket=True)
+    for number in range(12):
+        old.put("box", f"{number}")
+    rule = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 2}}}
+    old.ask("put_object_lock_configuration", Bucket="box", ObjectLockConfiguration=rule)
+
+    def fail(method: str, path: str) -> Any:
+        if path.startswith(failing):
+            raise EndpointConnectionError(endpoint_url="http://old")
+        return (403, b"<Error><Code>AccessDenied</Code></Error>") if "?cors" in path else None
+
+    old.meddle = fail
+    with closing(Import(old.place, new.place, 2, None)) as work:
+        with suppress(Unavailable):
+            work.run([("box", "box", "")], [])
+        assert new.keys("box") == {}
+        old.meddle = lambda method, path: None
+        work.run([("box", "box", "")])
+    assert capsys.readouterr().err.count("box: not copied: cors") == 1
+    assert new.ask("get_object_lock_configuration", Bucket="box")["ObjectLockConfiguration"] == rule
+    assert "ObjectLockMode" not in new.ask("head_object", Bucket="box", Key="0")
 
 
 def test_a_store_that_is_not_there(old: Store) -> None:

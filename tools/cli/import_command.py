@@ -119,6 +119,8 @@ class Import:
         self._jobs = jobs
         self._versions = versions
         self._takings: dict[str, Taking] = {}
+        self._retention_due: set[str] = set()
+        """Buckets whose default retention is still to be copied."""
         self._left = False
         """Whether anything of a bucket, such as a setting, could not be copied."""
         self._refused: set[str] = set()
@@ -184,26 +186,33 @@ class Import:
         self, name: str, into: str, prefix: str, transfers: Transfers, tally: Tally, *, counted: bool
     ) -> bool:
         """Run one pass over a bucket. The first pass also creates `into` if it is missing, copies the settings, and
-        prints those that cannot be copied. `counted`: see `Taking.run`. Returns False if a store has stopped answering.
-        Raises AtollError."""
+        prints those that cannot be copied. Each complete pass ends with copying the default retention, until that has
+        succeeded. `counted`: see `Taking.run`. Returns False if a store has stopped answering. Raises AtollError."""
         from tools.importing.settings import prepare, take_retention, take_settings
         from tools.importing.taking import Bucket, Taking
 
-        known = self._takings.get(name)
-        if known is not None:
-            return known.run(transfers, tally, counted=counted)
-        prepared = prepare(self._there, self._here, name, into, versions=self._versions)
-        left = prepared.left + take_settings(self._there, self._here, name, into)
-        bucket = Bucket(name, into, prefix, prepared.versions, prepared.locks)
-        taking = self._open.enter_context(closing(Taking(self._there, self._here, bucket, self._jobs)))
-        self._takings[name] = taking
-        going_on = taking.run(transfers, tally, counted=counted)
-        if prepared.locks and going_on:
-            left += take_retention(self._there, self._here, name, into)
-        for problem in left:
+        if name not in self._takings:
+            prepared = prepare(self._there, self._here, name, into, versions=self._versions)
+            left = prepared.left + take_settings(self._there, self._here, name, into)
+            self._not_copied(transfers, name, left)
+            bucket = Bucket(name, into, prefix, prepared.versions, prepared.locks)
+            taking = Taking(self._there, self._here, bucket, self._jobs)
+            self._takings[name] = self._open.enter_context(closing(taking))
+            if prepared.locks:
+                self._retention_due.add(name)
+        going_on = self._takings[name].run(transfers, tally, counted=counted)
+        if going_on and name in self._retention_due:
+            if left := take_retention(self._there, self._here, name, into):
+                self._not_copied(transfers, name, left)
+            else:
+                self._retention_due.remove(name)
+        return going_on
+
+    def _not_copied(self, transfers: Transfers, name: str, problems: Sequence[str]) -> None:
+        """Print what could not be copied of a bucket, and remember it for the exit code."""
+        for problem in problems:
             self._say(transfers, f"{name}: not copied: {problem}")
             self._left = True
-        return going_on
 
 
 def _row(one: Planned) -> dict[str, Any]:
