@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import http.client
+import io
 import itertools
 import json
 import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 from urllib.parse import quote
 
 import pytest
@@ -20,6 +23,8 @@ from tests.cluster_world import ClusterWorld
 from tests.test_cluster_kills import wait_same
 from tests.test_cluster_ring import audit
 from tests.waiting import wait_until
+from tools.cli.localtree import LocalTree
+from tools.cli.recover import _Written
 
 KIB = 1024
 OBJECTS = {
@@ -112,6 +117,47 @@ def test_export_from_one_disk(filled: ClusterWorld, tmp_path: Path) -> None:
     assert after == {path: data for path, data in before.items() if path.name != "atoll.db-shm"}
     again = run(filled, "export", "--data", str(disk), str(tmp_path / "out"))
     assert again.returncode == 6 and "not empty" in again.stderr
+
+
+@pytest.mark.parametrize("unreadable", ["segments/*", "segments"])
+def test_export_skips_segments_that_cannot_be_opened(
+    filled: ClusterWorld, tmp_path: Path, unreadable: str
+) -> None:
+    """Goal: segments that cannot be opened or listed are reported, and their chunks are taken from another disk."""
+    names, data = copies(filled, tmp_path, 0, 2)
+    shutil.rmtree(data / "rows")
+    for path in list(names.glob(unreadable)):
+        path.rename(tmp_path / path.name)
+        path.symlink_to(path)  # unlike permissions, a loop also stops root
+    done = run(filled, "export", "--data", str(names), "--data", str(data), str(tmp_path / "out"))
+    assert done.returncode == 7 and "cannot be opened" in done.stderr, done.stderr
+    check_export(tmp_path / "out")
+
+
+def export_one(out: Path, key: str, body: bytes) -> Any:
+    """Export one object of the bucket `box` from memory. Return its record in the list."""
+    head = Mock(size=len(body), etag="e", modified_us=0, content_type="text/x", metadata=None)
+    found, listing = Mock(bucket="box", key=key.encode(), head=head), io.StringIO()
+    with LocalTree(out) as tree:
+        _Written(tree, listing).object(found, Mock(data=lambda _: [body]))
+    return json.loads(listing.getvalue())
+
+
+def test_export_completes_short_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: an exported file is whole although each write takes only a part of the bytes."""
+
+    class Short(io.FileIO):
+        def write(self, data: Any) -> int:
+            return super().write(data[:3])
+
+    monkeypatch.setattr("os.fdopen", lambda handle, mode, buffering: Short(handle, mode))
+    assert (tmp_path / export_one(tmp_path, "k", b"0123456789")["file"]).read_bytes() == b"0123456789"
+
+
+def test_export_lists_exact_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: the list has a key with a control character as it is, also if stdout is a terminal."""
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    assert export_one(tmp_path, "a\tb", b"x")["key"] == "a\tb"
 
 
 def test_export_puts_together_what_is_left(filled: ClusterWorld, tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from typing import Any, TextIO
 
 import click
 
+from peer.client.files import write_all
 from peer.errors import AtollError, Conflict, Corrupt
 from peer.recovery.export import Export, Found
 from peer.recovery.override import Override, plan, write
@@ -16,7 +17,7 @@ from tools.cli.common_options import lists
 from tools.cli.exits import NOT_FOUND, PARTLY, UnsafeRefusal
 from tools.cli.filetimes import modified_ns
 from tools.cli.localtree import LocalTree, Unmappable, parts_of
-from tools.cli.output import clean, emit_one, shown, size_text
+from tools.cli.output import clean, emit_one, size_text
 from tools.cli.session import note
 
 LIST = "objects.jsonl"
@@ -56,7 +57,8 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
         raise Conflict(f"{out} is not empty; give a new directory", code="NotEmpty")
     with Export(data, keys) as export, LocalTree(out) as tree:
         tree.make()
-        with (out / LIST).open("x", encoding="utf-8") as listing:
+        # Bytes of a key that are not UTF-8 become JSON escapes.
+        with (out / LIST).open("x", encoding="utf-8", errors="backslashreplace") as listing:
             written = _Written(tree, listing)
             for found in export.objects():
                 if isinstance(found, str):
@@ -108,7 +110,7 @@ class _Written:
             file = self._write(found, [UNNAMED, f"{self._unnamed:08}"], export)
         head = found.head
         record: dict[str, Any] = {
-            "bucket": found.bucket, "key": shown(key), "file": file, "size": head.size, "etag": head.etag,
+            "bucket": found.bucket, "key": key, "file": file, "size": head.size, "etag": head.etag,
             "modified_us": head.modified_us, "content_type": head.content_type, "metadata": head.metadata or {},
         }  # fmt: skip
         self._listing.write(json.dumps(record, ensure_ascii=False) + "\n")
@@ -126,7 +128,7 @@ class _Written:
         size = 0
         try:
             for piece in export.data(found):
-                part.file.write(piece)
+                write_all(part.file, memoryview(piece))
                 size += len(piece)
             if size != found.head.size:
                 raise Corrupt(f"{size} of its {found.head.size} bytes are there")
