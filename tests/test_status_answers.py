@@ -105,6 +105,24 @@ def test_no_majority() -> None:
     assert told["remedies"][1]["remedy"].startswith("Start peer-2 and peer-3 again.")
 
 
+@pytest.mark.parametrize("lacking", [0, 80])
+def test_losses_are_not_known_without_a_majority(lacking: int) -> None:
+    """Goal: while partitions do not answer, the answer does not say that nothing is lost."""
+    nodes = (node(1), node(2), node(3, "dead"), node(4, "dead"), node(5, "dead"))
+    state = cluster(*nodes, codes=(("no_quorum", ""),), partitions={"total": 4096, "unavailable": 2867})
+    state["redundancy"]["lacking"] = lacking
+    lost = answers_of(state)["answers"][1]
+    assert (lost["answer"], lost["look"]) == ("Not known", "mind")
+    assert lost["because"] == "some data may be only on peers that do not answer"
+
+
+@pytest.mark.parametrize(("full", "answer"), [(0, "Yes, 2"), (1, "Yes, one"), (2, "Only to read")])
+def test_each_full_disk_costs_one_tolerated_failure(full: int, answer: str) -> None:
+    """Goal: with five replicas, the answer counts the failures that writes survive."""
+    nodes = [node(number, "alive", "full") if number <= full else node(number) for number in range(1, 6)]
+    assert answers_of(cluster(*nodes, replicas=5, tolerates=2))["answers"][2]["answer"] == answer
+
+
 def test_what_moves_or_lacks() -> None:
     lacking = {"whole": False, "lacking": 14_210, "objects": 48_900, "left_s": 900.0, "message": "x"}
     told = answers_of(cluster(codes=(("catching_up", "peer-2"),), redundancy=lacking))

@@ -135,10 +135,13 @@ def _work(cluster: Cluster) -> dict[str, str]:
 
 
 def _lost(cluster: Cluster) -> dict[str, str]:
-    """The answer about losses: "Perhaps" with the reason `chunks_missing`, else "No", even if peers are down."""
+    """The answer about losses: "Perhaps" with the reason `chunks_missing`. "Not known" if a partition has no majority,
+    because a write may have reached only the missing owners. Else "No", even if peers are down."""
     question, redundancy = "Is anything lost?", cluster["redundancy"]
     if any(reason["code"] == "chunks_missing" for reason in cluster["reasons"]):
         return _answer(question, "Perhaps", "some data is on no peer that answers", ACT)
+    if cluster["partitions"]["unavailable"]:
+        return _answer(question, "Not known", "some data may be only on peers that do not answer", MIND)
     if redundancy["lacking"]:
         objects = max(redundancy["objects"], redundancy["lacking"])
         return _answer(
@@ -150,9 +153,11 @@ def _lost(cluster: Cluster) -> dict[str, str]:
 def _another(cluster: Cluster) -> dict[str, str]:
     """The answer about failures: whether the cluster tolerates one more."""
     question, tolerates = "May another peer fail?", cluster["tolerates"]
-    if tolerates > 0 and (stuck := _stuck(cluster)) and _spare(cluster) < tolerates:
-        takes = "takes" if len(stuck) == 1 else "take"
-        return _answer(question, "Only to read", f"{names(stuck)} {takes} no writes", MIND)
+    if tolerates > 0 and (stuck := _stuck(cluster)):
+        tolerates = min(tolerates, _spare(cluster))
+        if tolerates <= 0:
+            takes = "takes" if len(stuck) == 1 else "take"
+            return _answer(question, "Only to read", f"{names(stuck)} {takes} no writes", MIND)
     if tolerates > 0:
         some = "one" if tolerates == 1 else f"{tolerates}"
         return _answer(question, f"Yes, {some}", "people would go on working", FINE)
