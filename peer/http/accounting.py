@@ -69,7 +69,8 @@ class Requests:
         took.total_s += took_s
 
     def summary(self) -> dict[str, int]:
-        """Return the counts that are not 0: ended requests by kind, errors by status ("status 404"), and cut connections."""
+        """Return the counts that are not 0: ended requests by kind, errors by status ("status 404"), `clients_gone` and
+        `idle_bodies`. GONE and the answers to health probes do not count as errors."""
         found = {"clients_gone": self.clients_gone, "idle_bodies": self.idle_bodies}
         for name, one in self.operations.items():
             if kind := self._kinds[name]:
@@ -80,11 +81,12 @@ class Requests:
         return {kind: count for kind, count in found.items() if count}
 
     def traffic(self) -> dict[str, int]:
-        """Return the bytes of bodies received and sent, without events."""
+        """Return the bytes of bodies received and sent, not counting event streams."""
         return {"bytes_in": self.body_bytes_in, "bytes_out": self.body_bytes_out - self.stream_bytes_out}
 
     def durations(self) -> dict[str, list[int]]:
-        """Return, for each kind in TIMED, how many requests fell into each duration class of REQUEST_S."""
+        """Return, for each kind in TIMED, a histogram of request durations: one count for each bound in REQUEST_S, and
+        one for longer requests."""
         of = {
             kind: [self.operations[name] for name, one in self._kinds.items() if one == kind]
             for kind in TIMED
@@ -113,7 +115,7 @@ class AllPorts:
 
 
 def _columns(rows: Iterable[Sequence[int]]) -> list[int]:
-    """Add up histograms with the classes of REQUEST_S."""
+    """Add up histograms that have the bounds REQUEST_S, element by element."""
     return [sum(column) for column in zip([0] * (len(REQUEST_S) + 1), *rows, strict=True)]
 
 

@@ -69,8 +69,8 @@ class Transfers:
 
 
 class Transfer:
-    """One body in transfer. The code that transfers it calls `waits` before it waits for the client, `moved` afterwards, and
-    `done` at the end."""
+    """One body in transfer. `Transfers` watches it for stalls from its creation until `done`. The code that transfers
+    it calls `waits` before it waits for the client, and `moved` afterwards."""
 
     __slots__ = ("_request", "_transfers", "_why", "lease", "lent", "since_s")
 
@@ -113,7 +113,7 @@ class Transfer:
             self._request.transport.abort()
 
     def done(self) -> None:
-        """Note that the body is complete or given up."""
+        """Stop watching for stalls, because the body is complete or given up. Does not release a buffer."""
         self._transfers.moving.pop(self, None)
 
 
@@ -144,12 +144,13 @@ class Body(Transfer):
             digest.check()
 
     def holds_buffer(self, yes: bool) -> None:
-        """Note whether the upload is filling a buffer from now on."""
+        """Note whether the upload is filling a buffer from now on. This restarts the measurement of its rate (see
+        `stalls`)."""
         self.lent = yes
         self._held_bytes, self._held_s = 0, 0.0
 
     def moved(self, count: int = 0) -> None:
-        """Note that `count` bytes came, as `Transfer.moved` does."""
+        """Count `count` received bytes, and note that the peer no longer waits for the client."""
         if self.lent:
             self._held_s += max(0.0, self.waited_s())
             self._held_bytes += count
@@ -157,8 +158,8 @@ class Body(Transfer):
         super().moved()
 
     def stalls(self, limit_s: float) -> bool:
-        """Whether no byte came for `limit_s`, or the upload has kept a buffer for longer than that and sent fewer than
-        SLOWEST_BYTES_S."""
+        """Whether no byte came for `limit_s`, or the upload fills its buffer too slowly: the waits for the client add
+        up to more than `limit_s`, and the rate during them is below SLOWEST_BYTES_S."""
         waited_s = max(0.0, self.waited_s())
         held_s = self._held_s + waited_s
         return waited_s > limit_s or (held_s > limit_s and self._held_bytes < held_s * SLOWEST_BYTES_S)

@@ -42,10 +42,10 @@ def parse_etags(header: str | None, name: str, *, weak: bool = False) -> frozens
 
 
 def write_conditions(headers: Any) -> Conditions | None:
-    """Return If-Match and If-None-Match of a write, or None if it has neither.
+    """Return If-Match and If-None-Match of a write, or None if it has neither. Raises Invalid if one is malformed.
 
-    If-Modified-Since applies to reads only. If-Unmodified-Since is ignored beside If-Match (RFC 9110, section 13.1). Without
-    If-Match it would have to be obeyed, which is not supported: Invalid is raised (501).
+    If-Modified-Since applies to reads only. If-Unmodified-Since is ignored beside If-Match (RFC 9110, section 13.1).
+    Without If-Match it would have to be obeyed, which is not supported: Invalid is raised (501).
     """
     if "If-Unmodified-Since" in headers and "If-Match" not in headers:
         raise Invalid(
@@ -62,7 +62,8 @@ def write_conditions(headers: Any) -> Conditions | None:
 
 
 def read_status(headers: Any, etag: str, modified_us: int) -> int:
-    """Return 200, 304 or 412 for a GET or HEAD with conditions, judged in the order of RFC 9110, section 13.2.2."""
+    """Return 200, 304 or 412 for a GET or HEAD with conditions, judged in the order of RFC 9110, section 13.2.2. `etag`
+    has no quotes. Raises Invalid for a malformed If-Match or If-None-Match."""
     if not (
         hdrs.IF_NONE_MATCH in headers
         or hdrs.IF_MATCH in headers

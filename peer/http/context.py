@@ -64,8 +64,9 @@ class Call(Generic[ContextT_co]):
         CALLER.set(principal.caller)
 
     def audit(self, kind: str, about: str = "") -> None:
-        """Write a row to the audit log before the answer is sent, even if the request fails. `kind` is subject and
-        verb, as in `user.create`; `about` names the person or thing that the action is done to."""
+        """Mark the request for the audit log. The server writes the row before it answers, also with an error, but not
+        if the handler is cancelled or raises ConnectionError. `kind` is subject and verb, as in `user.create`; `about`
+        names the person or thing that the action is done to. A second call replaces the first."""
         self.audited = kind, about
 
     @property
@@ -74,6 +75,7 @@ class Call(Generic[ContextT_co]):
         return Origin(network_of(self.request.remote), self.request.headers.get("User-Agent", "")[:200])
 
     def argument(self, name: str, default: str = "") -> str:
+        """Return a query parameter; `default` if it is missing."""
         return self.query.get(name, default)
 
     def only(self, *names: str) -> None:

@@ -21,7 +21,8 @@ class Digest:
     __slots__ = ("_hash", "_wanted", "header")
 
     def __init__(self, header: str, encoded: str) -> None:
-        """Raises Invalid if `encoded` is not the base64 of such a hash."""
+        """`header` is MD5 or SHA256, and selects the algorithm. Raises Invalid if `encoded` is not the base64 of such a
+        hash."""
         self.header = header
         self._hash = hashlib.md5(usedforsecurity=False) if header == MD5 else hashlib.sha256()
         self._wanted = b""
@@ -38,7 +39,7 @@ class Digest:
 
     @property
     def encoded(self) -> str:
-        """The hash in base64."""
+        """The hash that the client sent, in base64."""
         return base64.b64encode(self._wanted).decode()
 
     def update(self, piece: bytes) -> None:

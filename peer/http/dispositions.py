@@ -40,7 +40,7 @@ def names_in(header: str) -> tuple[str, str]:
 
 
 def _parameters(header: str, form: re.Pattern[str]) -> dict[str, str]:
-    """Return the parameters after the first semicolon by name; {} unless all of them have this form."""
+    """Return the parameters after the first semicolon, keyed by lower-case name; {} unless all match `form`."""
     found = {}
     at = header.find(";") + 1
     while 0 < at < len(header):

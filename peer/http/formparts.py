@@ -15,6 +15,8 @@ class FormPart:
     """One field of a form, read like the body of a put. Checks the field's Content-Length and Content-Digest."""
 
     def __init__(self, part: BodyPartReader, body: Body, content: StreamReader) -> None:
+        """`body` and `content` are those of the whole request. Raises Invalid if the field's Content-Length or
+        Content-Digest is malformed."""
         self._part = part
         self._content = content
         self._body = body
@@ -23,6 +25,8 @@ class FormPart:
         self._left = None if length is None else parse_int(length, "a field's Content-Length", 0, 10**18 - 1)
 
     async def read(self, *, few: bool = False) -> bytes:
+        """Return the next bytes of the field, b"" at its end; `few` is ignored. At the end, raises Invalid if the field
+        was cut short, or differs from its announced length or hash. Errors of aiohttp's reader are not translated."""
         self._body.waits()
         piece = bytes(await self._part.read_chunk(65536))
         self._body.moved(len(piece))

@@ -36,11 +36,12 @@ def content_type_of(headers: Any, default: str) -> str:
 
 
 def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
-    """Return the metadata that the head of an object stores (`peer.objects.metadata`); None if a put's headers have none.
+    """Return the metadata that the head of an object stores (`peer.objects.metadata`); None if a put's headers have
+    none.
 
-    It consists of the user's metadata and the headers that describe the content. The user's headers begin with `prefix`; the
-    rest of the name is stored in lower case. Lines of one name are joined. Raises Invalid if either part takes more than
-    2 KiB, or if a name or value could not be sent as a header.
+    It consists of the user's metadata and the headers that describe the content. The user's headers begin with
+    `prefix`; the rest of the name is stored in lower case. Lines of one name are joined. Raises Invalid if either part
+    takes more than 2 KiB, if a name is reserved, or if a name or value could not be sent as a header.
     """
     if prefix not in " ".join(headers).lower() and not any(map(headers.__contains__, HEADERS.values())):
         return None  # as for most puts; found without a loop in Python
@@ -70,8 +71,8 @@ def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
 
 
 def _described(headers: Any) -> dict[str, str]:
-    """Return the headers that describe the content, such as Content-Encoding, by their names in the head. Raises
-    Invalid if they are too long together."""
+    """Return the headers that describe the content, such as Content-Encoding, keyed by the names under which a head
+    stores them. Raises Invalid if they are too long together, or if one could not be sent as a header."""
     found = {key: value for key, name in HEADERS.items() if (value := header_of(headers, name))}
     total = sum(len(_header_bytes(HEADERS[key], value)) for key, value in found.items())
     if total > MAX_METADATA_BYTES:

@@ -64,7 +64,8 @@ class HttpServer(web.Server):
     def _request(
         self, message: Any, content: StreamReader, connection: RequestHandler, writer: Any, task: Any
     ) -> web.BaseRequest:
-        """Make the request object. While the server stops, it is the last one of its connection."""
+        """Make the request object, and record its body in `connection.owed`. While the server stops, mark the request
+        as the last one of its connection."""
         assert isinstance(connection, Connection), "every connection was made by __call__"
         connection.owed = content
         if self._leaving:
@@ -85,11 +86,11 @@ class HttpServer(web.Server):
             self._all_closed.set()
 
     async def farewell(self, within_s: float) -> None:
-        """Answer requests on open connections with `Connection: close`, until all are closed or `within_s` has passed.
+        """Answer all further requests with `Connection: close`, and wait up to `within_s` for all connections to close.
 
-        If the server closed a connection while a request was on its way, the request would be lost, and its client could not
-        know whether it was done. So the clients close the connections that they use. Connections that are idle afterwards
-        may be closed by the server.
+        If the server closed a connection while a request was on its way, the request would be lost, and its client
+        could not know whether it was done. So the clients close the connections that they use. Connections that are
+        idle afterwards may be closed by the server.
         """
         self._leaving = True
         with suppress(TimeoutError):
@@ -119,6 +120,7 @@ class Connection(RequestHandler):
                 late.cancel()
 
     def _break_off(self) -> None:
+        """Cancel the task that handles this connection's requests."""
         if self._task_handler is not None:
             self._task_handler.cancel()
 
@@ -159,7 +161,8 @@ class Connection(RequestHandler):
             self._force_close = self._force_close or force_close
 
     def eof_received(self) -> bool:  # type: ignore[override]
-        """The client will send no more. Return True to keep the connection open for the answers that are still due."""
+        """Handle the end of the client's input: reads of incomplete bodies fail with ConnectionResetError. Return True,
+        which keeps the connection open, if answers are still due and it does not use TLS."""
         contents = [content for _, content in self._messages]
         if self.owed is not None:
             contents.append(self.owed)

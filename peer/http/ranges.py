@@ -23,7 +23,8 @@ def parse_range(header: str | None, size: int) -> Span:
     """Return which bytes to send of an object of `size` bytes. Raises Invalid for a malformed header, and
     RangeNotSatisfiable if the object has none of the bytes.
 
-    A request for several ranges, or for units other than bytes, gets the whole object, as RFC 9110 allows.
+    A request without the header, for several ranges, or for units other than bytes gets the whole object, as RFC 9110
+    allows.
     """
     whole = Span(0, size, False)
     unit, equals, listed = (header or "").partition("=")
@@ -53,7 +54,6 @@ def parse_range(header: str | None, size: int) -> Span:
 
 
 def _position(digits: str) -> int:
-    """Return the number. Python refuses to read very many digits; for them return a position beyond the end of any
-    object."""
+    """Return the number, capped at 10**18, which is beyond the end of any object. `int` refuses very many digits."""
     digits = digits.lstrip("0")
     return int(digits or "0") if len(digits) <= 18 else 10**18

@@ -41,8 +41,12 @@ Permit = Callable[[], Awaitable[None]]
 async def answer_object(
     call: Call[Context], found: Found, headers: dict[str, str], permit: Permit | None = None
 ) -> web.StreamResponse:
-    """Answer a GET or HEAD of an object: judge its conditions and range, and send the bytes. `headers` describe the object.
-    `permit` is awaited only if the answer has bytes of the object."""
+    """Answer a GET or HEAD of an object: check its conditions and range, and send the bytes. HEAD ignores the range.
+
+    `headers` describe the object; for a range, Content-Range is added to them in place. `permit` is awaited only for a
+    GET that gets 200 or 206. Raises Invalid for a failed condition (412) or a malformed header, RangeNotSatisfiable,
+    and as `send_object`.
+    """
     request, head = call.request, found.head
     status = read_status(request.headers, head.etag, head.modified_us)
     if status == 304:
@@ -76,8 +80,9 @@ async def send_object(
 ) -> web.StreamResponse:  # fmt: skip
     """Answer with bytes [start, stop) of an object. Each chunk is verified whole before its first byte is sent.
 
-    The status is sent with the first chunk, so if that chunk cannot be read, the error is raised and answered. After a later
-    failure the connection is aborted.
+    The status is sent with the first chunk, so if that chunk cannot be read, the error is raised and answered. A later
+    failure also aborts the connection. Up to SMALL_BYTES from one chunk are returned as an unsent response; any other
+    response is already sent when this returns.
     """
     pieces = call.context.objects.read(found, start, stop)
     sender = _Sender(call, found, stop)
@@ -143,7 +148,8 @@ class _Sender:
     async def begin(
         self, start: int, status: int, headers: dict[str, str], view: memoryview, release: Callable[[], None]
     ) -> None:
-        """Send the status, the headers and the first piece."""
+        """Send the status, the headers and the first piece, `view`, as `_lend` does. `start` is its offset in the
+        object. `release` gives its buffer back, also if sending fails."""
         self._at = start
         self._response = web.StreamResponse(
             status=status, headers=headers | self._call.extra_headers | {"x-request-id": self._call.id}
@@ -165,7 +171,8 @@ class _Sender:
         await self._lend(view, release)
 
     async def fast(self, pieces: Pieces) -> None:
-        """Send pieces as they come, until the end or until the client proves slow (SLOW_S)."""
+        """Send pieces without copying them, until the end or until a write takes longer than SLOW_S. Any error aborts
+        the connection."""
         try:
             while not self._slow and self._at < self._stop:
                 await self._lend(*await anext(pieces))
@@ -174,7 +181,8 @@ class _Sender:
             raise
 
     async def _lend(self, view: memoryview, release: Callable[[], None]) -> None:
-        """Write the buffer itself to the socket, slice by slice, then give it back. Stop early if the client proves slow."""
+        """Write the buffer itself to the socket, slice by slice, then give it back. If a slice takes longer than
+        SLOW_S, mark the client as slow and leave the rest to `slowly`. Any error aborts the connection."""
         transfer = self.transfer
         transfer.lent = True
         try:
@@ -195,7 +203,7 @@ class _Sender:
             release()
 
     async def slowly(self) -> None:
-        """Send the rest in copies."""
+        """Fetch the bytes that are not yet sent, if any, and send them in copies. Any error aborts the connection."""
         try:
             await copy_out(self._call, self._found, self._at, self._stop, self.transfer, self._copy)
         except BaseException:
@@ -203,13 +211,14 @@ class _Sender:
             raise
 
     async def _copy(self, part: bytes) -> None:
+        """Send bytes that were copied out of a buffer, and count them."""
         self.transfer.waits()
         await self._response.write(part)
         self.transfer.moved()
         self._moved(len(part))
 
     def _moved(self, count: int) -> None:
-        """Count bytes that the socket has taken, or that were copied for it."""
+        """Advance the offset in the object by `count` sent bytes, and count them as traffic."""
         self._at += count
         self._call.context.requests.body_bytes_out += count
 

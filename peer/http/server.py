@@ -74,7 +74,8 @@ class Server(ABC, Generic[ContextT]):
     # --- listening
 
     async def start(self, host: str, port: int, certificates: Certificates | None = None) -> int:
-        """Listen, with TLS if `certificates` is given. Return the port in use. Raises StartupError if it cannot be used."""
+        """Listen, with TLS if `certificates` is given, and begin to watch for clients that stall. Return the port in
+        use. Raises StartupError if it cannot be used."""
         self.context.certificates = certificates
         limits = self.context.limits
         self._server = HttpServer(
@@ -104,8 +105,8 @@ class Server(ABC, Generic[ContextT]):
         return int(self._runner.addresses[0][1])
 
     async def stop(self) -> None:
-        """Stop listening, but answer requests that still come on open connections. Then let the requests in flight end, for
-        `drain_s` at most."""
+        """Stop listening, but answer requests that still come on open connections for up to FAREWELL_S. Then wait up to
+        `drain_s` for the requests in flight, and cancel the rest."""
         if self._sweeper is not None:
             self._sweeper.cancel()
         if self._runner is None or self._server is None:
@@ -127,7 +128,8 @@ class Server(ABC, Generic[ContextT]):
     # --- requests
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer one request. Raises only CancelledError, and ConnectionError if the client disconnected."""
+        """Answer one request: give it an id, call `answer`, render its error if any, count it, and write its audit row
+        if the handler asked for one. Raises only CancelledError, and ConnectionError if the client disconnected."""
         began_s = perf_counter()
         requests = self.context.requests
         requests.begun += 1
@@ -176,7 +178,8 @@ class Server(ABC, Generic[ContextT]):
         return response
 
     async def _audit(self, call: Call[ContextT], audited: tuple[str, str], ended: str) -> None:
-        """Write the row of the audit log that the handler asked for with `Call.audit`. `ended` is the result in it."""
+        """Write the row of the audit log that the handler asked for with `Call.audit`. `ended` is the request's result:
+        OK, or an error code."""
         kind, about = audited
         principal, audit = call.principal, self.context.accounts.audit
         network = call.origin.network
@@ -200,7 +203,7 @@ class Server(ABC, Generic[ContextT]):
     # --- what never becomes a request
 
     def _refuse(self, status: int, code: str, message: str) -> web.Response:
-        """Return the answer to bytes that are no HTTP request, and count them as one."""
+        """Return the answer to bytes that are no HTTP request, and count them as a request of the operation OTHER."""
         request_id = self._next_id()
         response = self.render(Invalid(message, code=code, status=status), request_id)
         response.headers[REQUEST_ID] = request_id
@@ -209,13 +212,13 @@ class Server(ABC, Generic[ContextT]):
         return response
 
     def _refuse_plain(self) -> bytes:
-        """Return the answer to plain HTTP on a port that speaks TLS."""
+        """Return the answer to plain HTTP on a port that speaks TLS, and count the request."""
         error = Invalid("this port speaks TLS: write https:// in the address", code="TlsRequired")
         return encoded(self._refuse(error.status, error.code, str(error)))
 
 
 def _check_codings(codings: str) -> None:
-    """Raise Invalid unless a request's Transfer-Encoding is chunked."""
+    """Raise Invalid (501) unless a request's Transfer-Encoding is `chunked` or empty."""
     if codings.strip().lower() not in ("", "chunked"):
         raise Invalid(
             f"Transfer-Encoding {codings[:80]!r} is not supported; send the body as it is, or chunked",

@@ -55,7 +55,8 @@ def parse_query(raw: str) -> dict[str, str]:
 
 
 def parse_int(text: str, what: str, least: int, most: int) -> int:
-    """Return the number. Raises Invalid unless `text` is decimal digits within the bounds."""
+    """Return the number. Raises Invalid unless `text` is at most 18 decimal digits, with a value from `least` to `most`
+    inclusive. `what` names the value in the error."""
     if not (text.isascii() and text.isdigit() and len(text) <= 18) or not least <= int(text) <= most:
         raise Invalid(
             f"{what} must be a number from {least} to {most}, not {text[:80]!r}", code="InvalidArgument"
