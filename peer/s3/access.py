@@ -19,8 +19,12 @@ OF_VERSIONS = frozenset(
 
 
 async def check_access(call: S3Call, operation: Operation) -> None:
-    """Let the request act for the tenant of its bucket, if the sender may do what it asks. Raises S3Error (AccessDenied),
-    Denied, NotFound, Unavailable."""
+    """Check that the sender may use the operation, set `call.where`, and let the request act for the bucket's tenant.
+    Raises S3Error (AccessDenied), Denied, NotFound, Unavailable.
+
+    ListBuckets and CreateBucket need a signature, and leave `call.where` None. For an operation without an action
+    (PostObject, DeleteObjects), this only sets `call.where`: the handler must check the rights.
+    """
     principal, action = call.principal, operation.action
     signed = call.signed.access_key is not None
     if not call.bucket or action == "CreateBucket":

@@ -35,7 +35,8 @@ EVERYBODY, SIGNED = f"{_GROUPS}AllUsers", f"{_GROUPS}AuthenticatedUsers"
 
 
 def canned(call: S3Call) -> str:
-    """Return the ACL in the headers of a write; "" for a private one, which is not stored. Raises S3Error."""
+    """Return the canned ACL in `x-amz-acl`; "" if there is none or a private one, which is not stored. Raises S3Error
+    if the ACL is unknown, or if the bucket's object ownership or public access block forbids it."""
     given = call.headers.get(HEADER)
     if given is None:
         return ""
@@ -67,7 +68,8 @@ def _allowed(call: S3Call, acl: str) -> str:
 
 
 async def _asked(call: S3Call) -> str:
-    """Return the ACL in the headers or the XML of a request; "" for a private one. Raises S3Error, Invalid."""
+    """Return the canned ACL in the headers of a request, or else in its XML; "" for a private one. Raises as `canned`,
+    S3Error (NotImplemented) for grants that equal no canned ACL, and Invalid for malformed XML."""
     if HEADER in call.headers:
         return canned(call)
     asked = await call.read_xml("AccessControlPolicy")
@@ -84,7 +86,8 @@ async def _asked(call: S3Call) -> str:
 
 
 def _grant(grant: Node) -> tuple[str | None, str | None]:
-    """The grantee and the permission in a grant. Raises S3Error if there can be no such grantee."""
+    """Return the grantee (canonical id or group URI) and the permission in a Grant; None for a missing one. Raises
+    S3Error for an email address or a malformed id."""
     grantee = grant.one("Grantee")
     if grantee is None:
         return None, grant.get("Permission")
@@ -107,7 +110,8 @@ def _group(acl: str) -> str:
 
 
 async def _acl_answer(call: S3Call, acl: str) -> web.Response:
-    """The answer with an ACL. Only here the owner has a name, which clients show."""
+    """Return the answer that lists the grants of a canned ACL. Unlike other answers, it has the owner's DisplayName,
+    which clients show."""
     tenant = None
     if call.where is not None:
         tenant = await call.context.accounts.tenants.fresh.get(call.where.bucket.tenant)
@@ -175,7 +179,7 @@ async def put_ownership(call: S3Call) -> web.StreamResponse:
 
 
 def checked_ownership(name: str | None) -> str:
-    """Return an object ownership. Raises Invalid if S3 has no such one."""
+    """Return `name`. Raises Invalid unless it is one of OWNERSHIPS."""
     if name not in OWNERSHIPS:
         raise malformed(f"ObjectOwnership is one of {', '.join(OWNERSHIPS)}")
     return name

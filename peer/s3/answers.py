@@ -49,13 +49,14 @@ class NameEncoder:
             )
 
     def __call__(self, name: bytes | str) -> str:
-        """A key, prefix, delimiter or marker."""
+        """Return a key, prefix, delimiter or marker, percent-encoded if the client asked for it; not escaped for
+        XML."""
         if self.encoding is not None:
             return quote(name, safe="/*")
         return name if isinstance(name, str) else name.decode("utf-8", "replace")
 
     def as_xml(self, keys: Sequence[bytes]) -> list[str]:
-        """The keys of a page, escaped for XML."""
+        """Return the keys of a page, percent-encoded if the client asked for it, and escaped for XML."""
         if _PLAIN.fullmatch(b"".join(keys)):
             return list(map(bytes.decode, keys))
         return [escaped(self(key)) for key in keys]
@@ -67,7 +68,7 @@ def token_of(position: bytes) -> str:
 
 
 def position_of(token: str) -> bytes:
-    """Return the position in a token. Raises S3Error if it is none."""
+    """Return the position in a token from `token_of`. Raises S3Error if the token is empty or not base64."""
     try:
         position = base64.b64decode(token, altchars=b"-_", validate=True)
     except ValueError:

@@ -43,7 +43,8 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 
 async def _parts(call: S3Call, head: Head) -> Xml | None:
-    """The parts of an object that was uploaded in parts; None for others."""
+    """Return the ObjectParts element with the page of parts that the request selects (MARKER, LIMIT); None if the
+    object was not uploaded in parts."""
     parts = await call.context.objects.multipart.parts_of(head)
     if not parts:
         return None

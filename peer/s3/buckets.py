@@ -54,8 +54,9 @@ async def list_buckets(call: S3Call) -> web.StreamResponse:
 
 
 async def _buckets(call: S3Call, after: str, prefix: str, most: int) -> list[Bucket]:
-    """Return buckets after the name `after` that begin with `prefix`: at least `most` if there are so many, and all if
-    `most` is 0."""
+    """Return the buckets after the name `after` that begin with `prefix` and that the sender may know of. Reads whole
+    pages until it has `most`, so it may return more; 0 means all. It stops after a page with a name that lacks the
+    prefix, so `after` must not sort before `_before(prefix)`."""
     found: list[Bucket] = []
     rest: str | None = after
     while rest is not None and (not most or len(found) < most):
@@ -74,7 +75,8 @@ def _before(prefix: str) -> str:
 
 
 async def create(call: S3Call) -> web.StreamResponse:
-    """CreateBucket."""
+    """CreateBucket. Any well-formed region is accepted and ignored. Object lock, ACL and ownership are set after the
+    bucket is created; if that fails, the bucket remains."""
     if call.request.can_read_body:
         wanted = await call.read_xml("CreateBucketConfiguration")
         wanted.only("LocationConstraint")

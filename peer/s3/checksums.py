@@ -88,8 +88,8 @@ class Algorithm(NamedTuple):
         return f"Checksum{self.label}"
 
     def type_of(self, asked: str | None) -> str:
-        """Return FULL_OBJECT or COMPOSITE for an object in parts. `asked`: the client's wish, if it has one. Raises
-        S3Error."""
+        """Return FULL_OBJECT or COMPOSITE for an object in parts: the type that the client `asked` for, by default
+        COMPOSITE if the algorithm allows it. Raises S3Error for a type that the algorithm does not have."""
         usual = COMPOSITE if self.composite else FULL_OBJECT
         wanted = asked or usual
         if wanted not in (FULL_OBJECT, COMPOSITE):
@@ -102,7 +102,8 @@ class Algorithm(NamedTuple):
         return wanted
 
     def check(self, value: str) -> str:
-        """Return a checksum from a client. Raises S3Error (BadDigest) if it has the wrong length."""
+        """Return a client's checksum in canonical base64; nothing is compared. Raises S3Error (BadDigest) unless it is
+        the base64 of `size` bytes."""
         try:
             digest = base64.b64decode(value, validate=True)
         except ValueError:
@@ -127,7 +128,7 @@ class Algorithm(NamedTuple):
 
 
 def encoded(hasher: Hasher) -> str:
-    """A finished checksum as S3 writes it."""
+    """Return the hasher's digest in base64."""
     return base64.b64encode(hasher.digest()).decode()
 
 

@@ -67,7 +67,7 @@ class S3Call(context.Call[S3Context]):
     bucket: str = field(init=False)
     key: bytes = field(init=False)
     where: Where | None = None
-    """The bucket, once the sender may use it."""
+    """The bucket and its rights, once `check_access` has run; None for ListBuckets and CreateBucket."""
 
     @property
     def owner(self) -> str:
@@ -82,22 +82,25 @@ class S3Call(context.Call[S3Context]):
         return self.signed.headers
 
     async def read_xml(self, root: str, *, checked: bool = True) -> Node:
-        """Return the body as XML whose root has this name. Without `checked`, ignore the checksums in the headers,
-        because they are not about the body. Raises S3Error, Invalid."""
+        """Return the body as XML whose root has this name. Without `checked`, ignore the `x-amz-checksum-` headers,
+        because they are not about the body; Content-MD5 and the signed SHA-256 are still checked. Raises S3Error,
+        Invalid."""
         text = await self._read(MAX_BYTES, checked)
         if not text:
             raise S3Error("MalformedXML")
         return read(text, root)
 
     async def read_text(self, most: int) -> str:
-        """Return the body as text of at most `most` bytes. Raises S3Error, Invalid."""
+        """Return the body as text. Raises S3Error if it has more than `most` bytes or is not UTF-8, and as
+        `S3Body.read`."""
         try:
             return (await self._read(most, True)).decode()
         except UnicodeDecodeError:
             raise S3Error("InvalidRequest", "The body of the request is not UTF-8.") from None
 
     async def _read(self, most: int, checked: bool) -> bytes:
-        """Return the checked body, at most `most` bytes. See `read_xml` for `checked`."""
+        """Return the whole body. Raises as `S3Body.whole`, so also for more than `most` bytes. See `read_xml` for
+        `checked`."""
         signed = self.signed
         if not checked:
             others = [one for one in self.headers.items() if not one[0].lower().startswith(HEADER_PREFIX)]
@@ -117,7 +120,8 @@ class S3Call(context.Call[S3Context]):
         return value.lower() == "true"
 
     def number(self, name: str, default: int, least: int, most: int) -> int:
-        """A parameter or header that is a whole number. Raises S3Error unless it is between `least` and `most`."""
+        """Return a query parameter, or else a header, as a whole number; `default` if it is missing or empty. Raises
+        S3Error unless a given value is from `least` to `most` inclusive."""
         value = self.query.get(name) or self.headers.get(name)
         if not value:
             return default

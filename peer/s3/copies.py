@@ -70,8 +70,8 @@ def source_of(call: S3Call) -> Source:
 
 
 async def find_source(call: S3Call, named: Source) -> Found:
-    """Return the object to copy, if the sender may read it and it meets the request's conditions. Raises S3Error,
-    NotFound."""
+    """Return the object to copy. Raises Denied or S3Error if the sender may not read it; S3Error if a condition on the
+    source fails, or if the named version is a delete marker; NotFound, Unavailable."""
     if call.signed.access_key is not None:
         call.principal.need(READ, named.bucket, named.key)
     action = "GetObject" if named.version is None else "GetObjectVersion"
@@ -135,7 +135,7 @@ async def copy(call: S3Call) -> web.StreamResponse:
 
 
 async def source_version(call: S3Call, named: Source, found: Found) -> dict[str, str]:
-    """The header with the version that was copied."""
+    """The header with the version that was copied; {} if the source bucket never kept versions."""
     with unrestricted():
         told = await version_header(call, found.head.version, named.bucket)
     return {"x-amz-copy-source-version-id": told[VERSION_ID]} if told else {}

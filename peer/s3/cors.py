@@ -33,7 +33,7 @@ VARY = f"Origin, {WISHED_HEADERS}, {WISHED_METHOD}"
 
 
 class Rule(NamedTuple):
-    """One rule. In `origins` and `headers`, `*` stands for any characters."""
+    """One rule. In `origins` and `headers`, `*` stands for any characters, `?` for one, and case is ignored."""
 
     id: str
     origins: list[str]
@@ -61,8 +61,9 @@ def _matches(patterns: list[str], text: str) -> bool:
 async def headers_for(
     context: S3Context, bucket: str, headers: Headers, method: str, *, asks: bool = False
 ) -> dict[str, str]:
-    """Return the headers by which an answer allows a page to read it; {} if no rule of the bucket matches. `asks`:
-    whether this is a preflight request (OPTIONS). Raises NotFound, Unavailable."""
+    """Return the CORS headers of an answer; {} without an Origin or a bucket, or if no rule of the bucket matches.
+    Access-Control-Request-Method, if present, replaces `method`. `asks`: whether this is a preflight request (OPTIONS),
+    which never uses cached rules. Raises NotFound, Unavailable."""
     origin, asked = headers.get("Origin", ""), headers.get(WISHED_HEADERS, "")
     if not origin or not bucket or not _VISIBLE.fullmatch(origin + asked):
         return {}

@@ -28,7 +28,8 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 
 async def put(call: S3Call) -> web.StreamResponse:
-    """PutBucketEncryption. Raises S3Error (NotImplemented) unless the bucket is already encrypted in this way."""
+    """PutBucketEncryption, which changes nothing. Raises S3Error (NotImplemented) unless it asks for AES256 and the
+    bucket is already encrypted."""
     asked = await call.read_xml("ServerSideEncryptionConfiguration")
     rules = asked.all("Rule")
     usual = rules[0].one("ApplyServerSideEncryptionByDefault") if len(rules) == 1 else None
@@ -64,7 +65,7 @@ async def _bucket(call: S3Call) -> Bucket:
 
 
 def _confirm(bucket: Bucket, wanted: str) -> None:
-    """Raise S3Error (NotImplemented) unless the bucket is encrypted in this way."""
+    """Raise S3Error (NotImplemented) unless `wanted` is AES256 and the bucket is encrypted."""
     if wanted != ALGORITHM:
         raise S3Error(
             "NotImplemented", f"The only encryption is {ALGORITHM}.", Header=HEADER, Value=wanted[:80]

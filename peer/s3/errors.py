@@ -176,8 +176,9 @@ class S3Error(AtollError):
 def translated(error: AtollError) -> S3Error:
     """Return the same error with a code of S3.
 
-    Errors that a retry may solve become 503 SlowDown, because all clients retry that. If something is missing or a
-    condition failed, the message is S3's, because scripts look for it. Otherwise it is the error's own, which says more.
+    Unavailable and Refused become 503 SlowDown, because all clients retry that. A code that S3 lacks becomes
+    InvalidRequest, or InternalError for a status from 500. NotFound, Conflict and any 409 get S3's message, because
+    scripts look for it. Other errors keep their own, which says more.
     """
     if isinstance(error, S3Error):
         return error

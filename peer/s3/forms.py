@@ -80,7 +80,8 @@ async def post(call: S3Call) -> web.StreamResponse:
 
 
 async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], BodyPartReader, str]:
-    """Return the fields before the file by their names in lower case, the file, and its name. Raises S3Error, ValueError."""
+    """Read a form up to its file. Return the fields before it, keyed by lower-case name; the unread file; and its file
+    name. Raises S3Error if the file is missing or the fields exceed their limits, ValueError for a malformed form."""
     fields: dict[str, str] = {}
     left = FIELDS_BYTES
     while len(fields) < FIELDS_MOST:
@@ -105,7 +106,9 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
 
 
 async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename: str) -> web.StreamResponse:
-    """Check the signature and the policy of a form, store its file, and answer as the form asks. Raises S3Error."""
+    """Check a form's signature and policy, if it has a policy, and the sender's rights; store its file, and answer as
+    the form asks. Sets the sender, the key and the headers of `call` from the fields. Raises S3Error, Denied, and as
+    `store`."""
     if not fields.get("key"):
         raise S3Error(
             "InvalidArgument",
@@ -130,7 +133,8 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
 
 
 def _headers(fields: Mapping[str, str]) -> CIMultiDict[str]:
-    """Return the headers in the fields. Raises S3Error."""
+    """Return the fields that stand for headers of a put, as headers; `acl` and `tagging` are converted. Raises S3Error,
+    and Invalid for malformed XML in `tagging`."""
     headers: CIMultiDict[str] = CIMultiDict()
     for name, value in fields.items():
         if name == "acl":
@@ -205,8 +209,8 @@ class _File:
 
 
 def check_policy(fields: Mapping[str, str], now_s: float) -> Sizes:
-    """Check the policy of a form, and return how large the file may be. `fields`: by their names in lower case, with the
-    bucket. Raises S3Error if the policy is malformed, has expired, or does not allow this form."""
+    """Check the policy of a form, and return how large the file may be. `fields`: keyed by lower-case name, including
+    `policy` and `bucket`. Raises S3Error if the policy is malformed, has expired, or does not allow this form."""
     expiration, conditions = _policy(fields["policy"])
     if expiration < now_s:
         raise _refused("Policy expired.")
@@ -245,7 +249,8 @@ def _is_size(told: Any) -> TypeGuard[int]:
 
 
 def _policy(text: str) -> tuple[float, list[Any]]:
-    """The end of a policy, in seconds since 1970, and its conditions. Raises S3Error."""
+    """Decode a policy from base64 JSON. Return its expiration, in seconds since 1970, and its unchecked conditions.
+    Raises S3Error if it is malformed."""
     try:
         told = json.loads(base64.b64decode(text, validate=True))
         if _DATE.fullmatch(told["expiration"]) and isinstance(told["conditions"], list):

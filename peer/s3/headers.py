@@ -45,16 +45,16 @@ _FREQUENT = ANYWHERE | USUAL_HEADERS | {"host", "x-amz-checksum-mode", "x-amz-ch
 
 
 def is_argument(parameter: str, presigned: bool) -> bool:
-    """Whether a query parameter is an argument of the operation. Others name the operation, belong to the signature, or
-    stand for headers."""
+    """Whether a query parameter selects the operation or is an argument of it. False for the SDKs' `x-id`, for the
+    parts of a signature, and for those that stand for headers in a presigned URL."""
     if presigned and (parameter[:6].lower() == "x-amz-" or parameter.lower() in HEADERS_IN_QUERY):
         return False
     return parameter not in ("x-id", "AWSAccessKeyId", "Signature", "Expires")
 
 
 def check_headers(headers: Headers, taken: Iterable[str]) -> None:
-    """Raise S3Error (NotImplemented) for an `x-amz-` header that would change the request, but that the operation does
-    not take."""
+    """Raise S3Error (NotImplemented) for an `x-amz-` header that is not in `taken`, the lower-case names that the
+    operation accepts. The headers in ANYWHERE, PREFIXES and HARMLESS are accepted, too."""
     if _FREQUENT.issuperset(map(str.lower, headers)):
         return
     for name, value in headers.items():
@@ -69,8 +69,8 @@ def check_headers(headers: Headers, taken: Iterable[str]) -> None:
 
 
 def as_stored(etags: Iterable[str]) -> frozenset[str]:
-    """The ETags under which objects may be stored that clients know by these: `shown_etag` removes a zero after the
-    hyphen."""
+    """Return these ETags from a client, plus the form `HASH-0N` of each `HASH-N`. An object may be stored with either,
+    because `shown_etag` removes that zero."""
     return frozenset(etags) | {re.sub("-([1-9][0-9]*)$", r"-0\1", etag) for etag in etags}
 
 
@@ -91,7 +91,8 @@ def read_conditions(headers: Any, head: Head) -> int:
 
 
 def described(headers: Any) -> tuple[str, dict[str, str] | None]:
-    """The content type and the metadata in the headers of a write. Raises Invalid."""
+    """Return the content type (by default DEFAULT_TYPE) and the metadata (None if there is none) in the headers of a
+    write. `aws-chunked` is removed from Content-Encoding. Raises Invalid."""
     metadata = metadata_of(headers, METADATA)
     if metadata and (encoding := metadata.pop("atoll-http-content-encoding", "")):
         kept = ", ".join(

@@ -71,7 +71,8 @@ def _rules(text: str) -> Lifecycle:
 
 
 def _read(node: Node) -> tuple[dict[str, Any], str]:
-    """Return a rule as `Lifecycle.parse` takes it, and where its prefix was. Raises S3Error, Invalid."""
+    """Return a rule as `Lifecycle.parse` takes it, and where its prefix was: OUTSIDE or INSIDE. Raises S3Error
+    (NotImplemented) for a transition; S3Error or Invalid for a malformed rule."""
     for name in ("Transition", "NoncurrentVersionTransition"):
         if moves := node.all(name):
             for move in moves:
@@ -135,7 +136,7 @@ def _read_expiration(node: Node, rule: dict[str, Any]) -> None:
 
 
 def _date(node: Node) -> str | None:
-    """The Date in an element; None if there is none. Raises S3Error unless it is a midnight."""
+    """The Date in an element, as YYYY-MM-DD; None if there is none. Raises S3Error unless it is at midnight UTC."""
     date = node.get("Date")
     midnight = None if date is None else _MIDNIGHT.fullmatch(date.strip())
     if date is not None and midnight is None:
@@ -144,7 +145,8 @@ def _date(node: Node) -> str | None:
 
 
 def _numbers(node: Node, names: dict[str, str]) -> dict[str, int]:
-    """Whole numbers in elements, by the names that `peer.objects.lifecycle` has for them."""
+    """Return the whole numbers in the children of `node`. `names` maps a child's name to its key in the result; missing
+    children are left out. Raises Invalid for any other text."""
     found = {}
     for name, ours in names.items():
         text = node.get(name)

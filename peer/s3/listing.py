@@ -70,7 +70,8 @@ async def list_v2(call: S3Call) -> web.StreamResponse:
 
 
 def limit_of(call: S3Call, name: str = "max-keys") -> int:
-    """The number of entries that a page may have. Raises S3Error."""
+    """Return the page size in the parameter or header `name`. MAX_LIMIT is the default and the cap. Raises S3Error
+    unless it is a number from 0 to MOST."""
     return min(call.number(name, MAX_LIMIT, 0, MOST), MAX_LIMIT)
 
 

@@ -141,15 +141,16 @@ async def put_hold(call: S3Call) -> web.StreamResponse:
 
 
 async def may_bypass(call: S3Call, key: bytes | None = None) -> bool:
-    """Whether the request may end a retention in governance mode: it asks for that, and the sender has the right. Raises
-    S3Error."""
+    """Whether the request may end a retention in governance mode: it asks for that, and the sender has the right for
+    `key`, by default the request's key. Raises S3Error."""
     if call.headers.get(BYPASS, "").lower() != "true" or call.where is None:
         return False
     return await may(call, call.where, "BypassGovernanceRetention", call.key if key is None else key)
 
 
 def lock_in(call: S3Call) -> Lock:
-    """Return the lock in the headers of a write. Raises S3Error."""
+    """Return the lock in the headers of a write; UNLOCKED if they have none. Raises S3Error for a malformed value, a
+    date in the past, or only one of mode and date."""
     headers = call.headers
     mode, until, hold = headers.get(MODE), headers.get(UNTIL), headers.get(HOLD)
     if mode is None and until is None and hold is None:
@@ -176,7 +177,8 @@ def headers_of(head: Head) -> dict[str, str]:
 
 
 async def _found(call: S3Call) -> Lock:
-    """Return the lock of the version that a request is about."""
+    """Return the lock of the version that a request is about. Raises Invalid if the bucket has no object lock, and
+    NotFound if the version is missing."""
     objects = call.context.objects
     if Default.of(await objects.buckets.find(call.bucket, fresh=True)) is None:
         raise no_locks()
@@ -189,7 +191,8 @@ def _retention(lock: Lock) -> list[Xml]:
 
 
 def _read_header(call: S3Call, name: str, read: Callable[[], T]) -> T:
-    """Return what `read` makes of a header. Raises S3Error with the name of the header."""
+    """Return the result of `read`, which parses the header `name`. Its S3Error or Invalid becomes an S3Error
+    (InvalidArgument) that names the header."""
     try:
         return read()
     except (S3Error, Invalid):
@@ -211,7 +214,8 @@ def _held(text: str) -> bool:
 
 
 def _until_us(call: S3Call, text: str) -> int:
-    """The end of a retention, in µs since 1970. Raises S3Error unless it is in the future."""
+    """Return an ISO 8601 date (UTC unless it has a zone) in µs since 1970, capped at LAST_SECOND. Raises S3Error if it
+    is malformed or not in the future."""
     try:
         time = datetime.fromisoformat(text.strip())
     except ValueError:

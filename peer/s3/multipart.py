@@ -153,12 +153,14 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
 
 
 def part_number(call: S3Call) -> int:
-    """The number of the part in a request. Raises S3Error if it is missing or wrong."""
+    """Return the request's `partNumber`; 0 if it is missing or empty. Raises S3Error unless a given value is from 1 to
+    PARTS_MOST."""
     return call.number("partNumber", 0, 1, PARTS_MOST)
 
 
 def _span(call: S3Call, size: int) -> Span:
-    """The bytes of the source that become the part. Raises S3Error."""
+    """Return the range to copy from a source of `size` bytes; all of it without the RANGE header. Raises S3Error if the
+    range is malformed or ends beyond the source."""
     given = call.headers.get(RANGE)
     if given is None:
         return Span(0, size, False)
@@ -333,7 +335,8 @@ def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
 
 
 def _sums_of_object(parts: Sequence[Part], checksum: Checksum | None) -> dict[str, str]:
-    """Return the checksum of an object in parts; {} unless all parts have one of the right kind."""
+    """Return {algorithm: checksum} for an object in parts; {} unless all parts have a checksum of that algorithm.
+    Without `checksum`, take an algorithm that all parts have, preferably USUAL, and FULL_OBJECT if it allows that."""
     common = set(ALGORITHMS).intersection(*(part.sums or {} for part in parts))
     if checksum is None:
         usual = next((name for name in (USUAL, *sorted(common)) if name in common), None)

@@ -47,7 +47,8 @@ async def put(call: S3Call) -> web.StreamResponse:
 
 
 def _read(name: str, node: Node) -> Rule:
-    """Return the rule in an element. Raises S3Error, Invalid."""
+    """Return the rule in an element whose `name` is a key of KINDS. A rule without an Id gets one from `id_of`. Raises
+    S3Error, Invalid."""
     called, service = KINDS[name]
     node.only("Id", called, "Event", "Filter")
     arn = node.need(called).strip()
@@ -68,7 +69,7 @@ def _read(name: str, node: Node) -> Rule:
 
 
 def _filter(node: Node | None) -> tuple[str, str]:
-    """The prefix and the suffix that keys must have; "" for any."""
+    """The prefix and the suffix that keys must have; "" for any. Raises S3Error or Invalid for a malformed Filter."""
     if node is None:
         return "", ""
     node.only("S3Key")

@@ -55,7 +55,8 @@ async def put(call: S3Call) -> web.StreamResponse:
 
 
 async def store(call: S3Call, body: S3Body) -> web.Response:
-    """Store an object with the settings in the request's headers. Raises S3Error, and what `Objects.put` raises."""
+    """Store an object with the settings in the request's headers, and return the answer of PutObject. Always calls
+    `body.done`. Raises S3Error, Invalid, and what `Objects.put` raises."""
     headers = call.headers
     try:
         await encryption.confirm(call)
@@ -83,8 +84,8 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
 
 
 def body_of(call: S3Call) -> S3Body:
-    """Return the body of a request that stores it. Raises S3Error if its length is missing, or if it is too long for one
-    request."""
+    """Return the unread body of PutObject or UploadPart; the caller must call its `done`. Raises S3Error if the request
+    has neither Content-Length nor Transfer-Encoding, if it announces more than LARGEST_PUT, and as `S3Body`."""
     headers = call.request.headers
     if "Content-Length" not in headers and "Transfer-Encoding" not in headers:
         raise S3Error("MissingContentLength")
@@ -157,7 +158,8 @@ def _describing(call: S3Call, head: Head, etag: str) -> dict[str, str]:
 
 
 def _override(call: S3Call, name: str) -> str:
-    """Return the value with which the request replaces a header of the answer. Raises S3Error if no header can have it."""
+    """Return the query parameter `name`, a key of OVERRIDES. Raises S3Error if it has characters that no header may
+    have."""
     value = call.query[name]
     if value != sendable(value):
         raise S3Error(
@@ -170,7 +172,7 @@ def _override(call: S3Call, name: str) -> str:
 
 
 def _deleted(call: S3Call, marker: DeleteMarker) -> web.StreamResponse:
-    """The answer if the object or the requested version is a delete marker: it is gone, or cannot be read."""
+    """Return the answer to a read that found a delete marker: 404 NoSuchKey, or 405 if the request names a version."""
     told = {DELETE_MARKER: "true", VERSION_ID: marker.head.version}
     error = S3Error("NoSuchKey", Key=call.key.decode())
     if "versionId" in call.query:
@@ -182,7 +184,8 @@ def _deleted(call: S3Call, marker: DeleteMarker) -> web.StreamResponse:
 
 
 def _span(call: S3Call, size: int, etag: str) -> Span:
-    """The requested bytes. Raises RangeNotSatisfiable. A malformed range is ignored, as in S3."""
+    """Return the requested range of an object; all of it if Range is missing or malformed (as in S3), or if If-Range
+    differs from the quoted `etag`. Raises RangeNotSatisfiable."""
     header = header_of(call.headers, "Range")
     if header is None or call.headers.get("If-Range", etag) != etag:
         return Span(0, size, False)
@@ -195,7 +198,9 @@ def _span(call: S3Call, size: int, etag: str) -> Span:
 
 
 async def _part(call: S3Call, head: Head) -> tuple[Span, dict[str, str]]:
-    """The bytes of the requested part, counted from 1, and headers about it. Raises S3Error."""
+    """Return the byte range of the part that `partNumber` selects, and headers about it. The number is the part's
+    position in the object, from 1; an object that was not uploaded in parts has one part. Raises S3Error if there is no
+    such part, or if the request also has a Range."""
     number = call.number("partNumber", 0, 1, PARTS_MOST)
     if "Range" in call.headers:
         raise S3Error("InvalidRequest", "Cannot specify both Range header and partNumber query parameter")

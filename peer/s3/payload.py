@@ -117,7 +117,9 @@ class Chunks:
         return found
 
     def _begin(self, line: bytes, found: list[memoryview | str]) -> None:
-        """Read the line before a chunk. The line of the last chunk, which is empty, also adds its signature to `found`."""
+        """Begin a chunk with the size and signature in `line`. The last chunk has no payload, so its signature, if
+        chunks are signed, is added to `found` at once. Raises S3Error if the line is malformed or lacks a required
+        signature."""
         match = self._LINE.fullmatch(line)
         if match is None:
             raise _malformed(f"{line[:80]!r} is no line before a chunk")
@@ -130,7 +132,8 @@ class Chunks:
             found.append(self._signature)
 
     def end(self) -> Trailer:
-        """Return the trailer, at the end of the body. Raises S3Error if the last chunk is missing or incomplete."""
+        """Return the trailer, at the end of the body. Raises S3Error if the last chunk is missing or incomplete, or if
+        the trailer is malformed."""
         if self._at is not _At.TRAILER:
             raise S3Error("IncompleteBody")
         headers: dict[str, str] = {}
@@ -172,7 +175,9 @@ class _Digests:
         self._failed = False
 
     async def add(self, items: Sequence[bytes | memoryview | str], count: int) -> None:
-        """Queue payload of `count` bytes, and the signature of each chunk that ends in it. Wait while too much is queued."""
+        """Queue `items`: pieces of payload, `count` bytes in all, and the signature of each chunk that ends among them.
+        Once BATCH_BYTES are queued, wait for the previous batch and start this one. Raises S3Error then if an earlier
+        chunk had a wrong signature."""
         if not self.hashers and self._seed is None:
             return
         self._queue += items
@@ -182,7 +187,8 @@ class _Digests:
             self._start()
 
     def flush(self) -> None:
-        """Hash the queued bytes without waiting for more, so that they are not kept longer than necessary."""
+        """Have the queued bytes hashed as soon as possible, so that they are not kept longer than necessary. Returns at
+        once."""
         self._start()
         if self._queue and self._running is not None:
             self._running.add_done_callback(lambda _: self._start())
@@ -204,7 +210,8 @@ class _Digests:
             raise _wrong_signature()
 
     async def end(self) -> None:
-        """Wait until everything is hashed. Raises S3Error if the signature of a chunk was wrong."""
+        """Hash what is still queued, and wait until all is hashed. Raises S3Error if the signature of a chunk was
+        wrong."""
         await self._settle()
         if self._queued_bytes > INLINE_BYTES:
             self._start()
@@ -213,7 +220,8 @@ class _Digests:
         await self._settle()
 
     def _hash(self, queue: list[bytes | memoryview | str]) -> None:
-        """Hash queued items, and compare signatures. It runs in a thread or on the event loop, but never twice at once."""
+        """Hash queued items, and compare signatures; a wrong one is recorded for `_settle` to raise. It runs in a
+        thread or on the event loop, but never twice at once."""
         for item in queue:
             if isinstance(item, str):
                 assert self._seed is not None and self._chunk is not None, (
@@ -229,7 +237,8 @@ class _Digests:
                 self._chunk.update(item)
 
     def check(self, trailer: Trailer) -> None:
-        """Check the signature of the trailer. Raises S3Error."""
+        """Raise S3Error if the trailer's signature is wrong. Does nothing for unsigned chunks or an empty trailer. Call
+        it after `end`."""
         if self._seed is not None and (trailer.headers or trailer.signature):
             expected = self._seed.of_trailer(self._signature, hashlib.sha256(trailer.signed).hexdigest())
             if not is_same_signature(expected, trailer.signature):
@@ -245,7 +254,7 @@ class _BufferDigests:
         self._turn = asyncio.Lock()  # it is fair, so it keeps the order
 
     def add(self, view: memoryview) -> asyncio.Future[None]:
-        """Begin to hash the next bytes (`HashChunk`)."""
+        """Begin to hash the next bytes (`HashChunk`). `view` must not change until the returned future is done."""
         return asyncio.create_task(self._in_turn(view), name="digest")
 
     async def _in_turn(self, view: memoryview) -> None:
@@ -282,7 +291,7 @@ class S3Body:
         self, call: Call[Any], signed: Signed, most: int | None = None, source: Source | None = None
     ) -> None:
         """`most`: the largest payload, in bytes. `source`: where the payload comes from, if it is only a part of the
-        request's body. Raises S3Error if the headers are contradictory."""
+        request's body. Raises S3Error if the headers about checksums and length are malformed or contradictory."""
         headers, self._payload = signed.headers, signed.payload
         chunked = self._payload.chunked
         self._wanted_md5 = _md5_of(headers.get("Content-MD5"))
@@ -294,8 +303,8 @@ class S3Body:
         self._left = _decoded_length(headers) if chunked else whole
         """Bytes of payload that are still missing; None if the client did not say how many there are."""
         self.size = None if chunked and not self._left else self._left
-        """Bytes of payload; None if unknown, and for an empty body in chunks. Callers do not read a body of size 0, so
-        its trailer would not be checked."""
+        """Bytes of payload; None if unknown, and for an empty body in chunks: callers do not read a body of size 0,
+        which would leave its trailer unchecked."""
         self._chunks = Chunks(self._payload.seed is not None) if chunked else None
         self._md5 = hashlib.md5(usedforsecurity=False)
         self._sum = self._algorithm.new()
@@ -312,10 +321,10 @@ class S3Body:
         self._raw: Source = source or Body(call.request, call.context.transfers)
 
     def hash_in_buffers(self, chunk_bytes: int) -> HashChunk | None:
-        """Have the payload hashed in the upload's buffers of `chunk_bytes`, not as it is read. That keeps no second copy
-        and switches threads less often. Call it before `read`, and pass the result to the upload.
+        """Have the payload hashed in the upload's buffers of `chunk_bytes`, not as it is read. That keeps no second
+        copy and switches threads less often. Call it before `read`, and pass the result to the upload.
 
-        Returns None and changes nothing if the buffers are small, or if the body may fit into one.
+        Returns None and changes nothing if the buffers are smaller than BATCH_BYTES, or if the body may fit into one.
         """
         assert self._of_buffers is None and not self._got, "called once, before `read`"
         if self.size is None or not BATCH_BYTES <= chunk_bytes < self.size:
@@ -325,6 +334,7 @@ class S3Body:
         return self._of_buffers.add
 
     def holds_buffer(self, yes: bool) -> None:
+        """Note whether the upload is filling a buffer from now on. If not, also begin to hash the queued bytes."""
         self._raw.holds_buffer(yes)
         if not yes:
             self._digests.flush()
@@ -333,10 +343,11 @@ class S3Body:
         self._raw.done()
 
     async def read(self, *, few: bool = False) -> bytes:
-        """Return the next bytes of payload, b"" at the end; with `few`, at most 4 KiB.
+        """Return the next bytes of payload, b"" at the end; with `few`, at most 4 KiB (except from a form).
 
-        Raises S3Error if the body is not what the client said, before it returns the last bytes; after `hash_in_buffers`,
-        `seal` compares the checksums. Raises Invalid if the client disconnected or stalled.
+        Raises S3Error if the body is not what the client said, before it returns the last bytes; after
+        `hash_in_buffers`, `seal` compares the checksums. Raises S3Error (EntityTooLarge) beyond `most` bytes, and
+        Invalid if the client disconnected or stalled.
         """
         while not self._ended:
             piece = await self._raw.read(few=few)
@@ -373,8 +384,8 @@ class S3Body:
         return b"".join(pieces)
 
     def seal(self) -> Sealed:
-        """Return the MD5 and the checksum of the body, after it was read. Raises S3Error if it is not what the client
-        said."""
+        """Return the MD5 and the checksum of the body. Raises S3Error if it was not read to its end (one of size 0 need
+        not be), or if it differs from the client's checksums."""
         if not self._ended:
             if self.size != 0:
                 raise S3Error("IncompleteBody")
@@ -386,7 +397,8 @@ class S3Body:
         return Sealed(self._md5.hexdigest(), {self._algorithm.name: encoded(self._sum)})
 
     async def _decode(self, chunks: Chunks, piece: bytes) -> bytes:
-        """Return the payload in a piece of a body in chunks."""
+        """Return the payload in a piece of an aws-chunked body, perhaps b"", and queue it for hashing. Raises S3Error
+        for malformed chunks or a wrong signature."""
         if self._sha256 is not None:
             self._sha256.update(piece)
         found = chunks.feed(piece)
@@ -395,7 +407,8 @@ class S3Body:
         return payload
 
     async def _end(self) -> None:
-        """Read what follows the payload, and compare all that is not left to `seal`. Raises S3Error."""
+        """Read what follows the payload, check length, signatures and trailer, and mark the body as ended. Compare the
+        checksums, too, unless `hash_in_buffers` left that to `seal`. Raises S3Error."""
         if self._chunks is not None:
             while piece := await self._raw.read():
                 if await self._decode(self._chunks, piece):
@@ -446,7 +459,7 @@ class S3Body:
 
 
 def _md5_of(header: str | None) -> bytes:
-    """The digest in Content-MD5, b"" without one."""
+    """The digest in Content-MD5, b"" without one. Raises S3Error (InvalidDigest) if it is malformed."""
     if header is None:
         return b""
     try:
@@ -459,7 +472,9 @@ def _md5_of(header: str | None) -> bytes:
 
 
 def _checksum_of(headers: Headers, trailer: bool) -> tuple[Algorithm | None, str | None]:
-    """The algorithm of the checksum that a client sends, and its value; the value is None if it follows the body."""
+    """Return the algorithm and the value of the client's checksum; (None, None) if it sends none. The value is None if
+    it follows the body; `trailer` says whether it may. Raises S3Error for several checksums, a malformed or unknown
+    one, or an `x-amz-trailer` that names anything else."""
     names = list(headers)
     announced = header_of(headers, "x-amz-trailer")
     if announced is not None:
@@ -482,7 +497,7 @@ def _checksum_of(headers: Headers, trailer: bool) -> tuple[Algorithm | None, str
 
 
 def _decoded_length(headers: Headers) -> int | None:
-    """Bytes of payload in a body of chunks; None if the client did not say."""
+    """Bytes of payload in a body of chunks; None if the client did not say. Raises S3Error for a malformed number."""
     given = headers.get("x-amz-decoded-content-length")
     if given is None:
         return None

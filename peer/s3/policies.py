@@ -64,8 +64,9 @@ async def delete(call: S3Call) -> web.StreamResponse:
 
 
 async def _id_of(call: S3Call, name: str) -> str:
-    """Return the id of a principal in a policy, in the form of `rights.senders`. It remains that of this tenant or user,
-    even if another one gets the name later. Raises S3Error if there is none."""
+    """Return the id of a principal in a policy, in the form of `rights.senders`. It remains that of this tenant or
+    user, even if another one gets the name later. A canonical id is returned unchecked. For any other name, raises
+    S3Error if there is no such tenant or user."""
     if len(name) == 64 and name.isalnum():
         return name  # a canonical id
     account, _, path = name.removeprefix("arn:aws:iam::").partition(":")

@@ -1,7 +1,8 @@
 """Bucket policies: JSON documents that allow others to do something in a bucket, or deny something to everybody.
 
     policy = Policy.parse(text, bucket, principals)
-    policy.judge(Asked("s3:GetObject", "photos/a.jpg", sender, facts))      # ALLOW, DENY, or None if no statement applies
+    asked = RequestedAction("s3:GetObject", "photos/a.jpg", sender, facts)
+    policy.judge(asked)  # ALLOW, DENY, or None if no statement applies
 
 A policy that contains something unknown, such as a condition key, is refused when it is set. It is never applied without
 the unknown part.
@@ -172,7 +173,7 @@ NULL: Final = "Null"
 
 
 class Condition(NamedTuple):
-    """One condition of a statement. It holds if one of the wanted values matches."""
+    """One condition of a statement. It holds if one of the wanted values matches; with `negated`, if none does."""
 
     operator: str
     """A key of TESTS, or NULL."""
@@ -184,7 +185,8 @@ class Condition(NamedTuple):
 
     @staticmethod
     def parse(name: str, key: str, wanted: tuple[str, ...]) -> Condition:
-        """Read one condition. Raises S3Error."""
+        """Read one condition. `name` is its operator as written, such as `StringNotLikeIfExists`. Raises S3Error:
+        NotImplemented for an unknown operator or key, or a policy variable; MalformedPolicy for an invalid value."""
         operator = name.removesuffix("IfExists")
         base = NEGATED.get(operator, operator)
         lower = key.lower()
@@ -205,7 +207,8 @@ class Condition(NamedTuple):
         return Condition(base, operator in NEGATED, name != operator, kept, wanted)
 
     def holds(self, facts: Facts) -> bool:
-        """Whether the condition holds for a request."""
+        """Whether the condition holds for a request. If the request has no value for the key, negated and IfExists
+        conditions hold, and Null tests for just that. A malformed value in the request matches nothing."""
         found = facts(self.key)
         if self.operator == NULL:
             return any(_truth(value) == (found is None) for value in self.wanted)
@@ -219,7 +222,8 @@ class Condition(NamedTuple):
 
     @property
     def narrows(self) -> bool:
-        """Whether only some networks can meet it. Then a statement for everybody does not make the policy public."""
+        """Whether it is a plain IpAddress condition in which no network ends with `/0`. Then a statement for everybody
+        does not make the policy public."""
         by_network = self.operator == "IpAddress" and not self.negated and not self.if_exists
         return by_network and not any(value.endswith("/0") for value in self.wanted)
 
@@ -298,7 +302,7 @@ def _unknown(what: str) -> S3Error:
 
 
 def _document(text: str) -> dict[str, Any]:
-    """Return a policy as JSON, with its known fields. Raises S3Error."""
+    """Parse a policy's JSON. Raises S3Error if it is too long or no object, or has an unknown field or version."""
     if len(text.encode()) > MAX_BYTES:
         raise malformed(f"Policies have up to {MAX_BYTES} bytes")
     try:
@@ -314,6 +318,7 @@ def _document(text: str) -> dict[str, Any]:
 
 
 def _only(found: Mapping[str, Any], *names: str) -> None:
+    """Raise S3Error if `found` has a field other than these."""
     if unknown := found.keys() - set(names):
         raise malformed(f"Unknown field {min(unknown)[:80]}")
 
@@ -328,7 +333,7 @@ def check_actions(text: str) -> None:
 
 
 def _statements(document: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the statements of a policy, with their known fields. Raises S3Error."""
+    """Return the statements of a policy as a list. Raises S3Error if there is none, or if one has an unknown field."""
     listed = document.get("Statement")
     listed = [listed] if isinstance(listed, dict) else listed
     if not isinstance(listed, list) or not listed or not all(isinstance(one, dict) for one in listed):
@@ -374,8 +379,8 @@ def _bucket_of(resource: str) -> str:
 
 
 def _principals(one: dict[str, Any]) -> tuple[tuple[str, ...], bool]:
-    """The principals of a statement, and whether it is about everybody except these. They are ARNs, numbers of accounts,
-    or canonical ids."""
+    """Return the principals of a statement, and whether it is about everybody except these (NotPrincipal). They are
+    `*`, ARNs, account numbers or canonical ids. Raises S3Error if they are missing, malformed or of an unknown kind."""
     others = "NotPrincipal" in one
     if others == ("Principal" in one):
         raise malformed("Missing required field Principal")
@@ -390,7 +395,8 @@ def _principals(one: dict[str, Any]) -> tuple[tuple[str, ...], bool]:
 
 
 def _field_or_negation(one: dict[str, Any], name: str) -> tuple[tuple[str, ...], bool]:
-    """The texts under a name or its negation, and whether it is the negation."""
+    """Return the values of a statement's field, such as Action, or of its negation (NotAction), and whether it is the
+    negation. Raises S3Error unless exactly one of the two is there, with valid values."""
     negated = f"Not{name}" in one
     if negated == (name in one):
         raise malformed(f"Missing required field {name}")
@@ -398,7 +404,8 @@ def _field_or_negation(one: dict[str, Any], name: str) -> tuple[tuple[str, ...],
 
 
 def _texts(told: Any, what: str) -> tuple[str, ...]:
-    """Return one text or a list of texts as a tuple. Raises S3Error."""
+    """Return one string or a list of strings as a tuple. Raises S3Error, which names the field `what`, for anything
+    else, and for an empty list or string."""
     listed = told if isinstance(told, list) else [told]
     if not listed or not all(isinstance(text, str) and text for text in listed):
         raise malformed(f"Policy has invalid {what}")

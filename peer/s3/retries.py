@@ -26,8 +26,9 @@ COVERED = (
 def operation_id(call: S3Call) -> bytes:
     """Return the id of the change that a request asks for; b"" if its client sends no id.
 
-    The id also covers the access key, the object, the conditions and the body. So if a client uses one invocation id for
-    several changes, all of them are made.
+    The id also covers the access key, the method, the object, the query and the headers in COVERED. So if a client uses
+    one invocation id for changes that differ in these, all of them are made. The body counts only through its length
+    and its hashes in these headers.
     """
     invocation = call.headers.get(INVOCATION)
     if not invocation:

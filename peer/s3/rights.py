@@ -69,9 +69,12 @@ FROM_HEADERS: Final = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
 
 
 async def need(call: S3Call, name: str, *actions: str, key: bytes = b"") -> Where:
-    """Return a bucket of any tenant, if the sender may do all of this there: actions as S3 calls them, without `s3:`. The
-    first one is the operation; an ACL that allows it also allows the others, as parts of it. From now on, the request
-    fails if the rights there change. Raises S3Error (AccessDenied), NotFound, Unavailable."""
+    """Return the bucket `name`, of any tenant, with its rights, if the sender may do all `actions` on `key` (b"": on
+    the bucket). Raises S3Error (AccessDenied), NotFound, Unavailable. The grants of the access key are not checked.
+
+    Actions are named as in S3, without `s3:`. The first one is the operation; an ACL that allows it also allows the
+    others, as parts of it. From now on, the request fails with BucketChanged if the bucket's rights change.
+    """
     for fresh in (False, True):  # cached rights may be outdated, so they are never a reason to refuse
         where = await find_where(call, name, fresh=fresh)
         if _all_allowed(where) or all(
@@ -82,14 +85,16 @@ async def need(call: S3Call, name: str, *actions: str, key: bytes = b"") -> Wher
 
 
 async def enter(call: S3Call, *actions: str) -> None:
-    """Let the request act for the tenant of its bucket, if the sender may do all of this there. Raises as `need`."""
+    """Check `actions` on the request's bucket and key, set `call.where`, and let the request act for the bucket's
+    tenant. Raises as `need`."""
     call.where = await need(call, call.bucket, *actions, key=call.key)
     act_there(call, call.where)
 
 
 def enter_own(call: S3Call) -> bool:
-    """As `enter`, without waiting, for the usual request: its bucket is cached and allows the sender everything, and its
-    access key is not restricted by grants. For any other request, return False and change nothing."""
+    """The fast path of `enter`: set `call.where`, record the rights in JUDGED, and return True. It applies if the
+    bucket is cached, is the sender's own and has no policy, and the access key has no grants. Otherwise return False
+    and change nothing."""
     known = call.context.objects.rights.known(call.bucket)
     if known is None or call.principal.grants is not None:
         return False
@@ -102,7 +107,9 @@ def enter_own(call: S3Call) -> bool:
 
 
 async def find_where(call: S3Call, name: str, *, fresh: bool) -> Where:
-    """As `need`, but without a check of what the sender may do. With `fresh`, ask the owners of the bucket's record."""
+    """Return the bucket `name`, of any tenant, with its rights, without checking what the sender may do. Records the
+    rights in JUDGED, so that the request fails if they change. `fresh` bypasses the cache. Raises NotFound,
+    Unavailable."""
     judged = JUDGED.get()
     if judged is not None:
         judged.pop(name, None)
@@ -135,8 +142,13 @@ def _all_allowed(where: Where) -> bool:
 async def may(
     call: S3Call, where: Where, action: str, key: bytes = b"", part_of: str = "", *, name: bytes | None = None
 ) -> bool:
-    """Whether the sender may do this in a bucket. `part_of`: the operation to which the action belongs; an ACL that
-    allows it is enough. `name`: the key that would be listed, if the request itself lists nothing."""
+    """Whether the sender's tenant, the policy and the ACLs allow `action` (without `s3:`) on `key`; b"" stands for the
+    bucket. The grants of the access key are not checked.
+
+    `part_of`: the operation to which the action belongs; an ACL that allows it is enough. `name`: the value for
+    `s3:prefix`, to ask whether the sender could list that key. May read the object's head, for its tags or its ACL.
+    Raises Unavailable, and S3Error as `_facts`.
+    """
     bucket, rights, own = where.bucket, where.rights, where.own
     if own and action in OF_POLICY:
         return True
@@ -187,7 +199,8 @@ def read_policy(text: str, bucket: str, principals: str) -> Policy:
 
 
 async def _head(call: S3Call, where: Where, key: bytes) -> Head | None:
-    """The head of the object that a request is about; None if it is missing."""
+    """Return the head of `key`, in the version that the request's query names, by default the current one; None if it
+    is missing or a delete marker."""
     with acting_for(where.bucket.tenant):
         try:
             found = await call.context.objects.find(
@@ -225,7 +238,9 @@ def acl_of(head: Head) -> str:
 
 
 def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None) -> Facts:
-    """What the conditions of a policy can ask about a request."""
+    """Return the function that gives the request's value for a condition key. `head` supplies the object's tags;
+    `name`, if given, is the value of `s3:prefix`. For `s3:RequestObjectTag`, the function raises S3Error if the action
+    is PutObjectTagging or the tags are malformed."""
     request = call.request
 
     def fact(key: str) -> str | None:

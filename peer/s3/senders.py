@@ -22,8 +22,9 @@ class _NotCached(Exception):
 
 
 async def known_sender(call: Call[S3Context], check: Callable[[SecretOf], T]) -> T:
-    """Check a signature, and let the call act for the holder of its access key. `check` gets a function from access keys
-    to secrets, and may be called twice; its result is returned. Raises what `check` raises, and Unavailable."""
+    """Check a signature, and let the call act for the holder of its access key. `check` gets a function from access
+    keys to secrets, and may be called twice; its result is returned. If it asks for no secret, as for an unsigned
+    request, the call's sender is unchanged. Raises what `check` raises, and Unavailable."""
     credentials = call.context.accounts.credentials
     holder: Holder | None = None
     asked = False

@@ -38,7 +38,9 @@ class S3Server(Server[S3Context]):
         super().__init__(context, f"{context.replica.me[:8]}-s3")
 
     async def answer(self, call: Call[S3Context]) -> web.StreamResponse:
-        """Answer one request: check its signature, find its operation, and call the handler."""
+        """Answer one request: check its signature, find its operation, check the sender's rights, and call the handler.
+        OPTIONS is a CORS preflight and skips all that. After BucketChanged, a request without a body is tried once
+        more."""
         assert isinstance(call, S3Call), "see call_type"
         request, context = call.request, self.context
         host_bucket = context.bucket_at(request.headers.get("Host", "")) if context.domain else ""

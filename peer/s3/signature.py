@@ -55,7 +55,7 @@ _DECODED_LENGTH = istr("x-amz-decoded-content-length")
 
 
 def _signature(key: hmac.HMAC, text: str) -> str:
-    """Return the signature of a text in hex. `key` holds what depends on the key alone, which is computed once."""
+    """Return the HMAC of a text in hex. `key` is a keyed HMAC from `_signing_key`; it is copied, not changed."""
     digest = key.copy()
     digest.update(text.encode("utf-8", "surrogateescape"))
     return digest.hexdigest()
@@ -113,7 +113,7 @@ class Signed:
 
 
 def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: str = "") -> Signed:
-    """Check a request's signature, if there is one. Raises S3Error.
+    """Check a request's signature; for an unsigned request, the result's `access_key` is None. Raises S3Error.
 
     `now`: seconds since 1970. `host_bucket`: the bucket that the Host header names; "" if it names none.
     """
@@ -158,7 +158,8 @@ class _Claim:
 
     @staticmethod
     def of(credential: str, signed_headers: str) -> _Claim:
-        """Read the two fields. Raises ValueError, whose text completes a sentence of S3."""
+        """Parse the Credential and SignedHeaders fields. Raises ValueError for a malformed credential; callers append
+        its text to S3's error message."""
         parts = credential.rsplit("/", 4)
         if len(parts) != 5 or not parts[0]:
             raise ValueError(
@@ -188,8 +189,9 @@ class _SignedRequest:
     headers: Headers
 
     def check(self, claim: _Claim, signature: str, secret_of: SecretOf, date: str, payload: str) -> Payload:
-        """Compare the signature with the expected one. `payload`: the value of x-amz-content-sha256. Return how the body
-        has to be checked. Raises S3Error."""
+        """Compare the signature with the expected one. `payload`: the value of x-amz-content-sha256. Return how the
+        body has to be checked. Raises S3Error for a wrong signature, an unknown access key, an unsigned Host or
+        `x-amz-` header, or an invalid `payload`. The age of `date` is not checked here."""
         if not claim.accepted.issuperset(map(str.lower, self.headers)):
             self._all_signed(claim.names)
         secret = secret_of(claim.access_key)
@@ -239,7 +241,8 @@ class _SignedRequest:
 
 
 def _by_header(signed: _SignedRequest, authorization: str, secret_of: SecretOf, now: float) -> Signed:
-    """Check a request with an Authorization header."""
+    """Check a request with an Authorization header, which must be of version 4. Raises S3Error, also if its date is
+    more than MAX_SKEW_S from `now`."""
     said, _, rest = authorization.partition("Signature=")
     signature, _, more = rest.partition(",")
     claim = _claim(said + more)
@@ -266,7 +269,7 @@ def _by_header(signed: _SignedRequest, authorization: str, secret_of: SecretOf, 
 @lru_cache(256)
 def _claim(authorization: str) -> _Claim:
     """Read an Authorization header without its signature. The result is cached, because that part is the same in many
-    requests."""
+    requests. Raises S3Error if it is malformed or not of version 4."""
     scheme, _, rest = authorization.strip().partition(" ")
     if scheme != V4:
         if scheme == "AWS" or scheme.startswith("AWS4-"):
@@ -304,7 +307,8 @@ def _incomplete(missing: str) -> S3Error:
 
 
 def _by_url(signed: _SignedRequest, given: Mapping[str, str], secret_of: SecretOf, now: float) -> Signed:
-    """Check a URL that was presigned with version 4. Raises S3Error."""
+    """Check the signature and the period of validity of a URL that was presigned with version 4. `given`: its query
+    parameters. Raises S3Error."""
     wrong = "AuthorizationQueryParametersError"
     needed = ("X-Amz-Credential", "X-Amz-Signature", "X-Amz-Date", "X-Amz-SignedHeaders", "X-Amz-Expires")
     if not all(given.get(name) for name in needed):
@@ -351,7 +355,8 @@ def _other_day(claim: _Claim, date: str, code: str) -> S3Error:
 
 
 def _payload(headers: Headers, said: str, seed: Seed | None = None) -> Payload:
-    """Read x-amz-content-sha256. `said` is "" if there is no such header."""
+    """Return how a body has to be checked. `said` is the value of x-amz-content-sha256, "" if there is none. Raises
+    S3Error for an unknown value, and for signed chunks without a `seed`."""
     chunked = _DECODED_LENGTH in headers
     if said in _PLAIN_PAYLOADS:
         return _PLAIN_PAYLOADS[said]._replace(chunked=True) if chunked else _PLAIN_PAYLOADS[said]
@@ -423,7 +428,8 @@ SUBRESOURCES = frozenset(
 def _by_old_url(
     signed: _SignedRequest, given: Mapping[str, str], secret_of: SecretOf, now: float, host_bucket: str
 ) -> Signed:
-    """Check a URL that was presigned with version 2, which is boto3's default."""
+    """Check the signature and the expiry of a URL that was presigned with version 2, which is boto3's default. `given`:
+    its query parameters; only SUBRESOURCES and some that stand for headers are signed. Raises S3Error."""
     access_key, expires = given.get("AWSAccessKeyId"), given.get("Expires")
     if not access_key or not expires:
         raise S3Error(
@@ -455,6 +461,7 @@ def _by_old_url(
 
 
 def _subresources(arguments: Arguments) -> str:
+    """Return the query as version 2 signs it: `?` and the sorted SUBRESOURCES in it; "" if there are none."""
     covered = sorted((name, value) for name, value in arguments if name in SUBRESOURCES)
     return "?" * bool(covered) + "&".join(f"{name}={value}" if value else name for name, value in covered)
 
@@ -467,8 +474,8 @@ def _old_signature(secret: str, text: str) -> str:
 
 
 def authenticate_form(fields: Mapping[str, str], secret_of: SecretOf) -> str | None:
-    """Return the access key that signed the policy of a form; None if there is no policy. `fields`: by their names in
-    lower case. Whether the policy allows the upload, and has not expired, is not checked here. Raises S3Error."""
+    """Return the access key that signed the policy of a form; None if there is no policy. `fields`: keyed by lower-case
+    name. Whether the policy allows the upload, and has not expired, is not checked here. Raises S3Error."""
     policy = fields.get("policy")
     if policy is None:
         return None
@@ -582,7 +589,7 @@ def _date_of(header: str) -> tuple[str, float]:
 
 @lru_cache(256)
 def _seconds(date: str) -> float:
-    """Seconds since 1970 of a date that `_DATE` matches."""
+    """Seconds since 1970 of a date that `_DATE` matches. Raises S3Error if there is no such date."""
     try:
         return datetime.strptime(date, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()
     except ValueError:

@@ -86,8 +86,8 @@ def tags_of(headers: Headers) -> dict[str, str] | None:
 
 
 def tags_in(tagging: Node, most: int) -> dict[str, str] | None:
-    """Return the tags in the XML of a request; None if the list is empty. Raises Invalid for any other XML; S3Error for
-    more than `most` tags, and for tags that S3 does not allow."""
+    """Return the tags in the XML of a request; None if the list is empty. Raises Invalid for unexpected elements;
+    S3Error for a missing TagSet, for more than `most` tags, and for tags that S3 does not allow."""
     tagging.only("TagSet")
     listed = tagging.one("TagSet")
     if listed is None:
@@ -107,7 +107,8 @@ def tag_set(tags: dict[str, str] | None) -> Xml:
 
 
 def _checked(pairs: Iterable[tuple[str, str]], most: int) -> dict[str, str] | None:
-    """Return the tags; None if there are none. Raises S3Error if S3 does not allow them."""
+    """Return the tags; None if there are none. Raises S3Error for more than `most` tags, a repeated or empty key, or
+    too long a key or value."""
     found: dict[str, str] = {}
     for key, value in pairs:
         if key in found:

@@ -57,7 +57,7 @@ async def _need_bucket(call: S3Call) -> None:
 
 
 async def remove(call: S3Call) -> web.StreamResponse:
-    """Succeed, because nothing is set."""
+    """Answer 204, because nothing is set. Raises NotFound if the bucket does not exist."""
     await _need_bucket(call)
     return web.Response(status=NO_CONTENT)
 

@@ -41,7 +41,7 @@ def version_of(call: S3Call) -> str | None:
 
 
 def checked(version: str) -> str:
-    """Return a version id from a client. Raises S3Error if no version can have it."""
+    """Return a version id from a client. Raises S3Error if it is malformed; the version need not exist."""
     if version != NULL and place_in(version) is None:
         raise S3Error(
             "InvalidArgument",

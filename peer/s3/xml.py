@@ -22,7 +22,7 @@ from peer.errors import Invalid
 XML_TYPE = "application/xml"
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 MAX_BYTES = 2 << 20
-"""The longest XML in a request. A thousand keys to delete fit, each escaped to several times its 1,024 bytes."""
+"""The longest XML in a request. A thousand keys to delete fit, each escaped to twice its 1,024 bytes."""
 MAX_TAGS = 200_000
 """The most tags in it. Ten thousand parts with their checksums have half as many. Reading this many takes a tenth of a
 second."""
@@ -53,7 +53,8 @@ def escaped(text: str) -> str:
 
 
 def element(name: str, *content: str | int | bool | None, attributes: Mapping[str, str] | None = None) -> Xml:
-    """An element with text or with other elements in it. Returns an empty text if the only content is None."""
+    """Return an element with this content. `Xml` is inserted as it is, other text is escaped, and None is skipped. If
+    the only content is None, return "" instead of an element."""
     if len(content) == 1:
         one = content[0]
         if one is None:
@@ -132,29 +133,29 @@ class Node:
         return self._element.text or ""
 
     def only(self, *names: str) -> None:
-        """Raise Invalid if the element contains any with other names."""
+        """Raise Invalid if the element has a child whose name is not among these."""
         for child in self._element:
             if _local(child) not in names:
                 raise malformed(f"{self.name[:80]} must not have an element {_local(child)[:80]}")
 
     def all(self, name: str) -> list[Node]:
-        """The elements with this name, in their order."""
+        """The direct children with this name, in their order."""
         return [Node(child) for child in self._element if _local(child) == name]
 
     def one(self, name: str) -> Node | None:
-        """The only element with this name; None if there is none. Raises Invalid if there are several."""
+        """The only child with this name; None if there is none. Raises Invalid if there are several."""
         found = self.all(name)
         if len(found) > 1:
             raise malformed(f"{self.name[:80]} must not have {name} twice")
         return found[0] if found else None
 
     def get(self, name: str) -> str | None:
-        """The text of the only element with this name; None if there is none."""
+        """The text of the only child with this name; None if there is none."""
         found = self.one(name)
         return None if found is None else found.text
 
     def need(self, name: str) -> str:
-        """The text of the only element with this name, which must exist."""
+        """The text of the only child with this name, which must exist."""
         found = self.get(name)
         if found is None:
             raise malformed(f"{self.name[:80]} lacks {name}")
