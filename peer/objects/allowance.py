@@ -68,5 +68,6 @@ class Metered:
 
 
 def metered(body: Body, size: int | None, allowance: Allowance) -> Body:
-    """Return the body to read. If its length is known, it was allowed as a whole. Otherwise each piece is checked."""
+    """Return the body to read. If its length `size` is known, the caller must have reserved it with `Allowance.need`.
+    If it is None, each read reserves room for its piece, and raises as `need`."""
     return body if size is not None or allowance is UNLIMITED else Metered(body, allowance)

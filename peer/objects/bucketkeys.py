@@ -137,7 +137,8 @@ class BucketKeys:
     # --- using keys
 
     async def cipher(self, key: KeyId) -> BucketCipher | None:
-        """Return the cipher of a key; None for number 0. Raises MissingMaster, NotFound, Unavailable."""
+        """Return the cipher of a key, and cache it; None for number 0. Raises MissingMaster, NotFound if the key was
+        removed with its bucket, Unavailable, Corrupt."""
         if not key.number:
             return None
         known = self._opened.get(key)
@@ -157,7 +158,8 @@ class BucketKeys:
         return self.masters.open(sealed, column_of(key))
 
     async def _have(self, master: bytes) -> None:
-        """Raise MissingMaster unless this peer has the master of this fingerprint, if need be after reading them again."""
+        """Raise MissingMaster unless this peer has the master of this fingerprint, and update `lacking`. If it is
+        missing, the masters are first read again, at most once in RENEWED_EVERY_S."""
         if master not in self.masters.fingerprints:
             now_s = self._replica.env.now()
             if now_s >= self._renewed_s + RENEWED_EVERY_S:
@@ -197,7 +199,7 @@ class BucketKeys:
     # --- the policy
 
     async def policy(self) -> Policy | None:
-        """Return the policy; None if nothing was ever encrypted. Raises Unavailable."""
+        """Return the policy; None if encryption was never set up. Raises Unavailable."""
         current = await self._registers.read(self._row(_POLICY))
         return None if current.payload is None else Policy.decode(current.payload)
 
@@ -216,8 +218,8 @@ class BucketKeys:
         return await self._change_policy(lambda old: old._replace(new_buckets=new_buckets))
 
     async def set_up(self) -> None:
-        """Allow buckets to be encrypted, with keys that this peer's newest master seals. Call it when all peers have that
-        master. Raises as `set_policy`."""
+        """Allow buckets to be encrypted, with keys that this peer's newest master seals. An existing policy stays as it
+        is. Call it when all peers have that master. Raises as `set_policy`."""
         need(self._replica.epoch, LEVEL)
         await self._change_policy(lambda old: old)
 
@@ -288,8 +290,9 @@ class BucketKeys:
         return True
 
     async def _write(self, key: KeyId, sealed: bytes, old: KeyRecord | None) -> None:
-        """Store a sealed key in the place of the record `old`; None if the key has no record yet. Nothing is replaced if the
-        record has changed since `old` was read."""
+        """Store a sealed key in the place of the record `old`; None if the key has no record yet. If the record has
+        changed since `old` was read, nothing is replaced and no error is raised. The chunk that is left unused, the old
+        or the new one, is reported as garbage."""
         row = self._row(column_of(key))
         with self._replica.attempts.one() as attempt:
             buffer = await self._pool.take(BUFFER_WAIT_S)
@@ -308,9 +311,10 @@ class BucketKeys:
             self._garbage.replaced(old.attempt, old.name, 0)
 
     async def rotate(self, master: bytes) -> int:
-        """Seal the keys of all buckets with the master of this fingerprint, which all peers must have. Return how many
-        keys had been sealed with another master. Objects are not touched. If this fails, run it again: the older
-        masters are needed until it has succeeded. Raises MissingMaster, Unavailable."""
+        """Make the master of this fingerprint the policy's, and seal the keys of all buckets with it. All peers must
+        have it. Return how many keys had been sealed with another master. Objects are not touched. If this fails, run
+        it again: the older masters are needed until it has succeeded. Raises MissingMaster, Unavailable, and 501 below
+        LEVEL."""
         need(self._replica.epoch, LEVEL)
         await self._change_policy(lambda old: old._replace(master=master))
         sealed, start = 0, b""
@@ -366,7 +370,7 @@ def key_row(key: KeyId, partition_power: int) -> bytes:
 
 
 def column_of(key: KeyId) -> bytes:
-    """Return the end of a key's row key. The sealed key opens only together with it."""
+    """Return the end of a key's row key. It is also the associated data with which the key is sealed."""
     return key.bucket + key.number.to_bytes(2, "big")
 
 

@@ -90,8 +90,10 @@ class Buckets:
 
     async def find(self, name: str, *, fresh: bool = False) -> Bucket:
         """Return the active bucket of this name, if the caller may see it. With `fresh` it is read from its register,
-        otherwise from this peer's cache if it is there. Raises NotFound, Unavailable while its deletion is being
-        decided, and BucketChanged if the request was allowed by rights that have changed (RIGHTS-2)."""
+        otherwise from this peer's cache if it is there. A read from the register also finishes an interrupted deletion
+        or change of settings. Raises NotFound, Invalid for a malformed name, Unavailable while the deletion is being
+        decided or the settings keep changing, and BucketChanged if the request was allowed by rights that have changed
+        (RIGHTS-2)."""
         caller = CALLER.get()
         if not fresh:
             known = self._cache.get(name)
@@ -122,7 +124,8 @@ class Buckets:
         more: dict[str, Any] | None = None,
     ) -> tuple[Bucket, bool]:
         """Create a bucket. Return it, and whether it was created. A bucket that the caller's tenant has already is
-        returned as it is; it counts as created if this `operation` created it before, through any peer. Raises Invalid,
+        returned as it is; it counts as created if this `operation` created it before, through any peer. `more`: the
+        optional fields of its record. It gets an encryption key if the cluster's policy says so. Raises Invalid,
         Unavailable, and Conflict (BucketAlreadyExists) if another tenant has the name."""
         check_bucket_name(name)
         if not 1 <= shards <= MAX_SHARDS:
@@ -154,7 +157,7 @@ class Buckets:
         return self._own(winner), stands.done
 
     def _own(self, bucket: Bucket) -> Bucket:
-        """Return the bucket if it belongs to the caller's tenant. Raises Conflict otherwise."""
+        """Cache and return the bucket if it belongs to the caller's tenant. Raises Conflict otherwise."""
         caller = CALLER.get()
         if caller is not None and caller.tenant != bucket.tenant:
             raise Conflict(
@@ -170,7 +173,8 @@ class Buckets:
         return stands.done
 
     async def delete(self, name: str) -> None:
-        """Delete an empty bucket. Raises NotFound, Conflict (BucketNotEmpty), Unavailable."""
+        """Delete a bucket that has no versions, not even delete markers. Unfinished uploads do not prevent it. Raises
+        NotFound, Conflict (BucketNotEmpty), Unavailable."""
         bucket = await self.find(name, fresh=True)
         if await self._surely_holds(bucket):
             raise _not_empty(name)
@@ -186,8 +190,8 @@ class Buckets:
 
     async def set_versioning(self, name: str, versioning: int) -> Bucket:
         """Make a bucket keep the versions that writes replace (ENABLED), or stop keeping them (SUSPENDED). When this
-        returns, no peer writes by the old setting. Raises NotFound, Unavailable, Conflict for a bucket with object
-        lock, and 501 below format level 2."""
+        returns, no peer writes by the old setting. Raises NotFound, Unavailable, Conflict for SUSPENDED in a bucket
+        with object lock, and 501 below format level 2."""
         need(self._replica.epoch, 2)
 
         def changed(bucket: Bucket) -> Bucket:
@@ -201,8 +205,8 @@ class Buckets:
         return bucket if bucket.versioning == versioning else await self.reconfigure(bucket, changed)
 
     async def set_tenant(self, name: str, tenant: bytes) -> Bucket:
-        """Give a bucket to another tenant, whichever tenant has it now. When this returns, no peer shows it to the
-        former one. Raises NotFound, Unavailable, and 501 below format level 3."""
+        """Give a bucket to another tenant. The caller must be able to see the bucket (`callers.unrestricted`). When
+        this returns, no peer shows it to the former one. Raises NotFound, Unavailable, and 501 below format level 3."""
         need(self._replica.epoch, 3)
         bucket = await self.find(name, fresh=True)
         if bucket.tenant == tenant:
@@ -240,9 +244,9 @@ class Buckets:
         return self._keep(wanted)
 
     async def reconfigure(self, bucket: Bucket, changed: Callable[[Bucket], Bucket]) -> Bucket:
-        """Change a setting that every request must obey. First the record changes, then all gates open at its new
-        generation, so that owners refuse requests that act by the old setting (BUCKET-3). Raises BucketChanged,
-        Unavailable, NotFound."""
+        """Change a setting that every request must obey, and return the new record. First the record changes, then all
+        gates open at its new generation, so that owners refuse requests that act by the old setting (BUCKET-3). Raises
+        BucketChanged if the stored record is no longer `bucket`, Unavailable, NotFound."""
         before = bucket.gates or bucket.generation  # so that an interrupted change shows (`is_changing`)
         wanted = replace(changed(bucket), generation=bucket.generation + 1, gates=before)
         stands = await self._registers.change(
@@ -254,8 +258,8 @@ class Buckets:
         return await self._open(wanted) or await self.find(bucket.name, fresh=True)
 
     async def _finish_change(self, bucket: Bucket) -> Bucket | None:
-        """Complete a change of settings (BUCKET-3). All requests that wait for it share one attempt, so it must not wait for
-        another one. Return as `_open`."""
+        """Run `_open` for a bucket whose change of settings is incomplete (BUCKET-3), and return its result. Concurrent
+        requests share one task, so that task must never call this method: it would wait for itself."""
         changing = self._changing.get(bucket.name)
         if changing is None:
             changing = self._changing[bucket.name] = self._env.spawn(self._open(bucket), "bucket settings")
@@ -263,8 +267,8 @@ class Buckets:
         return await asyncio.shield(changing)
 
     async def _open(self, bucket: Bucket) -> Bucket | None:
-        """Open all gates at the generation of the bucket's record, then note in the record that this is done. Return the
-        bucket; None if its record has changed again meanwhile."""
+        """Open all gates at the generation of the bucket's record, then note in the record that this is done. Cache and
+        return the bucket; drop it from the cache and return None if its record has changed again meanwhile."""
         await self._set_gates(bucket, OPEN, bucket.generation)
         done = replace(bucket, gates=bucket.generation)
         stands = await self._registers.change(
@@ -287,7 +291,8 @@ class Buckets:
         return [bucket for bucket in seen if bucket.state == ACTIVE], rest
 
     async def ids_of(self, tenant: bytes, exact: bool) -> Sequence[bytes]:
-        """Return the ids of a tenant's buckets. Unless `exact`, they may include one that now belongs to another tenant."""
+        """Return the ids of a tenant's buckets. Unless `exact`, they come from its index alone, and may include buckets
+        that do not exist or now belong to another tenant."""
         found: list[bytes] = []
         after: str | None = ""
         while after is not None:
@@ -315,7 +320,8 @@ class Buckets:
     async def _listed(
         self, tenant: bytes, after: str, limit: int
     ) -> tuple[Sequence[tuple[str, bytes]], str | None]:
-        """Return names and ids from the index of a tenant, and the `after` of the next page."""
+        """Return up to `limit` pairs (name, id) that follow the name `after` in the index of a tenant; and the `after`
+        of the next page, None at the end."""
         space = self._tenants
         start = tenant + after.encode() + (b"\0" if after else b"")
         page = await self._replica.scans.page(
@@ -325,8 +331,8 @@ class Buckets:
         return entries, None if page.bound is None else page.bound[len(tenant) :].decode()
 
     async def page(self, after: str, limit: int) -> tuple[Sequence[Bucket], str | None]:
-        """Return the next `limit` buckets of all tenants, including those that are being deleted; and the next page's
-        `after`."""
+        """Return up to `limit` buckets of all tenants that follow the name `after`, including those that are being
+        deleted; and the `after` of the next page, None at the end. A page may be empty although more follow."""
         start = after.encode() + b"\0" if after else b""
         page = await self._replica.scans.page(bucket_names(self._power), start, b"", limit, -1)
         found = [Bucket.decode(payload) for _, payload in page.entries]
@@ -351,12 +357,13 @@ class Buckets:
         return space.prefix(space.shard_of(bucket.tenant)) + bucket.tenant + bucket.name.encode()
 
     async def _index(self, bucket: Bucket) -> None:
-        """Add a bucket to the index of its tenant."""
+        """Add a bucket to the index of its tenant. The operators' tenant has none."""
         if bucket.tenant != OPERATORS:
             await self._registers.change(self._index_row(bucket), lambda _: Assign(bucket.id))
 
     async def _unindex(self, bucket: Bucket) -> None:
-        """Remove a bucket from the index, unless the tenant has created another one of this name since."""
+        """Remove a bucket from the index, unless the tenant has created another one of this name since. Unavailable is
+        logged, not raised."""
         if bucket.tenant == OPERATORS:
             return
 
@@ -389,8 +396,9 @@ class Buckets:
         return await self._decide(bucket)
 
     async def _decide(self, marked: Bucket) -> Bucket | None:
-        """Close the gates, look for objects, and decide about a deletion. Return the bucket, with open gates, if it
-        stays; None if it is deleted. Raises Unavailable if another request is deleting it."""
+        """Finish the deletion of a bucket that is marked DELETING: close its gates, and look for versions. If it is
+        empty, delete its record, index row and encryption keys, and return None. Otherwise reopen the gates and return
+        the bucket, active again. Raises Unavailable if another request has marked it again."""
         await self._set_gates(marked, CLOSED, marked.generation + 1)
         empty = await self._is_empty(marked, BEHIND - (marked.generation + 1))
         stays = replace(marked, state=ACTIVE, deleting_us=0, generation=marked.generation + 2)
@@ -409,14 +417,16 @@ class Buckets:
         return decided
 
     async def _surely_holds(self, bucket: Bucket) -> bool:
-        """Whether the bucket has an object, as far as this can be seen with open gates. Clients can write meanwhile."""
+        """Whether the bucket has a version of any object, checked with open gates. False is not final: clients can
+        write meanwhile, and a gate that refuses the scan also gives False."""
         try:
             return not await self._is_empty(bucket, bucket.generation)
         except GateRefused:
             return False  # a peer died while it set the gates; the search with closed gates decides
 
     async def _is_empty(self, bucket: Bucket, gate: int) -> bool:
-        """Whether a bucket has no version of any object. Delete markers count as versions. `gate`: see `Scans.page`."""
+        """Whether a bucket has no version of any object. Delete markers count as versions. Interrupted removals that
+        the scan meets are finished. `gate`: see `Scans.page`."""
         known = replace(bucket, generation=gate)
         for space in (bucket.objects(self._power), bucket.history(self._power)):
             start: bytes | None = b""
@@ -454,7 +464,7 @@ class Buckets:
 
 
 def rights_id(bucket: Bucket) -> str:
-    """Return the id of the bucket's rights; "" if only its own tenant has any."""
+    """Return the id of the bucket's rights; "" if none are set."""
     return "" if bucket.more is None else bucket.more.get(RIGHTS, "")
 
 

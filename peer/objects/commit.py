@@ -175,8 +175,9 @@ class Commit:
     async def _change(
         self, versions: History, known: Bucket, head: Head | None, kept: bytes | None, above: bytes
     ) -> Current:
-        """Propose the head once. If something else must happen first, `_first` names it afterwards. Raises Conflict if
-        the condition could not be decided, and the errors of `Registers.change`."""
+        """Propose the head once, under a ballot above `above`, and return the register's value afterwards. If that is
+        not `done`, `_first` names what must happen first. `kept`: as for `_judge`. Raises the error that `_judge`
+        returns, Conflict if the condition could not be decided, and the errors of `Registers.change`."""
         change, announcement = self._head_change, self._announcement
         self._sent = False
 
@@ -199,7 +200,9 @@ class Commit:
             raise undecided() from error
 
     def _judge(self, known: Bucket, head: Head | None, kept: bytes | None, current: Current) -> Any:
-        """Judge the value in the head's register by the table in this module's docstring."""
+        """Judge the value in the head's register by the table in this module's docstring. Return the Assign of `head`;
+        or an error to raise (Cancelled, Corrupt, the refusal of a condition); or Keep, after setting `_first` to what
+        must happen first. `kept`: the payload that this commit has copied into history, None if none."""
         wanted = Assign(None if head is None else head.encode(), self._head_change.inline)
         conditions, keeps = self._head_change.conditions, known.versioning != NEVER
         if self._head_change.unless and current.names(self._head_change.unless):
@@ -234,8 +237,9 @@ class Commit:
         return wanted
 
     def _with_flags(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
-        """Return the head with the flags and the lock that it gets in this bucket. For a deletion return a delete marker, or
-        None in a bucket that never kept versions."""
+        """Return the head with the flags and the lock that it gets in this bucket. For a deletion return a delete
+        marker, or None in a bucket that never kept versions. A marker gets a new attempt in `attempts`. Raises as
+        `locked_as_due`."""
         null = 0 if known.versioning == ENABLED else NULL_VERSION
         if self._head is not None:
             head = locked_as_due(known, self._head)
@@ -249,7 +253,8 @@ class Commit:
 
     async def _renew(self, head: Head, known: Bucket, above: bytes, attempts: contextlib.ExitStack) -> Head:
         """Return the head with a new attempt above this ballot, after adding references to its chunks for it
-        (VERSION-1). Raises Conflict or Unavailable after RENEWALS_MOST of them."""
+        (VERSION-1). A head with chunks is renewed RENEWALS_MOST times at most. After that this raises Conflict if the
+        change has conditions, otherwise Unavailable."""
         attempt = attempts.enter_context(self._replica.attempts.one(above))
         if self._referred is not None and self._head is not None:
             if len(self._renewed) >= RENEWALS_MOST:
@@ -262,7 +267,9 @@ class Commit:
         return head._replace(attempt=attempt)
 
     def _done(self, stands: Current, head: Head | None, kept: bytes | None) -> Done:
-        """Return the result of an accepted head, and report what it replaced as garbage."""
+        """Return the result of an operation that is done. `stands`: the register's value afterwards. The replaced
+        version is reported as garbage, unless history keeps it or the new head has its chunks. If an earlier request
+        did the operation, the event of this one is dropped."""
         if self._announcement is not None and not self._sent:
             self._announcement.done_before()
         if stands.payload != (None if head is None else head.encode()):

@@ -73,8 +73,8 @@ committed."""
 
 
 def is_stale(record: UploadRecord, env: Env) -> bool:
-    """Whether no peer seems to work at the completion any more. A time far in the future counts, too: it was set by a wrong
-    clock, and would otherwise block the upload until that time."""
+    """Whether no peer has renewed the upload's row for STALE_S, so that its completion counts as abandoned. A time far
+    in the future counts, too: it was set by a wrong clock, and would otherwise block the upload until that time."""
     return abs(env.wall_us() - counter_of(record.renewed)) > STALE_S * 1e6
 
 
@@ -84,7 +84,7 @@ def _operation(upload: bytes, tried: bytes, what: bytes = b"") -> bytes:
 
 
 class Completion:
-    """One request to complete an upload."""
+    """One request to complete an upload. `upload`: its id as bytes. The other arguments: see `Multipart.complete`."""
 
     def __init__(
         self, writes: Writes, uploads: Uploads, bucket: str, key: bytes, upload: bytes, conditions: Conditions | None,
@@ -108,8 +108,8 @@ class Completion:
 
     async def run(self, wanted: Sequence[RequestedPart] | None) -> Head:
         """Complete the upload with these parts, None for all. Return the object's head, even if an earlier request made
-        it. Raises NotFound if there is no such upload, Invalid for wrong parts, Unavailable, UnknownOutcome, and what
-        `seal` raises."""
+        it. Raises NotFound if there is no such upload, Invalid for wrong parts, Conflict if a condition does not hold,
+        Unavailable, UnknownOutcome, and what `seal` raises."""
         claimed = await self._writes.in_bucket(self._bucket, self._claim)
         if isinstance(claimed, Head):
             return claimed
@@ -133,7 +133,7 @@ class Completion:
 
     async def _claim(self, known: Bucket) -> Bucket | Head:
         """Begin the completion, or join one that has begun (COMPLETE-1). Return the bucket, or the object's head if the
-        object is already there. Raises NotFound if there is no such upload."""
+        upload's row is gone because it was completed. Raises NotFound if there is no such upload."""
         rows = self._rows(known)
         while True:
             record = await rows.read()
@@ -190,8 +190,8 @@ class Completion:
     async def _chosen(
         self, known: Bucket, wanted: Sequence[RequestedPart] | None
     ) -> list[tuple[int, PartRecord]]:
-        """Return the parts that the object will have. Raises Invalid if they are missing, too small or in the wrong
-        order."""
+        """Return (number, record) of the parts that the object will have; all stored parts if `wanted` is None. Raises
+        Invalid if they are missing, too small or in the wrong order."""
         there: dict[int, PartRecord] = {}
         after, more = 0, True
         while more:
@@ -217,8 +217,9 @@ class Completion:
     # --- the object
 
     async def _make(self, known: Bucket, chosen: Sequence[tuple[int, PartRecord]]) -> Head:
-        """Add references to the chunks of the parts, and have the head accepted. Raises Invalid if the object would be
-        too large."""
+        """Add references to the chunks of the parts, commit the head, and return it. If another request has completed
+        the upload, return the head that it made. Raises Invalid if the object would be too large, Denied
+        (QuotaExceeded), Cancelled, and what `seal` and the commit raise."""
         writes, chunk_bytes = self._writes, self._uploads.chunk_bytes
         parts = [Part.of(number, record) for number, record in chosen]
         sealed = Sealed() if self._seal is None else self._seal(parts)
@@ -290,7 +291,8 @@ class Completion:
         await self._add(names, attempt, back)
 
     async def _add(self, names: list[bytes], attempt: bytes, back: bytes) -> None:
-        """Add references to these chunks, clear the list, and renew the upload's row."""
+        """Add references to these chunks, clear the list, and renew the upload's row if that is due. Raises Invalid
+        (InvalidPart) if a chunk is gone, and as `_renew`."""
         try:
             await self._writes.chunks.refer_all(names, attempt, back)
         except Corrupt as error:
@@ -356,8 +358,9 @@ async def _newest_operation(replica: Replica, rows: UploadRows) -> bytes:
 
 
 async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bool:
-    """Make sure that a completion cannot happen any more (COMPLETE-2). Return True if it had happened before. Return
-    False also if the head's register, which remembers its last operations, has forgotten it."""
+    """Make sure that a completion cannot happen any more (COMPLETE-2). Return True if it is too late: the completion
+    has happened. Return False if it is cancelled, and also if it happened so long ago that the head's register no
+    longer remembers the operation."""
     completed = _operation(rows.upload, record.tried)
     happened = False
 

@@ -22,7 +22,8 @@ class Conditions:
     old: bool = False
 
     def refusal(self, current: Head | None) -> Conflict | NotFound | None:
-        """Return the error to raise instead of writing; None if the conditions hold."""
+        """Return the error to raise instead of writing; None if the conditions hold. `current` is None if there is no
+        object. `old` is not checked here: `History.remove` does that."""
         if self.judged is not None:
             if current is None:
                 return NotFound("the object was deleted meanwhile", code="NoSuchKey")

@@ -58,9 +58,10 @@ class Copies:
         self, source: Found, bucket: str, key: bytes, changes: Changes = UNCHANGED, *,
         conditions: Conditions | None = None, operation: bytes = b"", moves: bool = False,
     ) -> Head:  # fmt: skip
-        """Store an object that was found under another name, or under the same one. `source` must have its inline bytes.
-        `conditions` and `operation`: as in `Objects.put`. `moves`: the caller deletes the source afterwards. Raises as
-        `Objects.put`, and Unavailable (ObjectReplaced) or Corrupt if the source's bytes are gone."""
+        """Copy `source` to `bucket` and `key`, which may be its own name. Return the head of the copy. `source` must
+        have its inline bytes. `conditions` and `operation`: as in `Objects.put`. `moves`: the caller deletes the source
+        afterwards, so within one bucket that never kept versions no quota is needed. Raises as `Objects.put`, and
+        Unavailable (ObjectReplaced) or Corrupt if the source's bytes are gone."""
         check_key(key)
         writes = self._writes
         known = await writes.buckets.find(bucket)
@@ -94,7 +95,9 @@ class Copies:
     async def move(
         self, source: Found, bucket: str, key: bytes, *, conditions: Conditions | None = None, operation: bytes = b""
     ) -> Moved:  # fmt: skip
-        """Copy the current object that was found, then delete the source. Raises as `copy`; the source is untouched then."""
+        """Copy `source`, a current version, then delete it unless it has changed. `conditions` apply to the target.
+        Raises Invalid if source and target are the same, and as `copy`; the source is untouched then. If the deletion
+        raises, as with Unavailable, the copy stays."""
         if (source.bucket, source.key) == (bucket, key):
             raise Invalid("source and target of a move are the same object", code="InvalidArgument")
         head = await self.copy(source, bucket, key, conditions=conditions, operation=operation, moves=True)

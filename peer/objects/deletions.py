@@ -49,6 +49,7 @@ class Deletions:
         return [result for result in call.results if result is not None]
 
     async def _work(self, call: _Call, left: Iterator[tuple[int, Deletion]]) -> None:
+        """Run deletions from `left`, which all tasks of the call share, and store their outcomes in `call.results`."""
         for at, one in left:
             async with self._turns:
                 call.results[at] = await call.delete(one)
@@ -65,7 +66,8 @@ class _Call:
         self._unavailable = 0  # deletions in a row that found no majority
 
     async def delete(self, one: Deletion) -> Deleted | AtollError:
-        """Delete one object. Return the result or the error."""
+        """Delete one object. Return the result or the error. After CALL_AT_ONCE results in a row were Unavailable,
+        return Unavailable without trying."""
         if self._unavailable >= CALL_AT_ONCE:
             return Unavailable("not tried, as no majority answered for the objects before it; try again")
         try:

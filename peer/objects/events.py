@@ -125,7 +125,8 @@ class Events:
         self.closing = 0
 
     def of(self, known: Bucket, key: bytes, operation: bytes = b"", how: str = "") -> Announcement | None:
-        """Return the event of one change, to be announced; None if the bucket has no rules."""
+        """Return the event of one change, to be announced; None if the bucket has no rules. `operation` and `how`: see
+        `Announcement`."""
         if known.more is None or RULES not in known.more:
             return None
         return Announcement(self, known, key, operation, how)
@@ -133,22 +134,24 @@ class Events:
     async def removing(
         self, known: Bucket, key: bytes, version: str, remove: Callable[[], Awaitable[Head | None]]
     ) -> Head | None:
-        """Remove a version by calling `remove`, which returns the removed version or None. Report it if there was one."""
+        """Remove a version by calling `remove`, which returns the removed version or None. Return that result. If a
+        version was removed and a rule matches, an event is queued."""
         return await self._around(known, key, f"{_removed()}:{DELETE}", version, remove, lambda gone: gone)
 
     async def describing(
         self, known: Bucket, key: bytes, kind: str, version: str, change: Callable[[], Awaitable[Version | None]]
     ) -> Version | None:  # fmt: skip
         """Change the tags or another property of a version by calling `change`, which returns the changed version or
-        None. Report it if there was one. `version` is "" for the current one. With `kind` "" nothing is reported."""
+        None. Return that result. If a version was changed and a rule matches, an event of this `kind` is queued.
+        `version` is "" for the current one. With `kind` "" nothing is reported."""
         return await self._around(known, key, kind, version, change, _described)
 
     async def _around(
         self, known: Bucket, key: bytes, kind: str, version: str, change: Callable[[], Awaitable[T]],
         changed: Callable[[T], Head | None],
     ) -> T:  # fmt: skip
-        """Make a change that commits no new head, and report it. `changed` takes the result of `change` and returns the
-        version that was changed, or None if none was."""
+        """Make a change that commits no new head, queue its event if a rule matches, and return the result of `change`.
+        `changed` takes the result of `change` and returns the version that was changed, or None if none was."""
         announcement = self.of(known, key)
         if announcement is None or not announcement.fits(kind):
             return await change()
@@ -193,7 +196,8 @@ class Announcement:
 
     async def around(self, change: Callable[[], Awaitable[T]]) -> T:
         """Make a change and record its outcome in the event. `change` must call `announce` first, and ask `is_late`
-        before it proposes a head."""
+        before it proposes a head. Changes of one key on this peer run one at a time; raises Unavailable (SlowDown) if
+        the wait is too long. After UnknownOutcome the row stays announced (EVENT-3)."""
         turn = self._known.id + self._key
         await self._events.turns.acquire(turn, BUDGET_S)
         try:
@@ -210,7 +214,8 @@ class Announcement:
 
     async def announce(self, head: Head | None) -> bytes:
         """Store the row of the event unless it is there already (EVENT-1). Return its place, or NONE if no rule
-        matches. `head` is the head to be accepted, None for a deletion. Raises Unavailable or Full; then nothing has
+        matches. `head` is the head to be accepted, None for a deletion. An earlier row is replaced if its kind, version
+        or place no longer fits. A new row also sets `operation`. Raises Unavailable or Full; then nothing has
         changed."""
         removed = head is None or head.is_marker
         family = _removed() if removed else CREATED
@@ -247,8 +252,9 @@ class Announcement:
         await self.close(head is not None, anew=True)
 
     async def _write(self, kind: str, operation: bytes, version: str, facts: tuple[int, str, str]) -> bytes:
-        """Store a new row for the event, and return its place. Raises Unavailable if that fails or takes too long; then
-        nothing has changed."""
+        """Store a new row for the event, and return its place. A rule must match `kind`. `facts`: size, ETag and
+        content type. Raises Unavailable if the write fails or takes longer than WRITE_S; the object is unchanged then,
+        but the row may exist."""
         known, key, caller = self._known, self._key, callers.user()
         rule = next(rule for rule in rules_of(known) if rule.fits(kind, key))
         event = Event(
@@ -273,7 +279,9 @@ class Announcement:
         return place_in_row(self._row)
 
     def is_late(self, current: Current, wanted: Assign) -> bool:
-        """Whether the event must be announced again, at a higher place, before `wanted` replaces this value (EVENT-2)."""
+        """Whether the event must be announced again, at a higher place, before `wanted` replaces this value (EVENT-2).
+        If so, note the ballot that the new place must exceed. If not, note whether there is anything to report: the
+        deletion of a missing object has no event."""
         if self._event is None:
             return False
         newest = max(current.ballot, current.floor)
@@ -288,9 +296,9 @@ class Announcement:
         self._replaces = False
 
     async def close(self, happened: bool, *, anew: bool = False) -> None:
-        """Record whether the change happened: the row is marked as done, or deleted. As a rule this runs after the
-        answer. If it fails, the row is settled later. `anew`: wait for it, and write the row even if it was settled
-        meanwhile."""
+        """Record whether the change happened: the row is marked as done, or deleted. Does nothing if no event is
+        announced. The update runs in the background, unless CLOSING_MOST are under way. If it fails, the row is settled
+        later. `anew`: wait for it, and write the row even if it was settled meanwhile."""
         event, row = self._event, self._row
         if event is None:
             return
@@ -302,7 +310,8 @@ class Announcement:
             self._env.spawn(self._close(row, event, happened, anew), "event")
 
     async def _close(self, row: bytes, event: Event, happened: bool, anew: bool) -> None:
-        """Mark the row as done, or delete it. If that fails, the row is settled later."""
+        """Mark the row as done if the change `happened`, otherwise delete it; then count `Events.closing` down. `anew`:
+        as for `close`. If that fails, the row is settled later."""
         announced = event.encode()
         wanted = Assign(event._replace(state=DONE).encode() if happened else None)
 

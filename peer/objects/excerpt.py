@@ -48,7 +48,7 @@ class Excerpt:
         self._names: list[bytes] = []  # of chunks that still need references
 
     async def _store(self, data: bytes) -> bytes:
-        """Store a list of chunks."""
+        """Store bytes as one chunk, without encrypting them, and return its name."""
         return await self._uploads.store(data, self._attempt, self._back)
 
     async def _store_text(self, data: bytes) -> StoredChunk:
@@ -92,8 +92,9 @@ class Excerpt:
         await self._lists.add(chunk.name, length, chunk.salt)
 
     async def _part_of(self, piece: Piece, start: int, stop: int) -> StoredChunk:
-        """Return the chunk that holds bytes [start, stop) of a piece: the piece itself if that is all of it, or a new
-        one."""
+        """Return a chunk with the object's bytes [start, stop), which lie in `piece`. That is the piece itself if the
+        range is all of it and the encryption key stays the same; its reference is queued for `_refer`. Otherwise a new
+        chunk is stored."""
         if self._same_key and (start, stop) == (piece.start, piece.stop):
             self._names.append(piece.name)
             if len(self._names) >= REFERRED_AT_ONCE:
@@ -105,6 +106,7 @@ class Excerpt:
         return await self._store_text(data[start - piece.start : stop - piece.start])
 
     async def _refer(self) -> None:
+        """Add references to the reused chunks that `_part_of` has queued, and empty the queue."""
         await self._chunks.refer_all(self._names, self._attempt, self._back)
         self._names.clear()
 

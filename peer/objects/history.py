@@ -130,8 +130,9 @@ class History:
     # --- reading
 
     async def current(self, *, want_side: bool = False) -> Version | None:
-        """Return the version in the head, which may be a delete marker; None if there is none. An interrupted removal is
-        finished first."""
+        """Return the version in the head, which may be a delete marker; None if the head is empty, as it also is once a
+        delete marker was moved into history. An interrupted removal is finished first; if the disks are too full for
+        that, return the version that it will make current."""
         for _ in range(TRIES):
             read = await self._registers.read(self.row, gate=self._known.generation, want_side=want_side)
             head, self._head_ballot = decoded(read), read.ballot
@@ -146,7 +147,8 @@ class History:
         raise contended()
 
     async def find(self, version: str, *, want_side: bool = False) -> Version | None:
-        """Return the version with this id, or the null version for NULL; None if there is none."""
+        """Return the version with this id, or the null version for NULL; it may be a delete marker. Return None if
+        there is none, or if the id is malformed."""
         row = row_named(version)
         if row is None:
             return None
@@ -183,9 +185,10 @@ class History:
         return max(found, key=lambda head: head.place, default=None)
 
     async def _would_be_current(self, mark: Unsettled) -> tuple[Version | None, bool]:
-        """Return the version that will take the place of an unsettled head, and whether the head is still the same.
-        Reads use this while the disks are too full to settle the head. `settle` has already removed the row of the
-        removed version."""
+        """Return the version that will take the place of an unsettled head, None if there is none or it is a delete
+        marker; and whether that result is valid. It is not if the head or the version's row changed meanwhile. Reads
+        use this while the disks are too full to settle the head. `settle` has already removed the row of the removed
+        version."""
         newest = await self.newest()
         found: Version | None = None
         if newest is not None and not newest.is_marker:
@@ -213,8 +216,9 @@ class History:
         return said if isinstance(said, bytes) else NONE
 
     async def tidy(self, mine: Head) -> None:
-        """Do what is left to do after a write was answered. A delete marker is moved into history, so that no listing has to
-        pass it. The null version in history is removed if the one in the head has replaced it."""
+        """Clean up after the write of the head `mine`; do nothing if the head has changed since. A delete marker is
+        moved into history, so that no listing has to pass it. The null version in history is removed if the one in the
+        head has replaced it."""
         above = NONE
         while mine.is_marker or mine.is_null:
             read = await self._read_head(above)
@@ -233,9 +237,9 @@ class History:
             await self._replace(mine.encode(), Assign(None))
 
     async def note_copy(self, mine: Head) -> None:
-        """If the version in the head has a row in history as well, record that in the head (KEPT). Otherwise the version is
-        counted twice (`weights`). Such a row remains if a peer died before it replaced the head, or if the head was changed
-        since."""
+        """If `mine` is still in the head and has a row in history as well, update that row and flag the head as KEPT.
+        Without the flag the version is counted twice (`weights`). Such a row remains if a peer died before it replaced
+        the head, or if the head was changed since."""
         read = await self._read_head(want_side=True)
         if read.payload != mine.encode():
             return
@@ -273,8 +277,9 @@ class History:
         raise contended()
 
     async def swap(self, old: Head, new: Head, side: bytes | None) -> bool:
-        """Replace a version by another form of itself, in the head or in history. Return whether that was done; if not, the
-        version was removed or changed. The chunks of the old form are garbage then."""
+        """Replace `old` by `new`, the same version with its bytes stored differently, in the head or in history.
+        `side`: the new inline bytes. Return True if that was done; the old chunks are then reported as garbage. Return
+        False if the version was removed or changed."""
         row, above = Row.of(old), NONE
         for _ in range(TRIES):
             read = await self._read_head(above)
@@ -300,7 +305,8 @@ class History:
         raise contended()
 
     async def renew(self, current: Head) -> None:
-        """If history has a row of the current version, update it from the head."""
+        """If history has a row of the current version, update it from the head. Does nothing for a null version, or if
+        the head no longer holds `current`."""
         above = NONE
         for _ in range(TRIES):
             if self._known.versioning == NEVER or current.is_null:
@@ -320,8 +326,9 @@ class History:
     async def remove(
         self, version: str, conditions: Conditions | None = None, *, bypass: bool = False
     ) -> Head | None:
-        """Remove a version for good. Return its head; None if there was none. Raises the refusal of `conditions`, and
-        Denied if the version is locked; `bypass`: as in `Lock.refusal`."""
+        """Remove a version for good. If it was current, the newest other one becomes current. Return the removed head;
+        None if there was none. Raises the refusal of `conditions`, and Denied if the version is locked; `bypass`: as in
+        `Lock.refusal`."""
         row = row_named(version)
         if row is None:
             return None
@@ -365,8 +372,9 @@ class History:
         raise contended()
 
     async def _remove_current(self, there: bytes | None, gone: Head, since: bytes | None = None) -> bool:
-        """Write the removal into the head and finish it. Return False, with nothing changed, if the head no longer
-        holds `there`, or no longer has the ballot `since`."""
+        """Remove the current version `gone`: make the head unsettled, try to settle it, and report the chunks as
+        garbage. Return True even if settling fails. Return False, with nothing changed, if the head no longer holds the
+        payload `there`, or, if `since` is given, no longer has that ballot."""
         mark = Unsettled(self._registers.clock.next(), gone.place, gone.is_null)
         if not await self._replace(there, Assign(mark.encode()), since):
             return False
@@ -487,7 +495,8 @@ def _judge_replaced(mine: Head, row: Current) -> Say:
 
 
 def _judge_described(change: Callable[[Head], Head], row: Current) -> Say:
-    """Judge the row of a version whose properties change."""
+    """Judge the row of a version whose properties change: write what `change` returns. An empty row or a delete marker
+    STANDS."""
     if row.payload is None or (head := Head.decode(row.payload)).is_marker:
         return STANDS
     return Assign(change(head).encode(), row.side)
@@ -499,7 +508,7 @@ def _is_same(one: Head, other: Head) -> bool:
 
 
 def _judge_swap(old: Head, new: Head, side: bytes | None, row: Current) -> Say:
-    """Judge the row of a version that is replaced by another form of itself."""
+    """Judge a row for `History.swap`: write `new` and `side` if it still holds `old`; otherwise it STANDS."""
     if row.payload is None or not _is_same(Head.decode(row.payload), old):
         return STANDS
     return Assign(new._replace(flags=new.flags & ~KEPT).encode(), side)
@@ -508,7 +517,9 @@ def _judge_swap(old: Head, new: Head, side: bytes | None, row: Current) -> Say:
 def _judge_removal(
     deleted: bool, conditions: Conditions | None, locked: Callable[[Head], Denied | None], row: Current
 ) -> Say:
-    """Judge a row whose version is not in the head. `deleted`: the head is empty, so a delete marker may be current."""
+    """Judge the removal of a version that is not in the head. Return STANDS if its row is empty, or `conditions` or a
+    lock refuse. Return CURRENT for a delete marker while the head is empty (`deleted`), as the marker may be the
+    current version. Otherwise delete the row."""
     head = None if row.payload is None else Head.decode(row.payload)
     if head is None or (conditions is not None and conditions.refusal(head)) or locked(head):
         return STANDS
@@ -521,21 +532,25 @@ def _judge_standing(row: Current) -> Say:
 
 
 def _judge_gone(unsettled: bytes, row: Current) -> Say:
-    """Judge the row of a version that was removed from the head. An empty row gets a tombstone, too, which keeps out late
-    copies."""
+    """Judge the row of a version that was removed from the head: delete it. An empty row gets a tombstone, too, which
+    keeps out late copies. It STANDS only if it is empty and newer than `unsettled`, the ballot of the unsettled
+    head."""
     old = row.payload is not None or max(row.ballot, row.floor) <= unsettled
     return Assign(None) if old else STANDS
 
 
 def _judge_claim(newest: bytes, unsettled: bytes, row: Current) -> Say:
-    """Judge the row of the version that is to become current: accept it again, above the unsettled head (VERSION-6)."""
+    """Judge the row of the version that is to become current: accept it again, above `unsettled`, the ballot of the
+    unsettled head (VERSION-6). Return STANDS if it is above that already, and OTHER if its payload is no longer
+    `newest`."""
     if row.payload != newest:
         return OTHER
     return STANDS if row.ballot > unsettled else Assign(newest, row.side)
 
 
 def _check(conditions: Conditions | None, head: Head | None, *, current: bool = False) -> None:
-    """Raise the refusal of the conditions for a version, if there is one. `current`: whether it is the current version."""
+    """Raise the refusal of the conditions for a version, if there is one. `current`: whether it is the current version,
+    which raises Conflict under `Conditions.old`."""
     if conditions is not None and (refusal := conditions.refusal(head)):
         raise refusal
     if conditions is not None and conditions.old and current:
@@ -546,7 +561,7 @@ def _check(conditions: Conditions | None, head: Head | None, *, current: bool = 
 
 
 def copy_of(head: Head) -> bytes:
-    """Return the row of history for a version that is in the head."""
+    """Return the payload that this version has in a row of history: its head without the flag KEPT."""
     return head._replace(flags=head.flags & ~KEPT).encode()
 
 
@@ -571,7 +586,7 @@ def tell_replaced(garbage: GarbageCan | None, head: Head) -> None:
 
 
 def decoded(current: Current) -> Head | Unsettled | None:
-    """Decode the value in a head's register. Raises Corrupt."""
+    """Decode the value in a head's register; None if it is empty. Raises Corrupt."""
     return None if current.payload is None else decode_head(current.payload)
 
 

@@ -88,14 +88,15 @@ class Run(NamedTuple):
         return self.start + self.size
 
     def pieces(self, listed: bytes, start: int = 0, first: int = 0) -> Iterator[Piece]:
-        """Yield the chunks in this run's list, beginning with the one that holds the object's byte `start`, but not
-        before the number `first`. Raises Corrupt if the list does not fit the run's size."""
+        """Yield the chunks in `listed`, which is the content of this run's manifest or else `self.listed`, beginning
+        with the one that holds the object's byte `start`, but not before the number `first`. Raises Corrupt if the list
+        does not fit the run's size."""
         if self.chunk_bytes:
             return self._equal(listed, max((start - self.start) // self.chunk_bytes, first - self.first, 0))
         return self._sized(listed, start, first)
 
     def _equal(self, listed: bytes, skipped: int) -> Iterator[Piece]:
-        """Yield chunks from a list of names. Raises Corrupt if there are too few."""
+        """Yield chunks from a list of names, except the first `skipped`. Raises Corrupt if there are too few."""
         for at in range(skipped, -(-self.size // self.chunk_bytes)):
             name = listed[at * NAME_BYTES : (at + 1) * NAME_BYTES]
             if len(name) != NAME_BYTES:
@@ -104,7 +105,8 @@ class Run(NamedTuple):
             yield Piece(self.first + at, name, self.start + offset, min(self.chunk_bytes, self.size - offset))
 
     def _sized(self, listed: bytes, start: int, first: int) -> Iterator[Piece]:
-        """Yield chunks from a list of entries with sizes. Raises Corrupt if they do not fit the head."""
+        """Yield chunks from a list of entries with sizes. `start`, `first`: as in `pieces`. Raises Corrupt if the list
+        ends within an entry, or, after the last chunk, if the sizes do not add up to the run's."""
         if len(listed) % PIECE.size:
             raise Corrupt("a list of an object's chunks ends within an entry")
         offset = self.start
@@ -202,14 +204,16 @@ class Lists:
         self._count = 0
 
     async def add(self, name: bytes, length: int, salt: bytes = NO_SALT) -> None:
-        """Add the next chunk, with its salt if it is encrypted. Raises as `store`, and Invalid (EntityTooLarge)."""
+        """Add the next chunk, with its salt if it is encrypted. A list that becomes full is stored as a manifest.
+        Raises as `store`, and Invalid (EntityTooLarge)."""
         self._listed += PIECE.pack(name, length, salt) if self._sized else name
         self._covered += length
         if len(self._listed) >= self._full:
             await self._end_manifest()
 
     async def end(self) -> tuple[int, bytes]:
-        """Return `kind` and `names` for the head. Raises as `add`."""
+        """Store the last list as a manifest, unless the head can list all chunks itself. Return `kind` and `names` for
+        the head. Raises as `add`."""
         if not self._manifests and len(self._listed) <= self._most:
             return PIECES if self._sized else CHUNKS, bytes(self._listed)
         if self._listed:

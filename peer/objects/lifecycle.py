@@ -150,7 +150,8 @@ class Lifecycle:
     # --- what expires
 
     def expiry(self, key: bytes, head: Head) -> tuple[int, str] | None:
-        """Return when the current version expires, in microseconds since 1970, and by which rule; None if it does not."""
+        """Return when the current version expires, in microseconds since 1970, and the id of the rule that expires it
+        first; None if it does not."""
         times = []
         for rule in self.rules:
             if head.is_marker or not rule.covers(key, head):
@@ -180,7 +181,8 @@ class Lifecycle:
         )
 
     def marker_expired(self, key: bytes, marker: Head, now_us: int) -> bool:
-        """Whether a delete marker that hides no version has expired: at once, or at the age at which an object does."""
+        """Whether a delete marker that hides no version has expired: at once under a rule with `markers`, or after the
+        `days` of a rule."""
         return any(
             rule.covers(key, marker)
             and (
@@ -216,7 +218,8 @@ class VersionsOfKey:
         self._last: Head | None = None
 
     def expired(self, head: Head) -> bool:
-        """Whether the next version has expired. The first one is the latest: `Lifecycle.expiry` judges that, not this."""
+        """Take the next version, and return whether it has expired as an old version. Call it once for each. The first
+        call returns False: that version is the latest, which `Lifecycle.expiry` judges."""
         newer, self._last = self._last, head
         self._told += 1
         if newer is None:
@@ -246,8 +249,8 @@ class _Fields:
         self._told = dict(told)
 
     def take(self, name: str, kind: type, check: Callable[[Any], str] = lambda _: "") -> Any:
-        """Remove a field and return its value, None if it is missing. `check` returns what is wrong with the value, or "".
-        Raises Invalid."""
+        """Remove a field and return its value, None if it is missing or null. `check` returns what is wrong with the
+        value, or "". Raises Invalid."""
         value = self._told.pop(name, None)
         if value is None:
             return None
@@ -281,7 +284,8 @@ class _Fields:
 
 
 def _rule(number: int, told: object) -> Rule:
-    """Read one rule of a document. Raises Invalid."""
+    """Read one rule of a document. `number`: its position, from 1, for errors and for its default id. Raises
+    Invalid."""
     fields = _Fields(f"rule {number}", told)
     name = fields.take("id", str, lambda value: _length(value, ID_MOST)) or f"rule-{number}"
     fields.where = f"rule {number} ({name!r})"
@@ -314,7 +318,8 @@ def _rule(number: int, told: object) -> Rule:
 
 
 def _contradiction(rule: Rule, told: Any) -> str:
-    """Return how the fields of a rule contradict each other; "" if they do not."""
+    """Return why the fields of a rule do not make sense together, as when it has no action; "" if they do. `told`: the
+    rule's JSON object."""
     low, high = rule.larger_than, rule.smaller_than
     by_version = rule.tags or low is not None or high is not None
     problems = {
@@ -348,7 +353,7 @@ def _days(value: int) -> str:
 
 
 def _length(value: str, most: int) -> str:
-    """What is wrong with a text of at most `most` characters; "" if nothing is."""
+    """What is wrong with a text that must have 1 to `most` characters; "" if nothing is."""
     return (
         "" if value and len(value) <= most and _is_text(value) else f"must be text of 1 to {most} characters"
     )
@@ -391,6 +396,7 @@ def _date(value: str) -> str:
 
 
 def _midnight_us(day: str) -> int:
+    """Return when a day such as 2027-01-31 begins (UTC), in microseconds since 1970."""
     return int(datetime.combine(date.fromisoformat(day), datetime.min.time(), UTC).timestamp()) * 1_000_000
 
 

@@ -39,7 +39,7 @@ class Lock(NamedTuple):
 
     @staticmethod
     def of(more: dict[str, Any] | None) -> Lock:
-        """Return the lock in the optional fields of a head, or of an upload."""
+        """Return the lock in the optional fields of a head, or of an upload; UNLOCKED if they have none."""
         return Lock(*(more or {}).get(LOCK, ()))
 
     def into(self, more: dict[str, Any] | None) -> dict[str, Any] | None:
@@ -58,8 +58,9 @@ class Lock(NamedTuple):
         return None
 
     def change_refusal(self, wanted: Lock, now_us: int, *, bypass: bool) -> Denied | None:
-        """Return why the retention cannot be changed to `wanted`; None if it can. Making it longer is always allowed.
-        With `bypass`, the sender may end a retention in governance mode."""
+        """Return why the retention cannot be changed to `wanted`; None if it can. Making it longer in the same mode is
+        always allowed, and a legal hold prevents no change. With `bypass`, the sender may end a retention in governance
+        mode."""
         stricter = wanted.until_us >= self.until_us and wanted.mode == self.mode
         return None if stricter else self._replace(held=False).refusal(now_us, bypass=bypass)
 
@@ -110,8 +111,8 @@ def locking(bucket: Bucket, default: Default) -> Bucket:
 
 
 def locked_as_due(bucket: Bucket, head: Head) -> Head:
-    """Return a new version's head with the lock that it gets in this bucket (LOCK-3). Raises Invalid if the writer
-    asked for a lock and the bucket has no locks."""
+    """Return a new version's head with the bucket's default retention added, unless the writer named a retention
+    (LOCK-3). Raises Invalid if the writer asked for a lock and the bucket has no locks."""
     default, lock = Default.of(bucket), Lock.of(head.more)
     if default is None:
         if lock != UNLOCKED:

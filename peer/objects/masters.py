@@ -6,7 +6,7 @@ every bucket's key has been sealed again.
 
 A sealed key is
 
-    format u8 | fingerprint of the master 8 | nonce 12 | AES-256-GCM of the bucket's key, with its row key as associated data
+    format u8 | fingerprint of the master 8 | nonce 12 | AES-256-GCM of the bucket's key, its KeyId as associated data
 """
 
 from __future__ import annotations
@@ -73,11 +73,13 @@ class Masters:
         self._take(keys)
 
     def _take(self, keys: Sequence[bytes]) -> None:
+        """Replace all master keys by these."""
         seals = {fingerprint_of(key): blake3(key, derive_key_context=_SEALS).digest() for key in keys}
         self._seals = {print_: AESGCM(key) for print_, key in seals.items()}
 
     async def renew(self) -> None:
-        """Read the source again. If that raises, the present keys stay, and `problem` has the reason."""
+        """Replace the keys by those that the source has now; do nothing without a source. If it raises AtollError, the
+        present keys stay, `problem` gets the reason, and the error is raised."""
         if self._source is None:
             return
         try:

@@ -117,7 +117,8 @@ class Multipart:
     async def _at(
         self, bucket: str, key: bytes, upload: bytes, act: Callable[[UploadRows], Awaitable[T]]
     ) -> T:
-        """Call `act` with the rows of an upload, in the bucket as this peer knows it (`Writes.in_bucket`)."""
+        """Call `act` with the rows of an upload, in the bucket as this peer knows it (`Writes.in_bucket`). Return its
+        result. Raises Invalid for a malformed key."""
         check_key(key)
 
         async def in_bucket(known: Bucket) -> T:
@@ -148,8 +149,9 @@ class Multipart:
         self, bucket: str, key: bytes, upload: str, number: int, body: Body, *, size: int | None, seal: Seal | None = None,
         hash_chunk: HashChunk | None = None,
     ) -> Part:  # fmt: skip
-        """Store a part. It is durable on a majority when this returns. `size` and `seal`: as in `Objects.put`. Raises
-        as that, and NotFound (NoSuchUpload), Conflict while the upload is being completed."""
+        """Store a part, replacing an earlier one of this number. It is durable on a majority when this returns. `size`
+        and `seal`: as in `Objects.put`. Raises as that, and NotFound (NoSuchUpload), Conflict while the upload is being
+        completed."""
         if size is not None and size > self._uploads.largest:
             raise too_large(self._uploads.largest)
 
@@ -175,8 +177,9 @@ class Multipart:
     async def copy_part(
         self, source: Found, start: int, stop: int, bucket: str, key: bytes, upload: str, number: int
     ) -> Part:
-        """Store bytes [start, stop) of an object as a part. As a rule only the chunks that the range cuts are stored again
-        (`excerpt`). Raises as `put_part`, and Unavailable or Corrupt if the source's bytes are gone."""
+        """Store bytes [start, stop) of an object as a part. As a rule only the chunks that the range cuts are stored
+        again (`excerpt`). Raises as `put_part`, Invalid (InvalidRange) for a range outside the object, and Unavailable
+        or Corrupt if the source's bytes are gone."""
         if not 0 <= start <= stop <= source.head.size:
             raise Invalid(
                 f"the object has {source.head.size:,} bytes, which do not include the range",
@@ -197,7 +200,8 @@ class Multipart:
         check: Callable[[Stored], Sealed],
     ) -> Part:  # fmt: skip
         """Store the bytes that `begin` provides, and keep them as a part unless `check` raises. `size`: the number of
-        bytes; 0 if it is not known."""
+        bytes to reserve in the quotas; 0 if it is not known. Raises Invalid unless `number` is from 1 to PARTS_MOST,
+        and as `_taking_parts`."""
         place = upload_in(upload)
         if not 1 <= number <= PARTS_MOST:
             raise Invalid(
@@ -230,7 +234,8 @@ class Multipart:
         return Part.of(number, record)
 
     async def _taking_parts(self, rows: UploadRows) -> tuple[Bucket, bytes]:
-        """Return the bucket, and the user who began the upload, if it accepts parts now. Raises NotFound, Conflict."""
+        """Return the bucket, and the user who began the upload, if the upload accepts parts now. Raises NotFound if it
+        is gone, and Conflict while it is being completed."""
         record = await rows.read()
         if record is None:
             raise no_such_upload()
@@ -240,7 +245,8 @@ class Multipart:
 
     @staticmethod
     async def _keep(rows: UploadRows, stored_for: Bucket, number: int, record: PartRecord) -> None:
-        """Write a part's row (UPLOAD-1). Raises NotFound if there is no such upload any more."""
+        """Write a part's row (UPLOAD-1). `stored_for`: the bucket for which its bytes were stored. Raises NotFound, and
+        leaves no row, if that bucket or the upload is gone."""
         if rows.known.id != stored_for.id:
             raise no_such_upload()  # the bucket was deleted and created again meanwhile
         await rows.put_part(number, record)
@@ -267,8 +273,9 @@ class Multipart:
         self, bucket: str, *, prefix: bytes = b"", delimiter: bytes = b"", after_key: bytes = b"", after_upload: str = "",
         limit: int = MAX_LIMIT, user: bytes | None = None,
     ) -> UploadsPage:  # fmt: skip
-        """Return the uploads of a bucket that follow a key, or one of its uploads; with `user`, only those that this
-        user has begun. Raises NotFound, Invalid, Unavailable."""
+        """Return a page of a bucket's unfinished uploads. It begins after the upload `after_upload` of `after_key`, or
+        after all uploads of that key if `after_upload` is "". With `user`, it has only those that this user has begun.
+        Raises NotFound, Invalid, Unavailable."""
 
         async def page(known: Bucket) -> UploadsPage:
             filling: PageBuilder[UnfinishedUpload] = PageBuilder(self._env, prefix, delimiter, limit)
@@ -285,7 +292,8 @@ class Multipart:
         after_upload: str,
         user: bytes | None,
     ) -> None:
-        """Add uploads to the page until it is full or there are no more."""
+        """Add uploads to the page until it is full, its time is up, or there are no more. Arguments: as for
+        `uploads`."""
         space = known.uploads(self._writes.power)
         first = page.begin(after_key)
         start = None if first is None else first_column(first)
@@ -346,7 +354,7 @@ class Multipart:
         return head
 
     async def _end(self, rows: UploadRows) -> None:
-        """Remove an upload whose object is there. What fails is left to upkeep."""
+        """Remove the row of a completed upload, and its parts in the background. What fails is left to upkeep."""
         try:
             while (record := await rows.read()) is not None and not await rows.swap(record, None):
                 pass
@@ -356,7 +364,8 @@ class Multipart:
         self._drop_parts(rows)
 
     async def abort(self, bucket: str, key: bytes, upload: str) -> None:
-        """Remove an upload with its parts. Raises NotFound (NoSuchUpload) if it is finished, Conflict while it is being
+        """Remove an upload; its parts are removed in the background. An abandoned completion is cancelled first
+        (COMPLETE-2). Raises NotFound (NoSuchUpload) if the upload is unknown or finished, Conflict while it is being
         completed, Unavailable."""
 
         async def remove(rows: UploadRows) -> None:
@@ -388,7 +397,8 @@ class Multipart:
         return None
 
     def _drop_parts(self, rows: UploadRows) -> None:
-        """Remove the parts after the client was answered. `upkeep` removes what is left."""
+        """Remove an upload's parts in the background, unless DROPPING_MOST such tasks run. `upkeep` removes what is
+        left."""
         if self._dropping >= DROPPING_MOST:
             return
         self._dropping += 1

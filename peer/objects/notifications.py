@@ -111,7 +111,7 @@ async def set_rules(
 
 
 def parse(told: object) -> list[Rule]:
-    """Read the rules in a JSON document. Raises Invalid."""
+    """Read the rules in a JSON document. Raises Invalid for wrong fields and types; `check` validates the values."""
     if not isinstance(told, dict) or told.keys() != {"rules"} or not isinstance(told["rules"], list):
         raise _wrong(
             'they are an object like {"rules": [{"target": "NAME", "events": ["s3:ObjectCreated:*"]}]}'
@@ -120,7 +120,7 @@ def parse(told: object) -> list[Rule]:
 
 
 def _rule(number: int, told: object) -> Rule:
-    """Read one rule of a document. Raises Invalid."""
+    """Read one rule of a document. `number`: its position, from 1, for errors. Raises Invalid."""
     if not isinstance(told, dict) or (
         unknown := told.keys() - {"id", "target", "events", "prefix", "suffix", "service"}
     ):

@@ -67,7 +67,8 @@ class PageBuilder(Generic[E]):
         return self._limit > 0 and key.startswith(self._prefix) and self.common(key) is None
 
     def resume(self, passed: bytes) -> bytes | None:
-        """Return the key to read on from, after all keys up to `passed` were read; None if the page ends here."""
+        """Return the key to read on from, after all keys up to `passed` were read; None if the page ends here. If it
+        ends because its time is up, `next` is set."""
         if self.next is not None:
             return None
         if self.behind > passed:
@@ -79,14 +80,15 @@ class PageBuilder(Generic[E]):
         return None if self.end and start >= self.end else start
 
     def late_at(self, position: Position) -> bool:
-        """Whether the page has to end now, because its time is up or it is full. Then the next page begins after
-        `position`."""
+        """Return whether the page has ended, which it has once `next` is set. If its time (LONGEST_S) is up, first set
+        `next` to `position`."""
         if self._now() >= self._until_s:
             self.next = position
         return self.next is not None
 
     def add(self, key: bytes, entry: E, which: str = "") -> bool:
-        """Add an entry, or the common prefix of its key. Return False if the page was full."""
+        """Add an entry, or the common prefix of its key; a key under the last common prefix is skipped. `which`: the
+        entry's version id or upload id, for `next`. If the page was full, add nothing, set `next` and return False."""
         if key < self.behind:
             return True
         if self.left <= 0:

@@ -168,7 +168,8 @@ class UploadRows:
         return self._parts.row_key(self.key, self.upload + number.to_bytes(2, "big"))
 
     async def put_part(self, number: int, record: PartRecord | None) -> None:
-        """Store the record of a part, in the place of an earlier one; None removes it."""
+        """Store the record of a part, in the place of an earlier one; None removes it. The chunks of the earlier one
+        are reported as garbage."""
         wanted = Assign(None if record is None else record.encode())
         stands = await self._registers.change(
             self.part_row(number), lambda _: wanted, gate=self.known.generation

@@ -32,8 +32,8 @@ class Rekeying:
         self._garbage = garbage
 
     async def inline(self, text: bytes, key: KeyId) -> tuple[bytes, bytes]:
-        """Encrypt the bytes of a small object. Return them, and their salt; as they are and b"" if the key is none.
-        Raises as `BucketKeys.cipher`."""
+        """Encrypt the bytes of a small object. Return (ciphertext, salt), or (`text`, b"") for key number 0. Raises as
+        `BucketKeys.cipher`."""
         cipher = await self.keys.cipher(key)
         return (text, b"") if cipher is None else cipher.sealed(text)
 
@@ -41,9 +41,9 @@ class Rekeying:
         self, head: Head, side: bytes | None, old: KeyId, new: KeyId, attempt: bytes, back: bytes,
         moved: Moved | None = None,
     ) -> tuple[Head, bytes | None]:  # fmt: skip
-        """Encrypt an object's bytes with the key `new` instead of `old`. Return the new head, and the inline bytes
-        beside it. New chunks get `attempt` and `back` as references, and the head names that attempt. `moved`: as in
-        `add`. Raises as `chunk`."""
+        """Encrypt an object's bytes with the key `new` instead of `old`. `side`: its inline bytes as they are stored.
+        Return the new head, which is not committed, and its inline bytes, None if it has chunks. New chunks get
+        `attempt` and `back` as references, and the head names that attempt. `moved`: as in `add`. Raises as `chunk`."""
         if head.kind == INLINE:
             cipher = await self.keys.cipher(old)
             text = side or b"" if cipher is None else cipher.opened(side or b"", head.salt)
@@ -86,7 +86,7 @@ class Rekeying:
         self, piece: Piece, opens: BucketCipher | None, seals: BucketCipher | None, attempt: bytes, back: bytes
     ) -> StoredChunk:  # fmt: skip
         """Store a chunk again, decrypted by `opens` and encrypted by `seals`; None: plain. Raises as `Chunks.get` and
-        `Chunks.put`, and Corrupt if it cannot be decrypted."""
+        `Chunks.put`, and Corrupt if it has the wrong length or cannot be decrypted."""
         buffer, length = await self._chunks.get(piece.name)
         try:
             if length != piece.length:

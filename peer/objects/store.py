@@ -131,11 +131,11 @@ class Objects:
     ) -> Head:  # fmt: skip
         """Store an object. It is durable on a majority when this returns. `size`: the body's length, None if it is unknown.
 
-        First the bytes are stored, then the head is accepted; until then nothing is visible. `operation`, 8 bytes: the id of
-        this put. If it was done already, through any peer, it is not done again. `seal` is called when the body has ended,
-        and may refuse the object. `how`: as in `HeadChange`. Raises Invalid (the body is shorter than `size`), Conflict,
-        NotFound, Unavailable, UnknownOutcome, Full.
-        """
+        First the bytes are stored, then the head is accepted; until then nothing is visible. `operation`, 8 bytes: the
+        id of this put. If it was done already, through any peer, it is not done again. `seal` is called when the body
+        has ended, and may refuse the object. `how`: as in `HeadChange`. Raises Invalid (a malformed key, or a body that
+        is too large or shorter than `size`), Denied (QuotaExceeded), Conflict, NotFound, Unavailable, UnknownOutcome,
+        Full."""
         check_key(key)
         known = await self.buckets.find(bucket)
         if size is not None and size > self.uploads.largest:
@@ -279,7 +279,9 @@ class Objects:
     async def _describe(
         self, bucket: str, key: bytes, version: str | None, changed: Callable[[Head], Head], kind: str = ""
     ) -> Head:
-        """Change the properties of an object, not its bytes. `kind`: S3's name for the event, "" if there is none."""
+        """Replace the head of a version by what `changed` returns for it, and return the new head; the bytes stay.
+        `version`: None for the current one. `kind`: S3's name for the event, "" if there is none. Raises as
+        `_present`."""
         check_key(key)
 
         async def describe(known: Bucket) -> Head:
@@ -294,9 +296,9 @@ class Objects:
     async def set_lifecycle(self, bucket: str, lifecycle: Lifecycle | None) -> None:
         """Replace the lifecycle rules of a bucket; None removes them. Raises NotFound, Invalid, Unavailable.
 
-        `upkeep` reads the rules in the settings. A copy is stored among the bucket's rights, which requests read anyway, so
-        that answers can say when an object expires.
-        """
+        `upkeep` reads the rules in the settings. A copy is stored among the bucket's rights, which requests read
+        anyway, so that answers can say when an object expires. There is no copy of rules longer than COPIED_MOST, nor
+        below format level 3."""
         await self.settings.set(bucket, LIFECYCLE, None if lifecycle is None else lifecycle.encode())
         if self._replica.epoch.format_level >= RIGHTS_LEVEL:
             told = "" if lifecycle is None else json.dumps(lifecycle.to_map())
@@ -335,8 +337,8 @@ class Objects:
         return Found(head, side, bucket, key, bucket_id)
 
     async def current(self, known: Bucket, key: bytes) -> Head | None:
-        """Return the version in the head of a key, which may be a delete marker. An interrupted removal is finished
-        first."""
+        """Return the version in the head of a key, which may be a delete marker; None if the head is empty. An
+        interrupted removal is finished first."""
         version = await self.history(known, key).current()
         return None if version is None else version.head
 
@@ -344,8 +346,9 @@ class Objects:
         self, bucket: str, *, prefix: bytes = b"", delimiter: bytes = b"", after_key: bytes = b"",
         after_version: str = "", limit: int = MAX_LIMIT,
     ) -> VersionsPage:  # fmt: skip
-        """Return at most `limit` versions and common prefixes, delete markers included, that follow a version of a key,
-        or all versions of it. Raises NotFound, Invalid, Unavailable."""
+        """Return at most `limit` versions and common prefixes, delete markers included. The page begins after the
+        version `after_version` of `after_key`, or after all versions of that key if `after_version` is "". Raises
+        NotFound, Invalid, Unavailable."""
 
         async def page(known: Bucket) -> VersionsPage:
             lister = VersionLister(
@@ -381,8 +384,8 @@ class Objects:
     ) -> AsyncIterator[tuple[memoryview, Callable[[], None]]]:
         """Yield the verified bytes [start, stop), in order, as (bytes, release). Call `release` when the bytes were sent.
 
-        Reads only the chunks that the range needs. With `ahead`, the next chunk is fetched while one is being sent.
-        """
+        Reads only the chunks that the range needs. With `ahead`, the next chunk is fetched while one is being sent. If
+        a chunk is missing or damaged, raises Unavailable (ObjectReplaced) or Corrupt (`_why_gone`)."""
         head = found.head
         if start >= stop:
             return
@@ -411,7 +414,8 @@ class Objects:
                 coming.cancel()
 
     async def _fetch(self, pieces: Pieces, cipher: BucketCipher | None) -> tuple[Piece, Buffer]:
-        """Return the next chunk, decrypted. Raises Corrupt if there is none, or if its content is not as it should be."""
+        """Return the next chunk, decrypted, in a buffer that the caller must give back to the pool. Raises Corrupt if
+        there is none, or if its content is not as it should be."""
         piece = await pieces.next()
         if piece is None:
             raise Corrupt("an object's head names fewer chunks than its size needs")
@@ -428,7 +432,9 @@ class Objects:
         return piece, buffer
 
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:
-        """Return the error for a chunk that no owner holds. The chunks of a replaced object are only kept for a while."""
+        """Look the object up again, and return the error for a chunk that could not be read. That is Unavailable
+        (ObjectReplaced) if the object was replaced or deleted, as its chunks are only kept for a while then; otherwise
+        `error`."""
         version = None if found.head.is_null else found.head.version
         try:
             now = await self.find(found.bucket, found.key, inline=False, version=version)
@@ -442,6 +448,7 @@ class Objects:
         )
 
     def _give_back(self, task: asyncio.Task[tuple[Piece, Buffer]]) -> None:
+        """Return the buffer of an unused read-ahead to the pool."""
         if not task.cancelled() and task.exception() is None:
             self.pool.give(task.result()[1])
 

@@ -139,7 +139,8 @@ class Upkeep(PassWorker):
         )
 
     async def step(self) -> bool:
-        """If a pass is due, examine the next rows and do the jobs that they need. Does nothing while the ring changes."""
+        """If a pass is due, examine the next rows and do the jobs that they need. Does nothing while the ring changes.
+        Return whether to go on at once."""
         epoch = self._replica.epoch
         if epoch.previous is not None or self.env.now() < self._next_s:
             return False  # while owners change, a new one may lack rows
@@ -172,13 +173,15 @@ class Upkeep(PassWorker):
         await self._keep()
 
     async def _keep(self) -> None:
+        """Store the position of the pass durably."""
         self._kept_s = self.env.now()
         await self.keep_position(self._rows, _WALK, self._at)
 
     # --- the buckets
 
     async def _next_visit(self) -> ExaminedBucket | None:
-        """Return the bucket to examine now; None at the end of the pass."""
+        """Return the bucket to examine now; None at the end of the pass. Lists further buckets as needed, and takes
+        their rows out of `_strays` (UPKEEP-3). A bucket that `_open` does not open is skipped."""
         while self._visit is None:
             if not self._buckets:
                 if self._listed_all:
@@ -197,7 +200,8 @@ class Upkeep(PassWorker):
         return self._visit
 
     async def _open(self, bucket: Bucket) -> None:
-        """Begin to examine a bucket. If its deletion or a change of its settings was interrupted, finish that instead."""
+        """Read a bucket's lifecycle rules and set `_visit`. If the bucket is being deleted or its settings are
+        changing, leave `_visit` unset; the peer that is responsible for its record tries to finish that instead."""
         if bucket.state == DELETING or is_changing(bucket):
             if self._own.is_mine(bucket_names(self._power).row_key(bucket.name.encode())):
                 await self._objects.buckets.find(bucket.name, fresh=True)
@@ -264,7 +268,8 @@ class Upkeep(PassWorker):
     def _judge_other(
         self, visit: ExaminedBucket, row: bytes, payload: bytes, now_us: int
     ) -> tuple[bytes, Job | None]:
-        """Like `_judge_head`, for a row in a table that can have several rows for one key."""
+        """Like `_judge_head`, for a row in a table that can have several rows for one key. One job covers all old
+        versions of a key, or all parts of an upload, so the returned row may skip those."""
         bucket, rules = visit
         key, rest = unescaped(row[PREFIX_BYTES:])
         end = len(row) - len(rest)
@@ -289,7 +294,8 @@ class Upkeep(PassWorker):
     # --- what is done
 
     def _is_untidy(self, bucket: Bucket, key: bytes, head: Head | Unsettled) -> bool:
-        """Whether a coordinator died before it had finished a change of this key's versions."""
+        """Whether this peer's rows show an unfinished change of the key's versions: an unsettled head, a delete marker
+        in the head, a replaced null version in history, or a copy in history that the head does not flag as KEPT."""
         if isinstance(head, Unsettled) or head.is_marker:
             return True
         if bucket.versioning == NEVER or (head.flags & KEPT and not head.is_null):
@@ -311,11 +317,14 @@ class Upkeep(PassWorker):
         self._did("tidied")
 
     async def _expire(self, bucket: Bucket, key: bytes, head: Head) -> None:
+        """Delete an expired current version, as a client would. Raises Conflict or NotFound if it is no longer `head`
+        (UPKEEP-1)."""
         await self._objects.delete(bucket.name, key, Conditions(judged=head))
         self._did("expired")
 
     async def _encrypt(self, bucket: Bucket, key: bytes, head: Head) -> None:
-        """Encrypt a version that the bucket held before it was encrypted."""
+        """Encrypt a version that the bucket held before it was encrypted. If that raises, the version stays counted in
+        `_plain`."""
         self._plain += 1
         self.detail["plain"] = max(self.detail["plain"], self._plain)
         if await self._objects.rewriting.encrypt(bucket, key, head.version):
@@ -327,12 +336,13 @@ class Upkeep(PassWorker):
         self._did("expired")
 
     async def _end_upload(self, bucket: Bucket, key: bytes, upload: bytes) -> None:
-        """Finish an upload whose coordinator died while it completed or aborted it."""
+        """Remove the rows that are left of a completed or aborted upload (`Multipart.tidy`)."""
         await self._objects.multipart.tidy(bucket, key, upload)
         self._did("tidied")
 
     async def _expire_old(self, visit: ExaminedBucket, key: bytes) -> None:
-        """Remove the old versions of a key that have expired (UPKEEP-2)."""
+        """Remove the old versions of a key that have expired and are not locked (UPKEEP-2). Also remove an expired
+        delete marker that was the key's only version."""
         bucket, rules = visit
         judge, after, more = VersionsOfKey(rules, key, self.env.wall_us()), "", True
         while more:
@@ -374,16 +384,19 @@ class Upkeep(PassWorker):
                 self._note(self._behind_closed_gates(place), STRAYS_MOST)
 
     def _note(self, rows: Iterator[tuple[bytes, int]], most: int) -> None:
+        """Add pairs (row key, `gate` for its deletion) to `_strays`, until that has `most` entries in all."""
         for row, passes in rows:
             if len(self._strays) >= most:
                 return
             self._strays[row] = passes
 
     def _settings(self) -> Iterator[tuple[bytes, int]]:
+        """Yield (row key, NO_GATE) for the settings of buckets for which this peer is responsible."""
         return ((row, NO_GATE) for row, _ in self._rows_of(settings_space(self._power)))
 
     def _keys(self) -> Iterator[tuple[bytes, int]]:
-        """Yield the keys of buckets, except recent ones: a bucket's key is made before the record of its name."""
+        """Like `_settings`, for the encryption keys of buckets, except those younger than KEY_AGE_S: a bucket's key is
+        made before the record of its name."""
         for row, payload in self._rows_of(keys_space(self._power)):
             try:
                 made = made_us(row, payload)
@@ -403,7 +416,8 @@ class Upkeep(PassWorker):
                 yield from self._own.live(prefix)
 
     def _behind_closed_gates(self, place: bytes) -> Iterator[tuple[bytes, int]]:
-        """Yield the rows behind closed gates in a partition, each with the generation that its gate accepts."""
+        """Yield the rows behind closed gates in a partition, each with the number that passes its gate
+        (`gates.BEHIND`). `place`: the prefix of the partition's gate rows."""
         for gate, payload in self._own.live(place):
             passes = gate_passed(payload)
             if passes < NO_GATE:  # it is closed

@@ -99,7 +99,7 @@ class Uploads:
         self.work = work
         self._ring = ring
         self._turns = asyncio.Semaphore(max(1, pool.bound // 2))
-        # by upload that waits for a turn, the first one first: since when it waits
+        # When each waiting upload began to wait for a turn, oldest first.
         self._waiting: dict[object, float] = {}
 
     @property
@@ -186,8 +186,8 @@ class Upload:
         self._etag = EtagOfDigests()
 
     async def run(self) -> Stored:
-        """Read the body to its end and store it. All chunks are durable when this returns. Raises as `Body.read` and
-        `Chunks.put`."""
+        """Read the body to its end and store it. All chunks are durable when this returns. Raises as `Body.read`,
+        `Uploads.turn`, `Chunks.put` and `Lists.add`."""
         try:
             return await self._run()
         finally:
@@ -232,8 +232,8 @@ class Upload:
         return bool(piece)
 
     async def _fill_one(self, pending: list[memoryview], more: bool) -> bool:
-        """Fill one buffer from `pending` and the body, and start its put. Return False if the body has ended. `more`:
-        as for `_fill`."""
+        """Wait for a turn and a buffer, fill it from `pending` and the body, and start its put. Return False if the
+        body has ended. `more`: as for `_fill`."""
         async with self._uploads.turn():
             buffer = await self._pool.take(BUFFER_WAIT_S)
             self._body.holds_buffer(True)
@@ -243,8 +243,9 @@ class Upload:
                 self._body.holds_buffer(False)
 
     async def _fill(self, buffer: Buffer, pending: list[memoryview], more: bool) -> bool:
-        """Fill a buffer and start its put. Return False if the body has ended. `more`: whether the body may have more
-        bytes than `pending`."""
+        """Fill a buffer from `pending`, then from the body, and start its put once fewer than IN_FLIGHT run. The buffer
+        is given back in every case. Return False if the body has ended. `more`: whether the body may have more bytes
+        than `pending`."""
         filled = 0
         handed_over = False
         try:
@@ -308,7 +309,8 @@ class Upload:
         self._tasks.append(task)
 
     async def _collect(self) -> None:
-        """Wait for the oldest put, so that the names are listed in the order of the body."""
+        """Wait for the oldest put, and add its chunk to the ETag and the lists. So the chunks are listed in the order
+        of the body."""
         (name, digest, salt), length = await self._tasks[0]
         self._tasks.pop(0)
         self._etag.add(digest)
@@ -320,7 +322,8 @@ class Upload:
 
 
 async def read_all(body: Body, size: int) -> bytes:
-    """Read a small body into memory, until it has `size` bytes or ends."""
+    """Read a small body into memory, until it has `size` bytes or ends. The length is not checked: the result may be
+    shorter or longer."""
     pieces = []
     got = 0
     while got < size:

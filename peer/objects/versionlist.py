@@ -67,7 +67,8 @@ class VersionLister:
         self._page: PageBuilder[Listed] = PageBuilder(replica.env, prefix, delimiter, limit)
 
     async def run(self, after_key: bytes, after_version: str) -> VersionsPage:
-        """Return the page that follows a key, or one of its versions. Raises Invalid, Unavailable, GateRefused."""
+        """Return the page that follows the version `after_version` of `after_key`, or all versions of that key if
+        `after_version` is "". Raises Invalid, Unavailable, GateRefused."""
         page = self._page
         start = page.begin(after_key)
         if after_version and page.lists(after_key):
@@ -160,8 +161,8 @@ class VersionLister:
 
 
 def _place_behind(after: str, apart: list[Head]) -> bytes | None:
-    """Return the place of the version after which a page begins. Return None if it was a null version that is gone: its
-    place is not known, so the key is listed from its beginning. Raises Invalid."""
+    """Return the place of the version id `after`. The null version is looked up in `apart`. Return None if it was a
+    null version that is gone: its place is not known, so the key is listed from its beginning. Raises Invalid."""
     if after == NULL:
         return next((version.place for version in apart if version.is_null), None)
     place = place_in(after)
@@ -171,7 +172,8 @@ def _place_behind(after: str, apart: list[Head]) -> bytes | None:
 
 
 def _newest_first(head: Head | None, rows: Iterable[Head]) -> list[Head]:
-    """Merge a key's head with its rows of history, which were read afterwards. The newest version comes first."""
+    """Merge a key's head with its rows of history, which were read afterwards. The newest version comes first. Rows
+    that are not older than the head are left out, and so is a null version if the head is one."""
     if head is None:
         return sorted(rows, key=_place, reverse=True)
     older = [row for row in rows if row.place < head.place and not (row.is_null and head.is_null)]

@@ -62,5 +62,6 @@ def _weight(bucket: bytes, size: int, count: int, more: dict[str, Any] | None) -
 
 
 def _integer(packed: bytes, at: int) -> int:
+    """Decode the unsigned msgpack integer at the offset `at`."""
     first = packed[at]
     return first if first < 0x80 else int(struct.unpack_from(_WIDTHS[first], packed, at + 1)[0])

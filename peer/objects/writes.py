@@ -64,7 +64,8 @@ class Writes:
 
     async def in_bucket(self, name: str, act: Callable[[Bucket], Awaitable[T]]) -> T:
         """Call `act` with the bucket as this peer knows it. If an owner's gate refuses that record as outdated, read
-        the bucket again and repeat the call. It is made GATE_TRIES times at most."""
+        the bucket again and repeat the call. Gates that turn out to lag behind the record are brought up to date.
+        Return the result of `act`. Raises GateRefused after GATE_TRIES calls, and as `Buckets.find`."""
         tries = 0
         while True:
             bucket = await self.buckets.find(name, fresh=tries > 0)
@@ -97,8 +98,10 @@ class Writes:
     async def commit(
         self, bucket: str, key: bytes, change: HeadChange, attempts: contextlib.ExitStack, referred: Bucket | None = None
     ) -> Done:  # fmt: skip
-        """Have a head accepted (`peer.objects.commit`). `referred`: the bucket for which its bytes were stored; None for a
-        deletion. The attempts that this issues stay open until `attempts` closes.
+        """Have a head accepted (`peer.objects.commit`). `referred`: the bucket for which its bytes were stored; None
+        for a deletion. The attempts that this issues stay open until `attempts` closes. If the bucket has got limits or
+        another encryption key since `referred`, room is reserved or the bytes are stored again first. Raises as
+        `Commit.run` and `Allowance.need`.
 
         BUCKET-5  A head is accepted only if its bytes are encrypted with the key that the bucket's record names, at the
         record's generation. So once a bucket's encryption is on, no plain object is added (BUCKET-3).
@@ -163,8 +166,8 @@ class Writes:
             return await commit.run(known, attempts)
 
     def _tidy(self, known: Bucket, key: bytes, head: Head) -> None:
-        """Tidy the versions of a key after the client was answered: move a delete marker into history, and remove a
-        null version that a new one has replaced. `upkeep` does what is left undone here."""
+        """Tidy the versions of a key in the background, unless TIDYING_MOST such tasks run: move a delete marker into
+        history, and remove a null version that a new one has replaced. `upkeep` does what is left undone here."""
         if not (head.is_marker or head.is_null) or self.tidying >= TIDYING_MOST:
             return
         self.tidying += 1
