@@ -50,7 +50,8 @@ class Audit:
         self, kind: str, who: str, about: str = "", *, user: bytes = b"", network: str = "", result: str = OK
     ) -> None:
         """Write a row. `kind`: subject and verb, as in `user.create`; `who` and `user`: the name and the id of the user
-        who did it; `about`: the name of what was changed; `result`: OK, or the code of the error. Raises nothing."""
+        who did it; `about`: the name of what was changed; `result`: OK, or the code of the error. Failures beyond a
+        network's limit are left out (AUDIT-2). If the row cannot be stored, it is logged and nothing is raised."""
         if result != OK:
             failures = self._count(network)
             if failures > FAILURES_MOST:

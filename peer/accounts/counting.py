@@ -30,7 +30,9 @@ class Counting(Worker):
 
     @property
     def sums(self) -> Sums | None:
-        """The sums under the present ring; None while its format level is too low for accounts."""
+        """The sums under the present ring; None while its format level is too low for accounts. The first access makes
+        the acceptor keep sums. The first one after a change of the ring tells the sums which partitions this peer
+        owns."""
         epoch = self._replica.epochs.current
         if epoch is None or epoch.format_level < LEVEL:
             return None
@@ -58,7 +60,7 @@ class Counting(Worker):
         return 0 if sums is None else len(sums.todo)
 
     async def step(self) -> bool:
-        """Count the rows of some partitions. Return whether there was anything to count."""
+        """Count the rows of some partitions. Return whether anything was counted."""
         sums = self.sums
         if sums is None:
             return False

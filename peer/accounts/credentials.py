@@ -90,8 +90,9 @@ class Credentials:
         return header is not None and hmac.compare_digest(_credentials_in(header), self._root)
 
     async def check(self, header: str | None) -> Principal:
-        """Return the sender of a request with this Authorization header. Raises Denied (401 without or with expired
-        credentials, 403 with wrong ones), Unavailable."""
+        """Return the sender of a request with this Authorization header. Raises Denied (401 without credentials, for an
+        ended session and for an invalid pass; 403 for a wrong or expired access key, and for malformed credentials),
+        Unavailable."""
         if not header:
             raise Denied(
                 "this needs credentials: sign in, send Authorization: Bearer ACCESS:SECRET, or use curl -u ACCESS:SECRET",
@@ -125,7 +126,8 @@ class Credentials:
         return self._holder(access_key, key, user, tenant)
 
     def _holder(self, access_key: str, key: AccessKey, user: User, tenant: Tenant) -> Holder | None:
-        """The holder of an access key; None if the key has expired, or its user or tenant is disabled."""
+        """Cache and return the holder of an access key; None if the key has expired, or its user or tenant is
+        disabled."""
         over = bool(key.until_us) and self._replica.env.wall_us() >= key.until_us
         if over or user.state != ACTIVE or tenant.state != ACTIVE:
             return None
@@ -151,7 +153,8 @@ class Credentials:
     # --- sessions
 
     async def of_token(self, token: str) -> Principal:
-        """Return the user who has this session token. Raises Denied (401 if the session has ended), Unavailable."""
+        """Return the user who has this session token, and note the session's use. Raises Denied (401 if the session has
+        ended, 403 for a malformed token), Unavailable."""
         row = row_of_token(token, TOKEN_BYTES)
         if row is None:
             raise _wrong()
@@ -162,8 +165,9 @@ class Credentials:
         return _principal(found[1], found[2], session=found[0])
 
     async def of_pass(self, text: str, path: str = "", *, renews: bool = False) -> Principal:
-        """Return the user of the session for which a pass was made. With `path`, `text` is the signature in the address
-        with that path. With `renews`, accept an expired pass as well, to exchange it for a new one. Raises as `of_token`."""
+        """Return the user of the session for which a pass was made, and note the session's use. With `path`, `text` is
+        the signature in the address with that path. With `renews`, accept an expired pass as well, to exchange it for a
+        new one. Raises Denied (401) if the pass is not valid for `path` or the session has ended; Unavailable."""
         given = self._passes.open(text, renews=renews)
         found = await self._signed_in(given.row) if given.path == path else None
         if found is None:
@@ -177,7 +181,7 @@ class Credentials:
 
     def of_views(self, text: str) -> Principal:
         """Return a sender that may see the cluster and do nothing else. It is used while `check` raises Unavailable
-        (PASS-3). Raises Denied."""
+        (PASS-3). The session is not looked up. Raises Denied unless `text` is a valid pass for VIEWS."""
         given = self._passes.open(text)
         if given.path != VIEWS:
             raise _wrong()
@@ -194,7 +198,8 @@ class Credentials:
         return found is not None and _principal(found[1], found[2], session=found[0]) == principal
 
     async def _signed_in(self, row: bytes) -> tuple[Session, User, Tenant] | None:
-        """Return the session of this row with its user and tenant; None if it has ended."""
+        """Return the session of this row with its user and tenant; None if it has ended, or if the user or tenant is
+        disabled or gone."""
         for _ in range(2):
             session = await self._sessions.fresh.get(row)
             user, tenant = (None, None) if session is None else await self._user(session.user)
@@ -209,7 +214,7 @@ class Credentials:
 
     async def without_session(self, user: bytes, grants: tuple[Grant, ...]) -> Principal | None:
         """Return a principal that acts for a user without a session, as share links do, within `grants`. Return None if
-        the user is disabled or gone. Raises Unavailable."""
+        the user or its tenant is disabled or gone. Raises Unavailable."""
         if user == ROOT_USER:
             return Principal(ROOT.caller, ROOT.name, False, grants)
         found, tenant = await self._user(user)
@@ -238,7 +243,8 @@ def _principal(
 
 
 def _credentials_in(header: str) -> bytes:
-    """The credentials in a header with the scheme Bearer or Basic, decoded; b"" for another scheme."""
+    """The credentials in a header with the scheme Bearer or Basic, decoded; b"" for another scheme, or for invalid
+    base64."""
     scheme, _, words = header.partition(" ")
     given = words.strip().encode("utf-8", "surrogateescape")
     if scheme.lower() == "bearer":

@@ -107,8 +107,9 @@ class Factors:
         return proof, user
 
     async def check(self, proof: Proof, user: User, code: str, origin: Origin) -> None:
-        """Accept a code for a sign-in that waits. The ticket is void afterwards. Raises Denied if the code is wrong;
-        Unavailable."""
+        """Accept a code for a sign-in that waits. It may be the code that was sent, one of an app, or a recovery code.
+        Each call counts as a try (FACTOR-1); a right code uses up the ticket. Raises Denied if the code is wrong, the
+        ticket has expired, or there were too many tries; Unavailable."""
         await self._throttles.take("codes", _throttled(user, origin), CODES_MOST)
         proof = await self._proofs.count(proof)
         code = _plain(code)
@@ -117,7 +118,8 @@ class Factors:
         await self._proofs.use(proof)
 
     async def _use(self, user: User, code: str) -> None:
-        """Accept a recovery code, or a code of an app. Raises Denied."""
+        """Use up a recovery code, or a code of an app, so that it does not work again. Raises Denied if it is wrong or
+        was used before."""
         if len(code) not in (6, RECOVERY_CHARACTERS):
             raise wrong_code(
                 f"a code has 6 digits, a recovery code {RECOVERY_CHARACTERS} letters and digits; type all of it"
@@ -143,7 +145,7 @@ class Factors:
         return None
 
     async def _new_code(self, user: User, origin: Origin) -> str:
-        """Return a random code that is to be sent. Raises Denied if too many were sent."""
+        """Count one sent code against SENT_MOST, and return six random digits. Raises Denied above that limit."""
         await self._throttles.take("sent", _throttled(user, origin), SENT_MOST)
         return f"{secrets.randbelow(1_000_000):06d}"
 
@@ -174,7 +176,7 @@ class Factors:
 
     async def confirm(self, user: User, kind: str, code: str) -> list[str]:
         """Switch a factor on, with a code that proves that it works. Return recovery codes if it is the user's first
-        factor. Raises Denied, Unavailable."""
+        factor, otherwise []. Raises Denied, Unavailable."""
         proof = await self._proofs.get(user.id, SETUP, kind.encode()) if kind in KINDS else None
         if proof is None:
             raise expired()
@@ -236,5 +238,5 @@ def _throttled(user: User, origin: Origin) -> bytes:
 
 
 def _plain(code: str) -> str:
-    """A code without the blanks and hyphens that people type."""
+    """A code without the blanks and hyphens that people type, in lower case and cut to 64 characters."""
     return "".join(code.split()).replace("-", "").lower()[:64]

@@ -34,7 +34,7 @@ async def make_first(env: Env, users: Users, name: str, password: str) -> None:
 
 async def _make(users: Users, name: str, password: str) -> None:
     """Look for an operator among all users. If there is none, create it, or activate one that another peer has begun to
-    create."""
+    create. If `name` belongs to a user who is no operator, only log an error."""
     start: bytes | None = b""
     while start is not None:
         page = await users.page(start)

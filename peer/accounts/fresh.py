@@ -42,7 +42,8 @@ class Fresh(Generic[R]):
         self._reading: dict[bytes, asyncio.Task[R | None]] = {}
 
     def known(self, key: bytes) -> R | None:
-        """Return the record if the cache has it; None if it has to be read (`get`)."""
+        """Return the record if the cache has it and it is younger than TRUSTED_S; None if it has to be read (`get`).
+        From the age RENEWED_S on, this also starts a read in the background (FRESH-2)."""
         known = self._known.get(key)
         if known is None:
             return None
@@ -69,12 +70,13 @@ class Fresh(Generic[R]):
         self._reading.pop(key, None)
 
     def _begin(self, key: bytes) -> asyncio.Task[R | None]:
+        """Start a read of a record. It supersedes one that is under way, whose result is then not cached."""
         task = self._reading[key] = self._env.spawn(self._renew(key), "account")
         return task
 
     async def _renew(self, key: bytes) -> R | None:
-        """Read a record, and cache it unless `forget` was called meanwhile. Return it; None if there is none. Raises
-        Unavailable, also if the answer took TRUSTED_S or longer."""
+        """Read a record, and cache it unless `forget` or `_begin` was called for it meanwhile. Return it; None if there
+        is none. Raises Unavailable, also if the answer took TRUSTED_S or longer."""
         mine = asyncio.current_task()
         sent_s = self._env.now()
         try:

@@ -81,7 +81,7 @@ class AccessKeys:
         return found
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[AccessKey]:
-        """The keys of all users, in the order of the users' ids."""
+        """One page of the keys of all users, in the order of the users' ids."""
         return await self._table.page(b"", start, limit)
 
     async def revoke(self, access_key: str) -> None:

@@ -64,7 +64,7 @@ class LinkTarget(NamedTuple):
 
 
 class PasswordNeeded(Denied):
-    """A link that has a password was opened without it."""
+    """A link that has a password was opened without it, or with a wrong one (code WrongPassword)."""
 
     code = "PasswordNeeded"
     status = 401
@@ -115,7 +115,7 @@ class Links:
         return link
 
     async def of(self, user: bytes) -> list[Link]:
-        """All links of a user, and those that have ended within KEPT_S."""
+        """All links of a user, including expired ones that the sweep has not removed yet (KEPT_S)."""
         return await self._table.all(user, 2 * MOST)
 
     async def revoke(self, user: bytes, named: str) -> None:
@@ -135,9 +135,9 @@ class Links:
     # --- for people who open it
 
     async def open(self, token: str, password: str | None, network: str, proof: str = "") -> Link:
-        """Return the link of a token. `proof`: what `proof_of` returned after the right password. Raises NotFound (410
-        once the link has expired), PasswordNeeded, Denied (429) after too many wrong passwords from this network,
-        Unavailable."""
+        """Return the link of a token. `proof`: what `proof_of` returned after the right password. Neither the limit of
+        downloads nor the link's user is checked here. Raises NotFound (410 once the link has expired), PasswordNeeded,
+        Denied (429) after too many wrong passwords from this network, Unavailable."""
         row = row_of_token(token, SECRET_BYTES)
         link = None if row is None else await self.fresh.get(row)
         if link is None:
@@ -157,7 +157,9 @@ class Links:
         return base64.urlsafe_b64encode(self._sealer.mark(link.password, link.user + link.id)).decode()
 
     async def _check(self, link: Link, password: str | None, network: str) -> None:
-        """Check the password of a link. Raises PasswordNeeded, and Denied after too many tries."""
+        """Check the password of a link. The try is counted for this network; a right password resets the count and is
+        cached, so that it is neither counted nor hashed again. Raises PasswordNeeded if it is missing or wrong, and
+        Denied after TRIES."""
         if not password:
             raise PasswordNeeded("this link needs a password; with curl: -u :PASSWORD")
         given = link.user + link.id + password.encode("utf-8", "surrogateescape")
@@ -173,8 +175,8 @@ class Links:
 
     async def count(self, link: Link, network: str, content: bytes, *, continued: bool) -> None:
         """Count a download, before its first byte (GUEST-2, GUEST-3). `content` names the version of the object;
-        `continued`: the request has a Range. Raises NotFound (410) if the limit is reached or the link was revoked,
-        Unavailable."""
+        `continued`: the request has a Range. A link without a limit is counted later, and never raises (GUEST-4).
+        Raises NotFound if the limit is reached (410) or the link was revoked (404); Unavailable."""
         if not link.most:
             if not continued:
                 self._count_later(link)
@@ -195,8 +197,9 @@ class Links:
         await self._table.change(link.user + link.id, judge)
 
     async def check(self, link: Link, network: str, content: bytes | None = None) -> None:
-        """Raise NotFound (410) if this network can neither begin a download nor continue one of `content`. Raises
-        Unavailable."""
+        """Raise NotFound (410) if this network can neither begin a download nor continue one of `content`. With None as
+        `content`, only a new download is considered. Nothing is counted. Also raises NotFound (404) if a link with a
+        limit was revoked, and Unavailable."""
         if not link.most:
             return
         now = await self._table.get(link.user + link.id)
@@ -212,7 +215,8 @@ class Links:
         return [one for one in link.recent if one.at_us > since_us]
 
     def _count_later(self, link: Link) -> None:
-        """Count a download of a link without a limit, to be stored with others (GUEST-4)."""
+        """Count a download of a link without a limit, to be stored with others (GUEST-4). It is dropped if COUNTED_MOST
+        other links wait."""
         row = link.user + link.id
         if not self._counted:
             self._env.spawn(self._write_counted(), "account")
@@ -220,7 +224,8 @@ class Links:
             self._counted[row] = self._counted.get(row, 0) + 1
 
     async def _write_counted(self) -> None:
-        """Wait COUNTED_S, then add the counted downloads to the records of their links."""
+        """Wait COUNTED_S, then add the counted downloads to the records of their links. Counts that cannot be written
+        are lost."""
         await self._env.sleep(COUNTED_S)
         counted, self._counted = self._counted, {}
         for row, count in counted.items():

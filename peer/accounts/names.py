@@ -92,8 +92,8 @@ async def claim(table: Table[Reference], key: bytes, owner: bytes, holds: Holds)
 
 
 async def release(table: Table[Reference], key: bytes, owner: bytes, holds: Holds) -> None:
-    """Free a name that this owner had. If the owner has it again, or another owner has it, change nothing. Raises
-    Unavailable."""
+    """Free a name that this owner had. If the owner has it again (`holds`), or another owner has it, change nothing.
+    Raises Unavailable."""
     seen = await table.get(key)
     if seen is not None and seen.id == owner and not await holds(owner):
         await table.change(key, lambda current: None if current == seen else current)

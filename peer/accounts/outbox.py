@@ -63,14 +63,17 @@ class Outbox:
             self._keep(f"a code for {user.name}", partial(self._hook.send, user, code))
 
     def begin(self, what: str, prepare: Callable[[], Awaitable[None]]) -> None:
-        """Run `prepare` in the background, which sends something. It may raise any AtollError, which is logged."""
+        """Run `prepare`, which makes and sends a message, in the background and without retries. An AtollError is
+        logged. `what` names the message in the log."""
         self._start(what, self._prepare(what, prepare))
 
     def _keep(self, what: str, send: Callable[[], Awaitable[None]]) -> None:
+        """Run `send` in the background, with retries. `what` names the message in the log."""
         self._start(what, self._send(what, send))
 
     def _start(self, what: str, work: Coroutine[Any, Any, None]) -> None:
-        """Start a task, unless WAITING_MOST are under way."""
+        """Run `work` in a task; it must count `_waiting` down when it ends. If WAITING_MOST are under way, drop it and
+        log an error."""
         if self._waiting >= WAITING_MOST:
             work.close()
             log.error("%s was not sent, because %d others are waiting", what, self._waiting)

@@ -57,15 +57,16 @@ class Passes:
         self._sealer = sealer
 
     def issue(self, principal: Principal, path: str = "") -> str:
-        """Return a pass for the session of `principal`; with `path` the signature for that path, or a pass for VIEWS."""
+        """Return a pass for the session of `principal`, valid for PASS_S. With VIEWS as `path` it only shows the
+        cluster (PASS-3). With another path it is the signature of that address, valid for SIGNED_S."""
         life_s = PASS_S if path in ("", VIEWS) else SIGNED_S
         made = Pass(principal.caller.user, principal.session, self._env.wall_us() + life_s * SECOND_US, path)
         sealed = self._sealer.seal(bytes(msgpack.packb(tuple(made))), ABOUT)
         return PREFIX + base64.urlsafe_b64encode(sealed).decode().rstrip("=")
 
     def open(self, text: str, *, renews: bool = False) -> Pass:
-        """Return the content of a pass. With `renews`, accept it until RENEWED_S after its end. Raises Denied (401) if it
-        is not valid."""
+        """Return the content of a pass. With `renews`, accept it until RENEWED_S after its end. Raises Denied (401) if
+        it is not of this cluster, or has expired. The caller checks its session and path."""
         encoded = text.removeprefix(PREFIX)
         try:
             sealed = base64.urlsafe_b64decode(encoded + "=" * (-len(encoded) % 4))

@@ -45,7 +45,7 @@ class Hasher(Protocol):
 
 
 class Argon2:
-    """The hashes that are stored."""
+    """The `Hasher` that peers use: Argon2id, in a bounded pool of threads."""
 
     def __init__(self) -> None:
         self._hasher = PasswordHasher(time_cost=PASSES, memory_cost=MEMORY_KIB, parallelism=LANES)

@@ -29,13 +29,14 @@ class Principal:
 
     def may(self, action: str, bucket: str, key: bytes | None = None) -> bool:
         """Whether READ or WRITE is allowed for a key; with None as `key`, for the bucket itself and everything in it. A
-        prefix as `key` asks for all keys that begin with it."""
+        prefix as `key` asks for all keys that begin with it. Only the grants are checked, not the bucket's tenant or
+        rights."""
         if self.grants is None:
             return True
         return any(_covers(grant, action, bucket, key) for grant in self.grants)
 
     def knows(self, bucket: str) -> bool:
-        """Whether anything in a bucket is allowed, so that the sender may learn its name."""
+        """Whether the sender is not limited by grants, or has one for this bucket, so that it may learn its name."""
         return self.grants is None or any(grant.bucket in ("", bucket) for grant in self.grants)
 
     def need(self, action: str, bucket: str, key: bytes | None = None) -> None:

@@ -45,8 +45,8 @@ class Proofs:
         self._sealer = sealer
 
     async def begin(self, user: User, kind: str, life_s: float, *, code: str = "", about: str = "") -> str:
-        """Store a row, and return the ticket that names it. `code`: what the user has to enter in addition. Raises
-        Unavailable."""
+        """Store a row that expires after `life_s`, and return the ticket that names it. `code`: what the user has to
+        enter in addition, "" for nothing; `about`: see `Proof.about`. Raises Unavailable."""
         secret = user.id + secrets.token_bytes(TICKET_BYTES - ID_BYTES)
         proof = Proof(
             user.id, kind, _id(secret), until_us=self._env.wall_us() + int(life_s * SECOND_US),
@@ -56,7 +56,7 @@ class Proofs:
         return base64.b32encode(secret).decode().lower()
 
     def with_code(self, proof: Proof, code: str) -> Proof:
-        """The row, changed so that it accepts only this code."""
+        """Return a copy of the row that accepts only this code. Nothing is stored."""
         return proof._replace(marks=(self.mark(proof, code),))
 
     def mark(self, proof: Proof, code: str) -> bytes:
@@ -64,7 +64,7 @@ class Proofs:
         return self._sealer.mark(code, proof.key)
 
     def matches(self, proof: Proof, code: str) -> bool:
-        """Whether a row accepts a code."""
+        """Whether this is one of a row's codes. Expiry and tries are not checked (`count`)."""
         shown = self.mark(proof, code)
         return any(hmac.compare_digest(shown, mark) for mark in proof.marks)
 
@@ -73,6 +73,7 @@ class Proofs:
         await self._table.change(proof.key, lambda _: proof)
 
     async def get(self, user: bytes, kind: str, id: bytes = b"") -> Proof | None:
+        """Return a row, even if it has expired; None if there is none."""
         return await self._table.get(Proof(user, kind, id).key)
 
     async def find(self, kind: str, ticket: str) -> Proof:
@@ -102,7 +103,8 @@ class Proofs:
         )
 
     async def count(self, proof: Proof) -> Proof:
-        """Count a try before its code is checked. Raises Denied after TRIES, or if the row has expired."""
+        """Count a try before its code is checked, and return the updated row. Raises Denied after TRIES, or if the row
+        is gone or has expired."""
 
         def judge(now: Proof | None) -> Proof | Denied:
             if now is None or self._env.wall_us() >= now.until_us:

@@ -88,7 +88,8 @@ class Ledger:
         self._settling: deque[tuple[float, Amount]] = deque()
 
     def take(self, wanted: Amount, limits: Limits, now_s: float) -> bool:
-        """Take space for a request from the block. Return False, and take nothing, if the block is too small."""
+        """Take space for a request from the block. Return False, and take nothing, if the block is too small. `limits`
+        only says which of bytes and objects are limited, and so have to fit."""
         if not _within(wanted, self.free, limits):
             return False
         self.free, self.held, self.used_s = _less(self.free, wanted), self.held.plus(wanted), now_s
@@ -106,7 +107,8 @@ class Ledger:
         self._settling.append((now_s + SETTLE_S, amount))
 
     def reserved(self, now_s: float) -> Amount:
-        """All that is reserved now: asked for, free, taken by requests, or just stored."""
+        """All that is reserved now: asked for, free, taken by requests, or just stored. First releases what has settled
+        (QUOTA-2), and the rest of a block that was not used for IDLE_S."""
         while self._settling and self._settling[0][0] <= now_s:
             self._settling.popleft()
         if now_s > self.used_s + IDLE_S:
@@ -136,8 +138,8 @@ class Quotas:
         usage.reserved = self._reserved
 
     async def of(self, bucket: Bucket, user: bytes) -> Allowance | None:
-        """Return what limits a write to this bucket by this user; None if there are no limits. See
-        `peer.objects.allowance`."""
+        """Return what limits a write to this bucket by this user; None if there are no limits, or if this peer itself
+        writes. See `peer.objects.allowance`."""
         if CALLER.get() is None or self._replica.epoch.format_level < LEVEL:
             return None
         found = []
@@ -165,11 +167,13 @@ class Quotas:
         return Allowance(self, found) if found else None
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:
+        """Read a bucket's present limits, bypassing the cache."""
         with unrestricted():
             return limits_of(await self._buckets.find(bucket.name, fresh=True))
 
     async def _limits_in(self, fresh: Fresh[R], id: bytes) -> Limits:
-        """Return the limits in a record; while its owners do not answer, the last known ones."""
+        """Return the limits of the tenant or user `id`. If its record is missing or cannot be read, return the last
+        known ones, or UNLIMITED if none are known. After a failed read, no call waits for any record for AWAY_S."""
         record = fresh.known(id)
         if record is None and self.now_s >= self._away_until_s:
             try:
@@ -213,7 +217,9 @@ class Quotas:
         return found
 
     async def reserve(self, one: LimitedAccount, wanted: Amount, taken: Amount = NOTHING) -> None:
-        """Reserve space for a request that has already taken `taken`. Raises Denied (QuotaExceeded), Unavailable."""
+        """Reserve `wanted` in one account: from this peer's block if it fits, otherwise by asking all peers. The caller
+        ends the reservation with `Ledger.store` or `Ledger.give_back`. `taken`: what the same request has reserved
+        before. Raises Denied (QuotaExceeded), after reading the limits again; Unavailable."""
         ledger = self.ledger(one.account)
         if ledger.take(wanted, one.limits, self._env.now()):
             return
@@ -314,6 +320,8 @@ class Allowance:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """End the reservations. After an AtollError other than UnknownOutcome they are free at once. In every other
+        case they count as stored (QUOTA-2)."""
         nothing_stored = isinstance(error, AtollError) and not isinstance(error, UnknownOutcome)
         for one in self._limited:
             ledger = self._quotas.ledger(one.account)
@@ -342,6 +350,7 @@ def exceeded(one: LimitedAccount, held: Amount, wanted: Amount) -> Denied:
 
 
 async def _read(get: Callable[[bytes], Awaitable[Tenant | User | None]], id: bytes) -> Limits:
+    """Read the limits of a tenant or user with `get`; UNLIMITED if it is gone."""
     record = await get(id)
     return UNLIMITED if record is None else record.limits
 
@@ -356,6 +365,7 @@ def _fixed_labels(*labels: bytes) -> Labels:
 
 
 def _less(one: Amount, other: Amount) -> Amount:
+    """Return `one` minus `other`, which may be negative."""
     return Amount(one.bytes - other.bytes, one.objects - other.objects)
 
 
@@ -371,7 +381,8 @@ def _part(left: Amount, peers: int) -> Amount:
 
 
 def _within(wanted: Amount, room: Amount, limits: Limits) -> bool:
-    """Whether `wanted` fits into `room`, as far as there are limits."""
+    """Whether `wanted` fits into `room`. Bytes and objects are each compared only if they are limited and some are
+    wanted."""
     return not any(
         most and want and want > have for want, have, most in zip(wanted, room, limits, strict=True)
     )

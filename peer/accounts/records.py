@@ -247,7 +247,8 @@ _PARTS: Final[dict[type, dict[str, Any]]] = {
 
 
 def _frozen(field: Any, part: Any) -> Any:
-    """Make a decoded field immutable: lists become tuples or records."""
+    """Turn a decoded list into what `part` makes of it, or into a tuple if `part` is None. Other values, maps included,
+    stay as they are."""
     if not isinstance(field, list):
         return field
     return part(field) if part is not None else tuple(field)

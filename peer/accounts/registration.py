@@ -66,7 +66,8 @@ class Registration:
         return user
 
     async def _open(self, new: NewUser, origin: Origin) -> User:
-        """Make an account that can be used at once. Its address is added when it is confirmed."""
+        """Make an account that can be used at once. If this peer can send mails, a code is mailed to its address, which
+        is added once it is confirmed."""
         user = await self._users.create(new._replace(email=""))
         if new.email and self._outbox.mails:
             self._outbox.begin("a mail for a registration", partial(self._mail_from, origin, user, new.email))
@@ -86,11 +87,14 @@ class Registration:
         self._outbox.begin("a mail for an address", partial(self._mail_from, origin, user, email))
 
     async def _mail_from(self, origin: Origin, user: User, email: str) -> None:
+        """As `_mail`, counted against the limit of the sender's network. Raises Denied after REGISTERED_MOST."""
         await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
         await self._mail(user, email)
 
     async def _begin(self, new: NewUser, origin: Origin) -> User:
-        """Make a NEW account, and mail a code to its address."""
+        """Make a NEW account, and mail a code to its address. If a NEW account has this name and password already, mail
+        another code and return that account. Raises Conflict if the name is taken otherwise, and Denied after
+        REGISTERED_MOST."""
         await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
         try:
             user = await self._users.create(new._replace(email=""), activate=False)
@@ -107,7 +111,8 @@ class Registration:
         return user
 
     async def _mail(self, user: User, email: str) -> None:
-        """Mail a code that confirms the address. If the address has an account, mail a note about that instead."""
+        """Mail a code that confirms the address. If the address has an account, mail a note about that instead. Raises
+        Denied after MAILS_MOST."""
         await self._throttles.take("registered", email.casefold().encode(), MAILS_MOST)
         owner = await self._users.of_login(email)
         if owner is not None and owner.state != NEW:
@@ -116,9 +121,10 @@ class Registration:
         return self._outbox.mail(email, self._mails.confirm(user.name, ticket, NEW_FOR_S // 3600))
 
     async def confirm(self, code: str, origin: Origin) -> User:
-        """Give a user the address that a mailed code confirms, and activate a NEW user. For an ACTIVE user, the code is
-        void once the password has changed, because a thief of the old password may have asked for it. Raises Denied;
-        Conflict if another account has got the address meanwhile; Unavailable."""
+        """Give a user the address that a mailed code confirms, and activate a NEW user. Return the user; a DISABLED one
+        is not changed. For an ACTIVE user, the code is void once the password has changed, because a thief of the old
+        password may have asked for it. Raises Denied; Conflict if another account has got the address meanwhile;
+        Unavailable."""
         proof = await self._proofs.find(CONFIRMATION, code)
         user = await self._proofs.owner(proof)
         if user.state == ACTIVE and user.generation != proof.generation:

@@ -16,8 +16,8 @@ LOOK: Final = 100
 
 async def delete_tenant(accounts: Accounts, buckets: Buckets, tenant: Tenant) -> None:
     """Delete a tenant that has no users and buckets. Raises Conflict (TenantNotEmpty) if it has any, and Denied for the
-    operators' tenant. `tenant` is the record for which the deletion was decided: if its creation has ended since, raises
-    Conflict."""
+    operators' tenant. `tenant` is the record for which the deletion was decided: raises Conflict (TenantChanged) if its
+    `more` has changed since, as it does when the tenant's creation completes."""
     if tenant.id == OPERATORS:
         raise Denied("the operators' tenant cannot be deleted: it has the buckets of the root key")
     await _check_empty(accounts, buckets, tenant)  # also first, as the mark locks out its users

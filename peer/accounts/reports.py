@@ -49,8 +49,9 @@ class Reports:
         self._buckets = buckets
 
     async def for_sender(self, principal: Principal, after: str, limit: int) -> Report:
-        """Return the sender's tenant and user, and the buckets of the tenant. An access key with grants gets only the
-        buckets that it may know. Raises Unavailable."""
+        """Report the usage of up to `limit` buckets of the sender's tenant that follow the name `after`; on the first
+        page also that of the tenant and the user. An access key with grants gets only the buckets that it may know.
+        Raises Unavailable."""
         caller = principal.caller
         page = await self._page(after, limit)
         if principal.grants is not None:
@@ -73,7 +74,9 @@ class Reports:
         )
 
     async def for_operators(self, after: str, limit: int) -> Report:
-        """Return the TENANTS_MOST tenants that hold most, and all buckets. For operators. Raises Unavailable."""
+        """Report the usage of up to `limit` buckets of all tenants that follow the name `after`; on the first page also
+        that of the TENANTS_MOST tenants with the most bytes. The caller checks that the sender is an operator. Raises
+        Unavailable."""
         with unrestricted():
             page = await self._page(after, limit)
             if after:
@@ -90,7 +93,7 @@ class Reports:
         return page._replace(tenants=lines, complete=complete)
 
     async def tenant(self, id: bytes) -> Tenant:
-        """Return a tenant. If it is gone, its id stands for its name."""
+        """Return a tenant. If it is gone, return a placeholder whose name is the id in hex."""
         return await self._tenants.fresh.get(id) or Tenant(id, id.hex(), 0, limits=UNLIMITED)
 
     async def _page(self, after: str, limit: int) -> Report:
@@ -104,7 +107,8 @@ class Reports:
         return Report((), (), lines, rest, complete)
 
     async def _walk(self) -> AsyncIterator[tuple[list[tuple[Bucket, Amount]], bool]]:
-        """All buckets that the sender may see, some at a time, with what they hold."""
+        """Yield all buckets that the sender may see, page by page: pairs (bucket, usage), and whether the count is
+        complete."""
         after: str | None = ""
         while after is not None:
             found, after = await self._buckets.list(after, LIST_MOST)
@@ -112,4 +116,5 @@ class Reports:
             yield list(zip(found, held, strict=True)), complete
 
     async def _held(self, buckets: Sequence[Bucket]) -> tuple[list[Amount], bool]:
+        """Return the usage of each bucket, and whether the count is complete."""
         return await self._usage.of([bucket_label(bucket.id) for bucket in buckets])

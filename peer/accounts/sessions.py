@@ -50,7 +50,8 @@ class Sessions:
         self._noting: set[bytes] = set()
 
     async def begin(self, user: User, client: str = "") -> NewSession:
-        """Begin a session. `user` is the record that the password was checked against. Raises Unavailable."""
+        """Begin a session. `user` is the record that the password was checked against. `client`: see `Session.client`.
+        May end the user's least recently used sessions (MOST). Raises Unavailable."""
         secret = user.id + secrets.token_bytes(TOKEN_BYTES)
         token = base64.urlsafe_b64encode(secret).decode().rstrip("=")
         now_us = self._env.wall_us()

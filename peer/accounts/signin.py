@@ -72,8 +72,9 @@ class SignIn:
         return await self._noted("session.begin", user, origin, self._login(login, user, password, origin))
 
     async def _login(self, login: str, user: User | None, password: str, origin: Origin) -> NewSession:
-        """Check the password, and begin a session. Raises SecondFactorRequired if the user has second factors, or if
-        there is pressure and the network is new (THROTTLE-3)."""
+        """Check the password, and begin a session. `user` is None if `login` names no account. Raises as `_prove`.
+        Raises SecondFactorRequired if the user has second factors, or if there is pressure, the network is new, and a
+        code can be mailed (THROTTLE-3)."""
         # The generation is a part of the key, so that a new password resets the tries.
         account = folded(login.strip()) if user is None else user.id + user.generation.to_bytes(8, "big")
         user = await self._prove(account, user, password, origin)
@@ -112,8 +113,8 @@ class SignIn:
         return await self._noted("session.begin", user, origin, self._by_link(proof, user, origin))
 
     async def _by_link(self, proof: Proof, user: User, origin: Origin) -> NewSession:
-        """Sign in with the proof of a mailed link, which then is used up. Raises Denied, also to ask for a second
-        factor; Unavailable."""
+        """Sign in with the proof of a link from `make_link`, and use the proof up. Raises Denied, also to ask for a
+        second factor; Unavailable."""
         await self._check_usable(user)
         await self._proofs.use(proof)
         if user.factors:
@@ -131,7 +132,7 @@ class SignIn:
 
     async def logout(self, principal: Principal, origin: Origin, *, everywhere: bool = False) -> None:
         """End the session of the request, or with `everywhere` all sessions of its user. It is no error if the session
-        has ended already: the client may repeat a request whose answer was lost."""
+        has ended already: the client may repeat a request whose answer was lost. Raises as `Principal.need_user`."""
         principal.need_user()
         user = await self._users.get(principal.caller.user)
         if everywhere:
@@ -159,15 +160,15 @@ class SignIn:
 
     async def prove_again(self, principal: Principal, password: str, origin: Origin) -> User:
         """Return the user who sends a request, if the password is right. It protects what a stolen session must not be
-        able to do. Raises Denied, Unavailable."""
+        able to do. The try is counted as in `_prove`. Raises Denied, Invalid, Unavailable."""
         principal.need_user()
         _short("", password)
         user = await self._users.get(principal.caller.user)
         return await self._prove(user.id, user, password, origin, "the password is wrong")
 
     async def ask_reset(self, login: str, origin: Origin) -> None:
-        """Mail a code for a new password, if the account exists and has an address. The answer does not reveal whether it
-        does. Raises Denied (TooManyTries), Invalid, Unavailable."""
+        """Mail a code for a new password, if the account exists, is active and has an address. The answer does not
+        reveal whether it does. Raises Denied (TooManyTries), Invalid, Unavailable."""
         await self._throttles.take("reset", origin.network.encode(), ASKED_MOST)
         user = await self._users.of_login(_short(login, ""))
         who, id = (UNKNOWN, b"") if user is None else (user.name, user.id)
@@ -176,7 +177,7 @@ class SignIn:
             self._outbox.begin("a mail for a new password", partial(self._mail_reset, user))
 
     async def _mail_reset(self, user: User) -> None:
-        """Mail a user the link to set another password. Raises an error after RESETS_MOST mails within an hour."""
+        """Mail a user the link to set another password. Raises Denied after RESETS_MOST mails within an hour."""
         await self._throttles.take("resets", user.id, RESETS_MOST)
         ticket = await self._proofs.begin(user, RESET, RESET_S)
         self._outbox.mail(user.email, self._mails.reset(user.name, ticket, RESET_S // 60))
@@ -199,7 +200,8 @@ class SignIn:
         refusal: str = "name or password is wrong",
     ) -> User:  # fmt: skip
         """Return the user if the password is right and the account can be used. `account` is the key under which tries
-        are counted. Raises Denied, Unavailable."""
+        are counted: a wrong password counts, a right one resets this network's tries (THROTTLE-2). Raises Denied, with
+        the message `refusal` if the password is wrong or `user` is None; Unavailable."""
         await self._throttles.enter(account, origin.network)
         matches = await self._users.hasher.matches("" if user is None else user.password, password)
         if user is None or not matches:
@@ -210,8 +212,8 @@ class SignIn:
         return user
 
     async def _check_usable(self, user: User) -> None:
-        """Raise Denied unless the account can be used. Call it only after the password was checked, because the error
-        reveals the account's state."""
+        """Raise Denied unless the user and its tenant are ACTIVE. Call it only after the sender was authenticated,
+        because the error reveals the account's state."""
         if user.state == NEW:
             raise Denied(
                 "this account is not confirmed yet; enter the code from the mail, or register again to get another one",

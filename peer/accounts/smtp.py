@@ -19,12 +19,12 @@ PORTS: Final = {"smtp": 587, "smtps": 465}
 
 
 class Smtp:
-    """One mail server: `smtp://[USER@]HOST[:PORT]` with STARTTLS, `smtps://...` with TLS from the beginning. STARTTLS is
-    required unless the server is on this machine, so codes and the password never cross a network in clear."""
+    """One mail server: `smtp://[USER@]HOST[:PORT]` with STARTTLS, `smtps://...` with TLS from the beginning. STARTTLS
+    is required unless HOST is a loopback address, so codes and the password never cross a network in clear."""
 
     def __init__(self, url: str, password: str, sender: str, *, tls: ssl.SSLContext | None = None) -> None:
-        """`tls`: a context that accepts a certificate which this machine does not trust; with it, STARTTLS is always
-        required. Raises Invalid."""
+        """`sender`: the From address, "" for atoll@HOST. `tls`: a context that accepts a certificate which this machine
+        does not trust; with it, STARTTLS is always required. Raises Invalid."""
         parts = urlsplit(url)
         try:
             port = parts.port

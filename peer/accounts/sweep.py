@@ -62,7 +62,8 @@ class Rule(Generic[R]):
 
 
 def ended(kept_s: float = 0.0) -> Callable[[int, Any], bool]:
-    """Return a function for `Rule.over`: whether a record's `until_us` is at least `kept_s` ago; 0 means never."""
+    """Return a function for `Rule.over`: whether a record's `until_us` is at least `kept_s` ago; a record whose
+    `until_us` is 0 never ends."""
     return lambda now_us, record: bool(0 < record.until_us <= now_us - kept_s * SECOND_US)
 
 
@@ -137,7 +138,8 @@ class Sweep(PassWorker):
         self._turn = (self._turn + 1) % PASSES
 
     def _examine(self, rule: Rule[Any]) -> list[Job]:
-        """Look at the next records of a table. Return the removals that may be needed."""
+        """Look at the next records of a table, and advance the position of the pass, after the last shard to the next
+        rule. Return the removals that may be needed."""
         jobs: list[Job] = []
         space = rule.table.space
         for _ in range(SHARDS_A_STEP):
@@ -183,7 +185,8 @@ class Sweep(PassWorker):
             await self._remove(rule, key, lambda now: rule.owner(key, now) == owner)
 
     async def _remove(self, rule: Rule[Any], key: bytes, over: Callable[[Any], bool]) -> None:
-        """Remove a record if its value in the register has expired, as `over` finds out (SWEEP-1)."""
+        """Remove a record if `over` is true of its present value in the register (SWEEP-1); by `rule.remove` if the
+        rule has one."""
         if rule.remove is not None:
             now = await rule.table.get(key)
             if now is not None and over(now):

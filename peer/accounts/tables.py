@@ -57,7 +57,8 @@ error is raised. The function must be pure, because it may run several times."""
 
 
 async def read_records(read: Callable[[bytes], Awaitable[R | None]], ids: Sequence[bytes]) -> list[R | None]:
-    """Read the records with these ids, READS_AT_ONCE at a time. Raises as `read`."""
+    """Read the records with these ids, READS_AT_ONCE at a time. Return them in the same order, with None for a missing
+    one. Raises as `read`."""
     found: list[R | None] = []
     for at in range(0, len(ids), READS_AT_ONCE):
         found += await asyncio.gather(*map(read, ids[at : at + READS_AT_ONCE]))
@@ -106,14 +107,15 @@ class Table(Generic[R]):
         await self.change(key, lambda _: None)
 
     async def page(self, prefix: bytes = b"", start: bytes = b"", limit: int = 1000) -> Page[R]:
-        """Up to `limit` records whose keys begin with `prefix`, from the key `start` on. Raises Unavailable."""
+        """Up to `limit` records whose keys begin with `prefix`, from the key `start` on. A page may be short or empty
+        although more follow. Raises Unavailable."""
         entries, following = await self.entries(prefix, start, limit)
         return Page([record for _, record in entries], following)
 
     async def entries(
         self, prefix: bytes, start: bytes, limit: int
     ) -> tuple[list[tuple[bytes, R]], bytes | None]:
-        """As `page`, each record with its key."""
+        """As `page`, but return pairs (key, record), and the start of the next page, None at the end."""
         space = self.space
         whole = self._first is not None and len(prefix) >= self._first
         page = await self._replica.scans.page(

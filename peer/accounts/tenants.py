@@ -133,7 +133,8 @@ class Tenants:
         return await self.create(f"tenant-{secrets.token_hex(8)}", user=user)
 
     async def change(self, tenant: bytes, change: Callable[[Tenant], Tenant | AtollError]) -> Tenant:
-        """Change a tenant's record, except for its name. Raises NotFound, and the error that `change` returns."""
+        """Change a tenant's record, and return the new one. `change` must not alter the name. Raises NotFound, and the
+        error that `change` returns."""
 
         def judge(now: Tenant | None) -> Tenant | AtollError:
             if now is None and tenant != OPERATORS:
@@ -146,7 +147,7 @@ class Tenants:
         return stands
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[Tenant]:
-        """All tenants that have a record, in the order of their ids."""
+        """One page of the tenants that have a record, in the order of their ids."""
         return await self._tables.tenants.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[Tenant]:
@@ -158,16 +159,18 @@ class Tenants:
         return Page([one for one, hit in known if one and folded(one.name) == hit.name], hits.next)
 
     async def delete(self, tenant: Tenant) -> None:
-        """Delete a tenant. Callers check first that it has no users and buckets."""
+        """Delete a tenant, and free its name. Callers check first that it has no users and buckets."""
         await self._tables.tenants.delete(tenant.id)
         name = folded(tenant.name)
         await release(self._tables.names, KIND + name, tenant.id, partial(self._holds, name))
         self.fresh.forget(tenant.id)
 
     async def _claim(self, tenant: Tenant) -> bool:
+        """Claim a tenant's name. Return False if another tenant has it."""
         name = folded(tenant.name)
         return await claim(self._tables.names, KIND + name, tenant.id, partial(self._holds, name))
 
     async def _holds(self, name: bytes, tenant: bytes) -> bool:
+        """Whether this tenant exists and has the `folded` name `name`."""
         found = await self._tables.tenants.get(tenant)
         return found is not None and folded(found.name) == name

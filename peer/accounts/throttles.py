@@ -46,7 +46,8 @@ class Throttles:
         self._tries = tries
 
     async def take(self, kind: str, subject: bytes, most: int) -> None:
-        """Count a try. Raises Denied (TooManyTries, 429) if there were `most` within the hour already; Unavailable."""
+        """Count a try. Each pair of `kind` and `subject` has its own count, for an hour from its first try. Raises
+        Denied (TooManyTries, 429) if there were `most` within the hour already; Unavailable."""
         now_us = self._env.wall_us()
 
         def judge(known: Tries | None) -> Tries | Denied:
@@ -92,7 +93,8 @@ class Throttles:
 
 
 def _current(known: Tries | None, now_us: int) -> tuple[int, int]:
-    """The count of the current hour, and when that hour ends, in µs since 1970."""
+    """The count of the current hour, and when that hour ends, in µs since 1970. If there is no count or it has expired,
+    a new hour begins at `now_us`."""
     if known is None or now_us >= known.until_us:
         return 0, now_us + WINDOW_S * SECOND_US
     return known.number, known.until_us
@@ -103,12 +105,12 @@ def _key(kind: str, subject: bytes) -> bytes:
 
 
 def knows(user: User, network: str) -> bool:
-    """Whether a user has signed in from a network before."""
+    """Whether a network is among the last NETWORKS_MOST from which a user has signed in."""
     return _mark(user, network) in (user.more or {}).get(NETWORKS, ())
 
 
 def signed_in_us(user: User) -> int:
-    """When a user signed in last, to SIGNED_IN_S, in µs since 1970; 0: never, or before this was noted."""
+    """When a user signed in last, accurate to SIGNED_IN_S, in µs since 1970; 0: never, or before this was noted."""
     return int((user.more or {}).get(SIGNED_IN, 0))
 
 

@@ -1,4 +1,4 @@
-"""Tokens of sessions and share links: a user's id and random bytes, as text. Only a hash of a token is stored."""
+"""Tokens of sessions and share links: a user's id and random bytes, as text. Rows are keyed by a hash of it."""
 
 from __future__ import annotations
 

@@ -97,7 +97,8 @@ class Usage:
     # --- this peer answers
 
     def _on_usage(self, message: messages.Usage, reply: Reply) -> None:
-        """Answer `messages.Usage`."""
+        """Answer with this peer's sums for the partitions that it counts (USAGE-1), its reservations, and which members
+        may lack rows. With `message.tight`, unused reservations are released first."""
         sums, me = self._counting.sums, self._replica.me
         silent, behind = frozenset(message.silent), frozenset(message.behind)
 
@@ -135,7 +136,8 @@ class Usage:
         return found, complete
 
     async def total(self, labels: Sequence[bytes], account: bytes, *, tight: bool) -> Totals:
-        """Return what these labels hold together, and what is reserved for an account. Raises as `ask`."""
+        """Return what these labels hold together, and what is reserved for an account. `held` and `reserved` of the
+        result have one item each. `tight`: as for `ask`. Raises as `ask`."""
         told = await self.ask(
             labels[:LABELS_MOST], (account,), tight=tight
         )  # reservations first: what is stored meanwhile must not be missed
@@ -185,7 +187,7 @@ class Usage:
         raise Unavailable("the usage is being counted, or the ring is changing; try again", code="SlowDown")
 
     def _passed_over(self) -> list[str]:
-        """Members that did not answer within the last PASSED_OVER_S."""
+        """Members that are not asked now, because they were silent or refused within the last PASSED_OVER_S."""
         now = self._replica.env.now()
         self._silent_until_s = {
             one: until_s for one, until_s in self._silent_until_s.items() if until_s > now

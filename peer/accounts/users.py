@@ -109,7 +109,7 @@ class Users:
         return user
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[User]:
-        """All users in the order of their ids."""
+        """One page of all users, in the order of their ids."""
         return await self._tables.users.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[User]:
@@ -123,8 +123,8 @@ class Users:
         return Page([user for user, hit in known if user and self._is_hit(user, hit, text)], hits.next)
 
     def _is_hit(self, user: User, hit: Hit, text: str) -> bool:
-        """Whether a user still has the name or address that was found. A match of the address does not count if the name
-        matches as well, so that a user is listed once."""
+        """Whether a user still has the name or address that was found. A match of the address does not count if the
+        name matches as well, so that a user is listed once. False for a user that `is_stale`."""
         if self.is_stale(user):
             return False
         name = folded(user.name)
@@ -167,7 +167,8 @@ class Users:
             return await self.activate(made.id) if activate else made
 
     async def activate(self, user: bytes) -> User:
-        """Let a NEW user sign in from now on. Raises NotFound, also if the user has been NEW for too long (USER-3)."""
+        """Let a NEW user sign in from now on, and create its tenant if that is missing. Other users are returned
+        unchanged. Raises NotFound, also if the user has been NEW for too long (USER-3)."""
         found = await self.get(user)
         if found.state == NEW and await self._tenants.get(found.tenant) is None:
             await self._tenants.create_for(
@@ -192,8 +193,8 @@ class Users:
     # --- changing
 
     async def change(self, user: bytes, change: Callable[[User], User | AtollError]) -> User:
-        """Change a user's record, except for its name and e-mail address. Raises NotFound, and the error that `change`
-        returns."""
+        """Change a user's record, and return the new one. No names are claimed here, so `change` must not alter the
+        name; for the e-mail address use `set_email`. Raises NotFound, and the error that `change` returns."""
 
         def judge(now: User | None) -> User | AtollError:
             return _no_user("") if now is None else change(now)
@@ -220,7 +221,7 @@ class Users:
 
     async def set_tenant(self, user: User, tenant: bytes) -> User:
         """Move a user to another tenant. The buckets stay in the old one. Raises NotFound if the user or the new tenant
-        is gone."""
+        is gone, or the tenant is being deleted; the move is undone then."""
         moved = await self.change(user.id, lambda now: now._replace(tenant=tenant))
         try:
             await self._tenants.check_open(tenant)
@@ -231,7 +232,8 @@ class Users:
 
     async def demote(self, user: User) -> User:
         """Make an operator a plain user. If it is in the operators' tenant, which has the buckets of the root key, the
-        same change moves it to a tenant of its own. Raises NotFound, Unavailable."""
+        same change moves it to a tenant of its own. That tenant is created first, even if it is not needed. Raises
+        NotFound, Unavailable."""
         own = await self._tenants.create_for(user._replace(tenant=secrets.token_bytes(ID_BYTES)))
         try:
             return await self.change(
@@ -263,7 +265,8 @@ class Users:
         return await self.change(user, judge)
 
     async def set_email(self, user: User, email: str) -> User:
-        """Give a user another address, and free the former one. Raises Conflict (EmailTaken), Invalid, NotFound."""
+        """Give a user another address, and free the former one; "" removes the address. Raises Conflict if the address
+        is taken (EmailTaken) or another request changes it meanwhile; Invalid, NotFound."""
         email = check_email(email)
         wanted = [email, self._env.wall_us()]
 
@@ -298,8 +301,8 @@ class Users:
         return stands
 
     async def delete(self, user: User) -> None:
-        """Delete a user with its access keys, sessions, share links and pending proofs. Its name and e-mail address are
-        free then. The buckets belong to the tenant and stay."""
+        """Delete a user with its access keys, sessions, share links and proofs. Its name and e-mail address are free
+        then. The buckets belong to the tenant and stay."""
         await self._tables.users.delete(user.id)
         self.fresh.forget(user.id)
         await self._release(user)
@@ -342,8 +345,9 @@ class Users:
             await release(self._tables.emails, folded(email), user, holds)
 
     async def _holds(self, has: Callable[[User, bytes], bool], name: bytes, user: bytes) -> bool:
-        """Whether a user has a name or address, as `has` finds out. A user that has kept it for too long loses it here
-        (USER-3)."""
+        """Whether a user has a name or address, as `has` finds out. An expired claim is ended first (USER-3): the
+        record of a user that `is_stale` is deleted, and an address that was wanted for longer than WANTED_FOR_S is
+        dropped."""
 
         def judge(now: User | None) -> User | None:
             if now is None or self.is_stale(now):
