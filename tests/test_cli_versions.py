@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,7 +12,7 @@ from peer.client.model import Stored
 from peer.errors import Conflict, NotFound, UnknownOutcome
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
-from tools.cli.versions import _bring_back
+from tools.cli.versions import TRIES, _bring_back
 
 
 @pytest.fixture
@@ -115,6 +116,15 @@ def test_lost_answers_are_settled() -> None:
         _bring_back(client, "box", "k", "v")
     client = Lossy(99, False)
     with pytest.raises(UnknownOutcome):
+        _bring_back(client, "box", "k", "v")
+
+
+def test_a_key_that_is_deleted_again() -> None:
+    """Goal: if the last try of `restore -r` finds the key in use, and it is free just after, the outcome is unknown."""
+    client = Mock()
+    client.copy.side_effect = [*[UnknownOutcome("lost")] * (TRIES - 1), Conflict("it is there")]
+    client.stat.side_effect = NotFound("it is not")
+    with pytest.raises(UnknownOutcome, match="deleted it again"):
         _bring_back(client, "box", "k", "v")
 
 

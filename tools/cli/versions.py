@@ -143,7 +143,7 @@ def _bring_back(client: Client, bucket: str, key: str, version: str) -> Stored:
         with suppress(NotFound):
             found = client.stat(bucket, key)
             return Stored(bucket, key, found.size, found.etag, found.version)
-    raise AssertionError
+    raise UnknownOutcome("it may have been restored, but another client has deleted it again")
 
 
 def _deleted(versions: Iterable[VersionInfo]) -> Iterator[tuple[str, str]]:
