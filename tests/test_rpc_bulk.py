@@ -144,6 +144,28 @@ def test_a_peer_that_accepts_and_says_nothing(run: Run) -> None:
     run(main())
 
 
+def test_a_cancelled_dial_fails_no_other_transfer(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: transfers that are cancelled while they dial are no failed dials, so one that waits behind them succeeds."""
+    cancelled = threading.Event()
+
+    def resolve(host: str, port: int, kind: int) -> list[Any]:
+        cancelled.wait(60)
+        return socket.getaddrinfo(host, port, type=kind)
+
+    monkeypatch.setattr(bulk_module, "resolve_blocking", resolve)
+
+    async def main() -> None:
+        a, b = Peer(1), Peer(2)
+        async with peers(a, b):
+            for _ in range(bulk_module.PER_MEMBER):
+                a.bulk.call(b.id, ("hang",), None, None, 10.0, lambda result: None).cancel()
+            cancelled.set()
+            assert await a.transfer(b.id, "put", payload=b"x") == ([a.id, 1], 0)
+            assert a.stats.bulk_dial_failures == 0
+
+    run(main())
+
+
 def test_progress_is_reported_while_bytes_move(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (BULK-3): progress is reported for each piece that the receiver reads, and not while it reads nothing."""
     pieces = threading.Semaphore(0)

@@ -60,7 +60,7 @@ class Job:
     caller's memory (BULK-1)."""
 
     __slots__ = (
-        "connection", "deadline", "dialling", "done", "expired", "header",
+        "cancelled", "connection", "deadline", "dialling", "done", "expired", "header",
         "into", "moved", "payload", "request_id", "route", "silence_s", "started", "until",
     )  # fmt: skip
 
@@ -82,6 +82,7 @@ class Job:
         self.dialling: socket.socket | None = None
         self.started = False  # set under the lock: the worker uses `payload` and `into`
         self.expired = False  # set under the lock: the loop has given the transfer up
+        self.cancelled = False  # by the caller, which says nothing about the peer
 
     def extend(self, now: float) -> None:
         """Extend the deadline, because bytes have moved (BULK-4). `now` is loop time."""
@@ -194,6 +195,7 @@ class BulkClient:
         if job in self._waiting:
             self._fail_waiting([job], Unavailable("the transfer was given up"))
         elif job in self._running and not job.expired:
+            job.cancelled = True
             self._expire(job)
 
     def _fail(self, job: Job, error: AtollError) -> None:
@@ -246,7 +248,8 @@ class BulkClient:
         a connection, so the error, if any, is not that of a failed dial.
 
         Keeps the connection for reuse, calls `done` unless the transfer has failed already, and starts waiting
-        transfers. A failed dial begins the back-off, and fails all transfers that wait for the same peer.
+        transfers. A failed dial begins the back-off, and fails all transfers that wait for the same peer. The dial of a
+        cancelled transfer does not count as failed.
         """
         route, connection = job.route, job.connection
         self._running.discard(job)
@@ -260,7 +263,7 @@ class BulkClient:
             route.idle.append(connection)
             route.error = None
             self._extend_waiting(route, now)
-        elif not dialled and isinstance(result, AtollError):
+        elif not dialled and not job.cancelled and isinstance(result, AtollError):
             route.error = result
             route.retry_at = now + BACKOFF_S
             self._fail_waiting([n for n in self._waiting if n.route is route], result)
@@ -430,7 +433,7 @@ class BulkClient:
             return BulkSocket(sock, run_steps_blocking(sock, steps))
         except BaseException as e:
             with self._lock:
-                self.stats.bulk_dial_failures += 1
+                self.stats.bulk_dial_failures += not job.cancelled
                 job.dialling = None
                 if sock is not None:
                     sock.close()
