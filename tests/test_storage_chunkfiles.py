@@ -387,6 +387,31 @@ def test_punches_come_by_themselves(opened: Opener) -> None:
     assert files.read(kept[1][1], kept[1][0], Buffer(256 * KIB)) == 200_000
 
 
+def test_a_failed_punch_is_repeated_after_a_pause(opened: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: a full batch whose punch fails is not tried again at once. Meanwhile its bytes count as dying, and segments
+    are created."""
+    tries: list[int] = []
+
+    def fails(fd: int, offset: int, size: int) -> None:
+        tries.append(offset)
+        raise OSError(errno.EIO, "Input/output error")
+
+    files = opened()
+    kept = [store(files, 200_000) for _ in range(2)]
+    files = opened(kept)
+    with monkeypatch.context() as patch:
+        patch.setattr("peer.storage.chunkfiles.PUNCH_AGAIN_S", 3600.0)
+        patch.setattr(segmentdir, "punch_hole", fails)
+        files.unnamed(kept[0][1])
+        wait_until(lambda: tries)
+        for _ in range(12):
+            store(files, 200_000)
+        assert len(tries) == 1 and files.stats["dying_bytes"] == record_bytes(200_000)
+    monkeypatch.setattr("peer.storage.chunkfiles.PUNCH_AGAIN_S", 0.0)
+    files.unnamed(kept[1][1])
+    wait_until(lambda: files.stats["punched_bytes"] == 2 * record_bytes(200_000))
+
+
 def test_deleted_bytes_leave_an_open_segment_in_time(opened: Opener, tmp_path: Path) -> None:
     """Goal: deleted bytes disappear from the files soon, also from an open segment without further writes."""
     files = opened(erase_after_s=0.05, punch_after_s=0.01)

@@ -14,6 +14,7 @@ import logging
 import os
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -32,6 +33,8 @@ log = logging.getLogger(__name__)
 _COUNTERS = ("appends", "append_bytes", "syncs", "reads", "read_bytes", "corrupt", "punched_bytes")
 REFUSED_AGAIN_S = 1.0
 """The pause before housekeeping retries an operation on a read-only disk."""
+PUNCH_AGAIN_S = 30.0
+"""The pause before housekeeping retries a punch that failed for another reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +105,7 @@ class ChunkFiles:
         # the housekeeping thread waits for more extents to punch with a timeout, so it need not be woken
         self._batching = False
         self._dying_since_s: float | None = None  # since when the open segment holds dying extents
+        self._failed_punches: deque[tuple[float, Punch]] = deque()  # each with the time of its failure
         self._closing = False
         self._counts = dict.fromkeys(_COUNTERS, 0)
         self._thread: threading.Thread | None = None
@@ -430,7 +434,10 @@ class ChunkFiles:
     def stats(self) -> dict[str, int | bool]:
         """Counters since the start; segments, live and dying bytes, free space and the floor now."""
         with self._lock:
-            return {**self._counts, **asdict(self._machine.stats)}
+            stats = {**self._counts, **asdict(self._machine.stats)}
+            for _, punch in self._failed_punches:
+                stats["dying_bytes"] += sum(size for _, size in punch.ranges)
+            return stats
 
     @property
     def full(self) -> str | None:
@@ -471,13 +478,14 @@ class ChunkFiles:
 
     def _next_operations(self) -> list[Operation] | None:
         """Wait for operations and return them, or None when the store is closing. Meanwhile have the open segment
-        sealed when that is due (`_seal_if_due`). The caller holds the lock."""
+        sealed, and failed punches queued again, when that is due. The caller holds the lock."""
         machine = self._machine
         waited = False
         while True:
             if self._closing:
                 return None
-            wait_s = self._seal_if_due()
+            waits_s = (self._seal_if_due(), self._requeue_punches())
+            wait_s = min((left_s for left_s in waits_s if left_s is not None), default=None)
             operations = machine.operations(flush=waited)
             if operations:
                 return operations
@@ -499,6 +507,18 @@ class ChunkFiles:
             return left_s
         self._machine.seal_open()
         self._dying_since_s = None
+        return None
+
+    def _requeue_punches(self) -> float | None:
+        """Report to the state machine the punches that failed PUNCH_AGAIN_S ago. Reported at once, a full batch would
+        be retried without a pause. Return the seconds until the next one is due; None if there is none."""
+        while self._failed_punches:
+            failed_s, punch = self._failed_punches[0]
+            left_s = failed_s + PUNCH_AGAIN_S - time.monotonic()
+            if left_s > 0:
+                return left_s
+            self._failed_punches.popleft()
+            self._machine.punch_failed(punch)
         return None
 
     def _execute(self, operation: Operation) -> None:
@@ -556,13 +576,13 @@ class ChunkFiles:
 
     def _punch(self, punch: Punch) -> Callable[[], None]:
         """Punch extents. Return the function that reports the result to the state machine. Raises OSError if the disk
-        is read-only. After any other OSError the function queues the extents again."""
+        is read-only. After any other OSError the function keeps the punch for `_requeue_punches`."""
         try:
             self._files.punch(punch.segment, punch.ranges)
         except OSError as error:
             if self._monitor.refused(error):
                 raise
             log.warning("cannot punch segment %d: %s", punch.segment, error)
-            return lambda: self._machine.punch_failed(punch)
+            return lambda: self._failed_punches.append((time.monotonic(), punch))
         self._counts["punched_bytes"] += sum(size for _, size in punch.ranges)
         return lambda: self._machine.punched(punch)
