@@ -106,15 +106,20 @@ class OfflineSegments:
     def __init__(self, path: Path, problem: Problem = lambda text: None) -> None:
         self._path = path
         self._problem = problem
+        self._reported: set[Path] = set()
 
     def read(self, extent: Extent, name: bytes) -> bytes:
         """Return the payload, whose hash is verified. Raises NotFound if there is no such segment, Corrupt if the
-        extent does not hold the chunk or cannot be read, OSError if the segment's file cannot be opened."""
+        extent does not hold the chunk or cannot be read, or if the segment's file cannot be opened."""
         for ending in ("seg", "open"):
+            path = self._path / f"{extent.segment:08d}.{ending}"
             try:
-                fd = os.open(self._path / f"{extent.segment:08d}.{ending}", os.O_RDONLY | os.O_CLOEXEC)
+                fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             except FileNotFoundError:
                 continue
+            except OSError as error:
+                self._cannot_open(path, error)
+                raise Corrupt(f"segment {extent.segment}: {error.strerror}") from error
             try:
                 return self._record(fd, extent, name)
             except OSError as error:
@@ -137,17 +142,30 @@ class OfflineSegments:
 
     def scan(self) -> Iterator[tuple[bytes, Extent]]:
         """Yield (chunk name, extent) of every intact record in all segments. Records are found by their headers,
-        without rows; damaged bytes are skipped in steps of 4 KiB."""
-        if not self._path.is_dir():
+        without rows; damaged bytes are skipped in steps of 4 KiB. A file that cannot be opened is skipped."""
+        try:
+            paths = sorted(self._path.iterdir())
+        except FileNotFoundError:
+            return
+        except OSError as error:
+            self._cannot_open(self._path, error)
             return
         buffer = Buffer()
-        for path in sorted(self._path.iterdir()):
+        for path in paths:
             if path.suffix in (".open", ".seg") and path.stem.isdigit():
-                fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
                 try:
-                    yield from records_in(fd, int(path.stem), buffer, partial(self._unreadable, path))
-                finally:
-                    os.close(fd)
+                    with path.open("rb", buffering=0) as file:
+                        yield from records_in(
+                            file.fileno(), int(path.stem), buffer, partial(self._unreadable, path)
+                        )
+                except OSError as error:
+                    self._cannot_open(path, error)
+
+    def _cannot_open(self, path: Path, error: OSError) -> None:
+        """Report the path once, however many chunks it holds."""
+        if path not in self._reported:
+            self._reported.add(path)
+            self._problem(f"{path}: cannot be opened: {error.strerror}")
 
     def _unreadable(self, path: Path, offset: int, error: OSError) -> None:
         self._problem(f"{path}: cannot be read at {offset}: {error.strerror}")
