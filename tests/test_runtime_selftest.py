@@ -13,6 +13,7 @@ import blake3
 import mmh3
 import pytest
 from aiohttp.web_protocol import RequestHandler
+from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from packaging.requirements import Requirement
 
@@ -37,6 +38,24 @@ class RefusesBuffers:
         self.encrypt, self.decrypt, self.encrypt_into = aead.encrypt, aead.decrypt, aead.encrypt_into
 
 
+class AcceptsChanges:
+    """An AESGCM that refuses a wrong nonce, but not a change of the first bit."""
+
+    def __init__(self, key: bytes) -> None:
+        self._aead = aead = AESGCM(key)
+        self.encrypt, self.encrypt_into, self.decrypt_into = (
+            aead.encrypt,
+            aead.encrypt_into,
+            aead.decrypt_into,
+        )
+
+    def decrypt(self, nonce: bytes, sealed: bytes, associated: bytes | None) -> bytes:
+        try:
+            return self._aead.decrypt(nonce, sealed, associated)
+        except InvalidTag:
+            return self._aead.decrypt(nonce, bytes((sealed[0] ^ 1, *sealed[1:])), associated)
+
+
 def test_what_is_installed_works() -> None:
     """Goal: every trial succeeds with the installed packages."""
     asyncio.run(try_packages())
@@ -46,6 +65,7 @@ def test_what_is_installed_works() -> None:
     ("package", "where", "name", "instead"),
     [
         ("cryptography", "peer.rpc.noise", "AESGCM", RefusesBuffers),
+        ("cryptography", "peer.rpc.noise", "AESGCM", AcceptsChanges),
         ("blake3", "peer.runtime.selftest", "blake3", lambda data=b"": blake3.blake3(data + b"!")),
         (
             "mmh3",

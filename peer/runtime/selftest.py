@@ -51,9 +51,10 @@ def _seals() -> bool:
     plain, sealed, opened = b"a chunk of bytes" * 4, bytearray(64 + TAG_BYTES), bytearray(64)
     send.seal_into(memoryview(plain), memoryview(sealed))
     hear.open_into(memoryview(sealed), memoryview(opened))
-    sealed[0] ^= 1
+    changed = bytearray(send.seal(plain))  # a new message: `sealed` would be refused for its nonce alone
+    changed[0] ^= 1
     try:
-        hear.open(sealed)
+        hear.open(changed)
     except SealError:
         refused = True
     else:
