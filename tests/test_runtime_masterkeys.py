@@ -10,7 +10,7 @@ import pytest
 from peer.errors import StartupError
 from peer.objects.masters import fingerprint_of
 from peer.runtime.masterkeys import VARIABLE, check, masters_of
-from peer.runtime.settings import PEER_FILE, PeerConfig
+from peer.runtime.settings import PEER_FILE, PeerConfig, merged
 
 OLD, NEW = bytes(32), bytes(range(32))
 
@@ -28,6 +28,14 @@ def test_a_key_in_the_data_directory_is_refused(tmp_path: Path) -> None:
     outside = tmp_path / "master"
     outside.write_text(OLD.hex())
     check(PeerConfig(data=data, encryption_key_file=outside))
+
+
+def test_a_given_source_replaces_the_remembered_one() -> None:
+    """Goal: a restart can change from a key file to a key command and back. Other options leave the source as it is."""
+    file, command = {"encryption_key_file": Path("/master")}, {"encryption_key_command": "cat /master"}
+    assert merged(command, file) == command
+    assert merged(file, command) == file
+    assert merged({"tls": "auto"}, file) == {"tls": "auto", **file}
 
 
 def test_each_source_is_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -539,10 +539,11 @@ def merged(given: Mapping[str, Any], kept: Mapping[str, Any]) -> dict[str, Any]:
     """The keyword arguments for PeerConfig: the options given now (`given`), and those of an earlier start (`kept`) for
     the rest.
 
-    If any TLS option is given now, all earlier ones are dropped. `--tls off` means no TLS.
+    If any TLS option is given now, all earlier ones are dropped. The same holds for the two sources of master keys.
+    `--tls off` means no TLS.
     """
-    tls = {"tls", "tls_cert", "tls_key"}
-    drop = tls if any(given.get(name) for name in tls) else set()
+    groups = (("tls", "tls_cert", "tls_key"), ("encryption_key_file", "encryption_key_command"))
+    drop = {name for group in groups if any(map(given.get, group)) for name in group}
     base = {name: value for name, value in kept.items() if name not in drop}
     for name, value in base.items():
         if value and _KINDS[name] is Path:
