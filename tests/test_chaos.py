@@ -103,6 +103,24 @@ def test_a_deep_audit_finds_flipped_bits(world: ClusterWorld) -> None:
     world.wait_ready(1)
 
 
+def test_an_audit_counts_a_register_without_an_intact_copy(world: ClusterWorld, tmp_path: Path) -> None:
+    """Goal: if all rows of a register are damaged, every owner lacks it. A damaged key that names no partition has no
+    owners."""
+    key, nowhere = b"\x03\x00\x00damaged", b"\x03\xff\xffdamaged"
+    copies = [tmp_path / str(peer) for peer in range(3)]
+    for directory, copy in zip(directories(world), copies, strict=True):
+        (copy / "rows").mkdir(parents=True)
+        with (
+            closing(sqlite3.connect(directory / "rows" / "atoll.db")) as original,
+            closing(sqlite3.connect(copy / "rows" / "atoll.db")) as database,
+        ):
+            original.backup(database)
+            database.executemany("insert into rows (k, v) values (?, zeroblob(80))", [(key,), (nowhere,)])
+            database.commit()
+    keys = [one for _, one in audit(copies).lacking]
+    assert (keys.count(key), keys.count(nowhere)) == (3, 0)
+
+
 def test_an_audit_of_nothing(tmp_path: Path) -> None:
     """Goal: an audit of directories without a peer's data raises NotFound."""
     with pytest.raises(NotFound):

@@ -34,7 +34,7 @@ Lacking = tuple[str, bytes]
 @dataclass(slots=True)
 class Audit:
     """The result of an audit. `objects` counts the objects; `lacking` has the size in bytes of each missing copy, 0 for
-    a chunk that no owner holds."""
+    a chunk that no owner holds and for a register without an intact copy."""
 
     objects: int = 0
     lacking: dict[Lacking, int] = field(default_factory=dict)
@@ -125,12 +125,15 @@ class _Auditor:
 
     def _register(self, key: bytes, rows: dict[str, bytes]) -> None:
         """Record the owners that lack the newest ballot of one register. `rows` is keyed by member id. If the register
-        holds an object, count it and check its chunks. If no row is intact, nothing is recorded."""
+        holds an object, count it and check its chunks. If no row is intact, every owner lacks it."""
         held: dict[str, Accepted] = {}
         for member, row in rows.items():
             with suppress(Corrupt):
                 held[member] = decode_row(key, row)
         if not held:
+            with suppress(IndexError):  # the key itself is damaged, and names no partition
+                for owner in self._epoch.table.owners(partition_in(key)):
+                    self._found.lacking[owner, key] = 0
             return
         newest = max(held.values(), key=lambda accepted: accepted.ballot)
         for owner in self._epoch.table.owners(partition_in(key)):
