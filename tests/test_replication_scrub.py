@@ -229,3 +229,33 @@ def test_a_pass_goes_on_where_it_was_and_keeps_its_rate() -> None:
         await until(lambda: scrub.detail["passes"] == 2, 2 * EVERY_S)
 
     simulate_stores(scenario)
+
+
+def test_a_pass_reaches_its_rate() -> None:
+    """Goal: a pass rests only as long as its limit demands, in simulated time."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        for number in range(40):
+            await a.put(b"%d" % number * 3000)
+        scrub = scrubbing(Collected(a, walks=False))
+        scrub.bytes_per_s = 16 * 8192
+        began_s = world.now
+        await until(lambda: scrub.detail["passes"] == 1, 100)
+        assert world.now - began_s == pytest.approx(scrub.bytes / scrub.bytes_per_s, rel=0.2)
+
+    simulate_stores(scenario)
+
+
+def test_progress_is_the_part_of_the_chunks_that_was_read() -> None:
+    """Goal: after half of the chunks a pass reports that it is about half done."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        for number in range(64):
+            await a.put(b"%d" % number * 3000)
+        scrub = scrubbing(Collected(a, walks=False))
+        scrub.bytes_per_s = 16 * 8192
+        await until(lambda: scrub.done == 32, 100)
+        assert (passing := scrub.passing()) is not None
+        assert 0.3 < passing[0] < 0.7
+
+    simulate_stores(scenario)

@@ -50,6 +50,7 @@ CHUNKS_A_STEP = 16
 ROWS_A_STEP = 256
 SETTLED_A_STEP = 16
 AGAIN_S = 5.0
+REST_LEAST_S = 0.001  # a shorter timer may fire before the clock has advanced
 BAD_MOST = 10_000  # damaged rows that are noted
 LOOKED_AT_ONCE = 100  # noted rows checked again when they are counted
 SLACK_BYTES = 64 * 1024
@@ -104,12 +105,24 @@ class Scrub(Worker):
             0,
         )  # fmt: skip
 
+    @property
+    def _between_passes(self) -> bool:
+        return self._phase == 0 and not self._cursor
+
+    def rest_s(self) -> float:
+        """As `Worker.rest_s`. During a pass, only as long as the limit of bytes a second demands."""
+        if self._between_passes:
+            return self.every_s
+        return min(max(self._not_before_s - self.env.now(), REST_LEAST_S), self.every_s)
+
     def passing(self) -> tuple[float, float] | None:
-        """As `Worker.passing`. Names of chunks are hashes, so the cursor shows how many of them were read. The phases
-        after the chunks take little time, and count as nearly done."""
-        if self._phase == 0 and not self._cursor:
+        """As `Worker.passing`. A chunk's key is its partition in two bytes, then its name. Both are hashes, so the
+        cursor shows how many chunks were read. The phases after the chunks take little time, and count as nearly done."""
+        epoch = self._replica.epochs.current
+        if epoch is None or self._between_passes:
             return None
-        part = int.from_bytes(self._cursor[:4].ljust(4, b"\0")) / 2**32 if self._phase == 0 else 1.0
+        partitions = int.from_bytes(self._cursor[:4].ljust(4, b"\0")) / 2**16
+        part = partitions / (1 << epoch.partition_power) if self._phase == 0 else 1.0
         return min(0.99, part), max(0.0, (self.env.wall_us() - self._began_us) / 1e6)
 
     def slowed_by(self) -> str:
@@ -130,7 +143,7 @@ class Scrub(Worker):
             await self._repair_registers()
         if self.env.now() < self._not_before_s:
             return False
-        if self._phase == 0 and not self._cursor:
+        if self._between_passes:
             since_s = (self.env.wall_us() - self._began_us) / 1e6
             if 0 <= since_s < self.pass_every_s:
                 return False
