@@ -42,6 +42,7 @@ from tests.replication_world import (
     error_of,
     grown,
     member,
+    next_of,
     ring_of,
     simulate,
     tags_of,
@@ -129,6 +130,18 @@ def test_an_accepted_value_is_finished_by_the_next_proposer() -> None:
         epoch = await a.replica.proposals.propose(transform)
         assert decided == [1, 2]
         assert epoch == theirs
+
+    simulate(scenario)
+
+
+def test_a_change_that_wins_after_its_budget_succeeds() -> None:
+    """Goal: the budget prevents further attempts, but an attempt that wins late is no failure."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        with world.late(0.5, EPOCH_ACCEPT):
+            assert (await a.replica.proposals.propose(next_of(1), 0.1)).number == 2
+            assert isinstance(await error_of(a.replica.proposals.propose(renumbered, 0.1)), Unavailable)
+        assert a.replica.epoch.number == 3
 
     simulate(scenario)
 

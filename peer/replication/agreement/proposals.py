@@ -101,25 +101,27 @@ class Proposals:
         if another change wins. If sets of owners differ and the ring holds rows, the joint epoch that leads to the
         wanted one is decided and returned; `transition` completes the change. Raises what `transform` raises,
         Unavailable, or UnknownOutcome if this peer could not store what was decided. After Unavailable the change may
-        have been decided just as `budget_s` ran out. It may also still be decided, by another proposer, if a voter has
-        accepted it.
+        still be decided, by another proposer, if a voter has accepted it. An attempt that ends after `budget_s` is the
+        last one.
         """
         until_s = self._env.now() + budget_s
         highest = NONE
         plan = _Plan(-1, False)
+        late = False
         while True:
             base = self._epochs.current
             assert base is not None, "found or join first"
             wanted = transform(base)
             if wanted is base:
                 return base
+            if late:
+                raise Unavailable("other changes of the ring were decided first; try again")
             if plan.tag != tag_of(base):
                 plan = _Plan(tag_of(base), self._holds_rows())
             ballot = self._clock.next(highest)
             highest = max(ballot, await self._attempt(base, wanted, ballot, plan))
-            if self._env.now() >= until_s:
-                raise Unavailable("other changes of the ring were decided first; try again")
-            if plan.tag == self._epochs.tag:
+            late = self._env.now() >= until_s
+            if not late and plan.tag == self._epochs.tag:
                 await self._env.sleep(0.02 + 0.2 * self._env.rng.random())
 
     async def _attempt(self, base: Epoch, wanted: Epoch, ballot: bytes, plan: _Plan) -> bytes:
