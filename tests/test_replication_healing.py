@@ -16,6 +16,8 @@ from peer.replication.copying.sync import Pulled
 from peer.replication.garbage.attempt_state import Pair
 from peer.replication.healing.antientropy import PASS_EVERY_S, AntiEntropy
 from peer.replication.healing.chunksync import AT_ONCE, ChunkDataset
+from peer.replication.healing.merging import Merging
+from peer.replication.keys import partition_in
 from peer.replication.messages import ADD_REF, CHUNKS, STORE_CHUNK
 from peer.replication.registers.coordinator import Assign
 from peer.replication.throttle import Throttle
@@ -603,5 +605,18 @@ def test_the_throttle_bounds_bytes_over_time() -> None:
         for _ in range(100):
             await throttle.spend(50_000)
         assert 4.5 < a.env.now() - began_s < 5.5
+
+    simulate(scenario)
+
+
+def test_a_merge_reports_its_bytes() -> None:
+    """Goal: a merge returns how many bytes it has fetched, which the transition worker shows."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        ballot = world.ballot()
+        for peer in (a, b):
+            await peer.plant(bytes(500), ballot)
+        pulled = await Merging(c.replica).merge(c.replica.tag, [a.id, b.id], partition_in(KEY))
+        assert c.holds() == bytes(500) and 500 < pulled.bytes < 1000
 
     simulate(scenario)

@@ -98,6 +98,7 @@ class Merging:
         leaves = await self._leaves(tag, sources, partition)
         after: bytes | None = b""
         while leaves and after is not None:
+            before_bytes = pulled.bytes
             versions, after = await self._page(tag, sources, partition, leaves, after, pulled)
             agreed: dict[bytes, bytes] = {}
             doubtful: list[bytes] = []
@@ -109,8 +110,7 @@ class Merging:
                     agreed[key] = first
             doubtful += await self._take(tag, partition, sources, agreed, pulled)
             await self._settle(sorted(doubtful), pulled)
-            await self._replica.throttle.spend(pulled.bytes)
-            pulled.bytes = 0
+            await self._replica.throttle.spend(pulled.bytes - before_bytes)
         return pulled
 
     def _agreed(self, found: list[bytes | None], sources: int) -> bytes | None:
