@@ -547,3 +547,20 @@ def test_a_hint_that_is_stored_twice_counts_once() -> None:
         assert not hints.kept and hints.total == 0
 
     simulate_stores(scenario)
+
+
+def test_written_and_unwritten_hints_are_owed_together() -> None:
+    """Goal: the number of hints owed to a target includes those that are not durable yet."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        hints = a.chunks.hints
+        assert not hints.count_some()
+        hints.missed(c.peer.id, KEY, world.ballot())
+        await until(lambda: c.peer.id in hints.kept)
+        for key in keys(2):
+            hints.missed(c.peer.id, key, world.ballot())
+        assert hints.owing() == {c.peer.id: 3}
+        await until(lambda: hints.kept[c.peer.id].keys == 3)
+        assert hints.owing() == {c.peer.id: 3}
+
+    simulate_stores(scenario)

@@ -188,9 +188,10 @@ class Hints:
         return sum(kept.keys for kept in self.kept.values()) + len(self._new)
 
     def owing(self) -> dict[str, int]:
-        """Target -> the number of its durable hints; if it has none, the number of those that are not written yet."""
+        """Target -> the number of its hints, durable or not written yet. A hint that renews another one counts as one
+        more until it is written."""
         unwritten = Counter(key[:TARGET_BYTES].hex() for key in (*self._new, *self._writing))
-        return {**unwritten, **{member: kept.keys for member, kept in self.kept.items()}}
+        return dict(unwritten + Counter({member: kept.keys for member, kept in self.kept.items()}))
 
     def oldest_s(self) -> float | None:
         """The longest time, in seconds, for which a target has had durable hints without a break, as seen by this
