@@ -107,6 +107,15 @@ def test_files_and_objects_to_put(atoll: Atoll, cluster: FakeCluster, offered: O
     assert offered("atoll put phone.txt phr") == []
 
 
+def test_both_sides_of_sync(atoll: Atoll, cluster: FakeCluster, offered: Offered) -> None:
+    """Goal: both arguments of `sync` complete buckets and local names."""
+    atoll.use(cluster)
+    atoll("mb", "photos")
+    (atoll.home / "phrases").mkdir()
+    assert offered("atoll sync ph") == offered("atoll sync ./x ph") == ["photos/", "phrases/"]
+    assert offered("atoll sync phr") == offered("atoll sync ./ph") == []
+
+
 def test_names_that_this_machine_knows(atoll: Atoll, offered: Offered) -> None:
     """Goal: profiles, peers of a dev cluster, commands and options are completed without a cluster. For paths the shell
     completes by itself."""

@@ -56,6 +56,12 @@ def files_then_objects(
     either. Returns [] for the first word and if no bucket or key matches, so that the shell completes file names."""
     if not context.params.get(str(param.name)):
         return []
+    return files_or_objects(context, param, incomplete)
+
+
+def files_or_objects(context: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    """Candidates for a local path or BUCKET[/KEY]. Returns [] if no bucket or key matches, so that the shell completes
+    file names."""
     found = objects(context, param, incomplete)
     return found and found + _paths(_local(incomplete), incomplete)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from tools.cli.candidates import files_then_objects
+from tools.cli.candidates import files_or_objects
 from tools.cli.common_options import confirms, connects, current, lists
 from tools.cli.differences import Entry, Protected, pairs, readable
 from tools.cli.exits import PARTLY
@@ -45,8 +45,8 @@ class Manner:
 
 
 @click.command()
-@click.argument("source", shell_complete=files_then_objects)
-@click.argument("target", shell_complete=files_then_objects)
+@click.argument("source", shell_complete=files_or_objects)
+@click.argument("target", shell_complete=files_or_objects)
 @click.option("--delete", is_flag=True, help="Remove from TARGET what SOURCE does not have.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only show what would be done.")
 @click.option("--checksum", is_flag=True, help="Compare contents even if size and time are the same.")
