@@ -390,6 +390,16 @@ def test_a_peer_that_is_not_there() -> None:
     assert one.ops == 0 and sum(one.errors.values()) >= 1
 
 
+def test_preparing_ends_without_a_peer() -> None:
+    """Goal: a round without a time limit ends although a peer stays down or silent."""
+    with socket.socket() as unused, silent_server() as silent:
+        unused.bind(("127.0.0.1", 0))
+        spread = [[Endpoint("127.0.0.1", port)] for port in (unused.getsockname()[1], silent)]
+        sources = [Put(heads(), Bodies("seed"), map(str, range(1000)), 10) for _ in spread]
+        one = asyncio.run(asyncio.wait_for(Load(0.1).run(sources, spread, None), 20))
+    assert one.ops == 0 and {what.partition(":")[0] for what in one.errors} == {"connect", "connection"}
+
+
 def test_large_bodies_on_threads(cluster: FakeCluster) -> None:
     """Goal: large bodies are stored and read back whole, and wrong or missing bytes are counted as errors."""
     aim, bodies, size = target(cluster), Bodies("seed", 64 << 10), (1 << 20) + 777

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import math
 import time
 from collections.abc import Coroutine, Sequence
 from typing import Protocol
@@ -54,11 +55,13 @@ class Client:
         self._connections: list[Connection | None] = [None] * len(endpoints)
         self._turn = 0
         self._asked_at = 0.0
+        self._answered_at = 0.0
         self._waiting: Connection | None = None
         self.round = Round()
         self.done = False
 
     def start(self) -> None:
+        self._answered_at = time.perf_counter()
         self._send()
 
     def stop(self) -> None:
@@ -91,7 +94,7 @@ class Client:
 
     async def _dial(self) -> None:
         """Connect to the endpoint whose turn it is, then send the next request. A failure is counted as an error, and
-        retried after REDIAL_S unless the time is up."""
+        retried after REDIAL_S unless `_again` ends the client."""
         turn = self._turn
         try:
             connection = await connect(self._endpoints[turn], self._answered, self._lost, DIAL_S)
@@ -107,7 +110,8 @@ class Client:
 
     def _answered(self, status: int, length: int, body: bytes) -> None:
         """Count the answer, then send the next request."""
-        took = time.perf_counter() - self._asked_at
+        self._answered_at = time.perf_counter()
+        took = self._answered_at - self._asked_at
         self._waiting = None
         wrong = self._source.judge(status, length, body)
         self._turn = (self._turn + 1) % len(self._endpoints)
@@ -134,8 +138,9 @@ class Client:
                     self._again(REDIAL_S)
 
     def _again(self, delay_s: float) -> None:
-        """Send the next request after `delay_s`. If the round's time is up, end the client instead."""
-        if not self._run.open:
+        """Send the next request after `delay_s`. If the round's time is up, or the client has had no answer for the
+        round's `patience_s`, end the client instead."""
+        if not self._run.open or time.perf_counter() - self._answered_at > self._run.patience_s:
             self._finish()
         else:
             asyncio.get_running_loop().call_later(delay_s, self._send)
@@ -152,6 +157,8 @@ class Load:
 
     def __init__(self, deadline_s: float) -> None:
         self.open = True
+        self.patience_s = math.inf
+        """How long a client goes on without any answer."""
         self._deadline_s = deadline_s
         self._tasks: set[asyncio.Task[None]] = set()
         self._left = 0
@@ -161,13 +168,15 @@ class Load:
         self, sources: Sequence[Source], spread: Sequence[Sequence[Endpoint]], seconds: float | None
     ) -> Round:
         """Run the round. The requests of `sources[i]` go to the endpoints `spread[i]`. `seconds` None: until every
-        source is empty.
+        source is empty; a client then gives up once it has had no answer for the length of the deadline.
 
         Every request that was sent is awaited, up to the deadline, and counted. The measured time includes the last
         answer. Python's garbage collector is off during the round.
         """
         clients = [Client(self, source, ends) for source, ends in zip(sources, spread, strict=True)]
         self._left = len(clients)
+        if seconds is None:
+            self.patience_s = self._deadline_s
         loop = asyncio.get_running_loop()
         gc.collect()
         gc.disable()
