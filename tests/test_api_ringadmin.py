@@ -8,7 +8,7 @@ from typing import Any, cast
 import pytest
 
 from peer.api.ringadmin import SUSPECT_S, RingAdmin
-from peer.errors import NotFound
+from peer.errors import Invalid, NotFound
 from peer.replication.agreement.proposals import RingRefused
 from peer.status.cluster import ClusterView
 from ring.changes import joined, revised
@@ -204,3 +204,15 @@ def test_a_removal_that_could_not_end_is_refused() -> None:
         assert (await admin.remove("p9", plan=False))["epoch"]["kind"] == "final"
 
     simulate(scenario, 4)
+
+
+def test_a_zone_that_is_not_unicode_is_invalid() -> None:
+    """Goal: a zone with half of a surrogate pair, which JSON can contain, is refused as invalid."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        admin, _ = admin_of(a)
+        error = await error_of(admin.change_member("p2", {"zone": "rack\ud800"}, plan=False))
+        assert isinstance(error, Invalid) and "zone is not valid Unicode" in str(error)
+        assert (await admin.change_member("p2", {"zone": "Zürich"}, plan=False))["applied"]
+
+    simulate(scenario, 3)

@@ -82,6 +82,8 @@ class RingAdmin:
             raise Invalid("give capacity_bytes, zone or both, and nothing else", code="InvalidArgument")
         if capacity is not None and (type(capacity) is not int or not 1 <= capacity <= MAX_WEIGHT):
             raise Invalid("capacity_bytes is a positive number of bytes", code="InvalidArgument")
+        if isinstance(zone, str) and any("\ud800" <= one <= "\udfff" for one in zone):
+            raise Invalid("the zone is not valid Unicode", code="InvalidArgument")
         if zone is not None and (not isinstance(zone, str) or not 1 <= len(zone.encode()) <= MAX_TEXT_BYTES):
             raise Invalid(f"a zone is text of 1 to {MAX_TEXT_BYTES} bytes", code="InvalidArgument")
         return await self._run(
