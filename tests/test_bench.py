@@ -12,9 +12,10 @@ import time
 from array import array
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given, settings
@@ -31,7 +32,7 @@ from tools.bench.figures import FIGURES, judge
 from tools.bench.floor import Floor, bare_server, group_commit, http_server, segment_append
 from tools.bench.load import Load
 from tools.bench.report import Report, number
-from tools.bench.run import Access, Options, run
+from tools.bench.run import Access, Options, _clean_up, run
 from tools.bench.sources import Delete, Get, Head, Heads, List, Put, S3Heads, S3List
 from tools.bench.stats import Result, Round, percentile, summarise
 from tools.bench.target import BenchError, Target, cpu_of_pid, find_target
@@ -494,6 +495,20 @@ def test_interrupted_run_cleans_up(cluster: FakeCluster, tmp_path: Path) -> None
 
     asyncio.run(story())
     assert cluster.buckets == {}
+
+
+@pytest.mark.parametrize(
+    ("error", "why"),
+    [(asyncio.CancelledError(), "interrupted"), (TimeoutError(), "timed out"), (BenchError("full"), "full")],
+)
+def test_a_bucket_that_stays(error: BaseException, why: str) -> None:
+    """Goal: if the bucket is not deleted, the message gives the reason."""
+    said: list[str] = []
+    with suppress(asyncio.CancelledError):
+        asyncio.run(
+            _clean_up(AsyncMock(heads=heads(), remove_bucket=AsyncMock(side_effect=error)), said.append)
+        )
+    assert f"was not deleted ({why})" in said[-1]
 
 
 def test_wrong_credentials_and_nobody_there(cluster: FakeCluster, tmp_path: Path) -> None:

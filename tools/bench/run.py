@@ -116,8 +116,9 @@ async def _clean_up(target: Target, progress: Progress) -> None:
         async with asyncio.timeout(CLEAN_UP_S):
             await target.remove_bucket(64, 30.0)
     except (BenchError, TimeoutError, asyncio.CancelledError) as error:
+        why = "timed out" if isinstance(error, TimeoutError) else str(error) or "interrupted"
         progress(
-            f"the bucket {target.heads.bucket} was not deleted ({error or 'interrupted'}); use `atoll rm -r` and `atoll rb`"
+            f"the bucket {target.heads.bucket} was not deleted ({why}); use `atoll rm -r` and `atoll rb`"
         )
         if isinstance(error, asyncio.CancelledError):
             raise
