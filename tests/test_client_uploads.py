@@ -184,6 +184,21 @@ def test_two_files_in_one_upload(kind: Any, cluster: FakeCluster) -> None:
     assert cluster.buckets["box"]["k"].data == BODY
 
 
+def test_an_upload_that_is_aborted_meanwhile(kind: Any, cluster: FakeCluster) -> None:
+    """Goal: if another client aborts the upload between two parts, all parts are sent to a new one."""
+    interrupted(kind, cluster, BODY, 2)
+    moved: list[int] = []
+
+    def abort(count: int) -> None:
+        if not moved:
+            cluster.uploads.clear()
+        moved.append(count)
+
+    with open_client(kind, cluster) as client:
+        client.put("box", "k", BODY, parts=1, progress=abort)
+    assert cluster.buckets["box"]["k"].data == BODY and sum(moved) == len(BODY)
+
+
 def test_the_only_peer_dies(kind: Any, cluster: FakeCluster) -> None:
     """Goal: if the only peer dies during an upload, the client raises Unavailable and not UnknownOutcome, as an incomplete
     upload has changed nothing."""

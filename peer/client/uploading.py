@@ -152,6 +152,7 @@ class Uploading(UploadBase):
     def _send(self, pieces: Iterator[Piece]) -> Stored:
         """Send the parts that the peers do not have, then complete the upload. If a part fails, sets `_stopped` so that
         the others stop, and raises its error."""
+        self._stopped = False  # the threads of an earlier attempt have ended
         with ThreadPoolExecutor(self._at_once, thread_name_prefix="part") as pool:
             pending: set[Future[None]] = set()
             try:
