@@ -144,3 +144,10 @@ def test_a_fingerprint_vouches_for_one_certificate(tmp_path: Path) -> None:
     with showing(tmp_path, evil.pem + wanted.pem) as url, pytest.raises(Denied) as refused:
         fetch_authority(url, fingerprint)
     assert refused.value.code == UNTRUSTED
+
+
+def test_a_ca_file_with_only_a_byte_order_mark(tmp_path: Path) -> None:
+    """Goal: an empty CA file with a byte order mark is refused like any other file without a certificate."""
+    (tmp_path / "ca.pem").write_bytes("".encode("utf-8-sig"))
+    with pytest.raises(Invalid, match="cannot be used: no certificate in it"):
+        trust(str(tmp_path / "ca.pem"))

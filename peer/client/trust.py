@@ -51,10 +51,10 @@ def trust(ca_file: str | None = None) -> Trust:
         else:
             # comments between the certificates may have non-ASCII letters
             made.load_verify_locations(cadata=plain.decode("ascii", "ignore"))
-    except OSError as problem:  # includes ssl.SSLError
+    except (OSError, ValueError) as problem:  # ssl.SSLError is an OSError; empty `cadata` is a ValueError
         why = (
             problem.strerror
-            if not isinstance(problem, ssl.SSLError) and problem.strerror
+            if isinstance(problem, OSError) and not isinstance(problem, ssl.SSLError) and problem.strerror
             else "no certificate in it"
         )
         raise Invalid(
