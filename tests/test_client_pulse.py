@@ -71,6 +71,16 @@ def test_a_silent_peer_is_found_out_in_a_second() -> None:
     assert late in watched.given_up, "a peer known to be silent gets no second probe before it is left"
 
 
+def test_no_peer_is_silent_after_a_fork() -> None:
+    """Goal: a forked process, which does not continue its parent's probes, uses a peer again that was silent."""
+    watched = Watched()
+    watched.miss(URLS[0])
+    assert URLS[0] not in watched.book.promising()
+    watched.book._begin_anew()
+    watched.pulse._begin_anew()
+    assert {watched.book.pick() for _ in URLS} == set(URLS)
+
+
 def test_a_busy_peer_is_no_silent_one() -> None:
     """Goal: a peer that sends anything is not probed. One that answers its probe keeps its requests."""
     watched = Watched()

@@ -103,11 +103,12 @@ class PeerBook:
         in_child(self, PeerBook._begin_anew)
 
     def _begin_anew(self) -> None:
-        """Make a new lock, and forget the requests of the parent process."""
+        """Make a new lock, and forget the requests of the parent process and which peers were silent."""
         self._lock = threading.Lock()
         self._abandoned.clear()
         for peer in self._peers.values():
             peer.in_flight = 0
+            peer.silent = False  # the pulse forgets its probes, so nothing else would reset this
 
     def urls(self) -> list[str]:
         """All known peers, configured ones first."""
