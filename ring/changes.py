@@ -76,14 +76,15 @@ def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same:
     `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. With `same`, `member` is
     the peer that was `old_id`, back under a new id, and keeps the weight, zone and state of `old_id`.
 
-    Return `base` if `old_id` is not a member of both epochs, or if `member` is in `base` already.
+    Return `base` if `old_id` is not a member of both epochs, or if `member` is in `base` already. Refused if a member
+    of either epoch, other than `old_id`, has its name with another id.
     """
     old = joint.member(old_id)
     if old is None or base.member(old_id) is None or base.member(member.id) is not None:
         return base
     _final(base)
-    _refuse_name(base, member, but=old_id)
-    others = tuple(one for one in joint.members if one.id != old_id)
+    _refuse_name(joint, member, but=old_id)
+    others = tuple(one for one in joint.members if one.id not in (old_id, member.id))
     return _next(base, (*others, _as(old, member) if same else member), joint.replicas)
 
 
@@ -259,9 +260,10 @@ def _with(base: Epoch, member: Member) -> tuple[Member, ...]:
     return tuple(member if one.id == member.id else one for one in base.members)
 
 
-def _refuse_name(base: Epoch, member: Member, but: str = "") -> None:
-    """Raise ChangeRefused if a member other than `but` has the name of `member`."""
-    if any(one.name == member.name for one in base.members if one.id != but):
+def _refuse_name(epoch: Epoch, member: Member, but: str = "") -> None:
+    """Raise ChangeRefused if another member, except `but`, has the name of `member`. In a joint epoch the previous
+    members count too."""
+    if any(one.name == member.name for one in epoch.everybody if one.id not in (but, member.id)):
         raise ChangeRefused(
             "InvalidRequest",
             f"the cluster has a peer named {member.name!r} already; choose another --name, or if that peer is lost for good,"

@@ -17,6 +17,7 @@ from ring.changes import (
     drained,
     joined,
     joint_of,
+    redone_with,
     redone_without,
     removed,
     with_replicas,
@@ -180,6 +181,20 @@ def test_a_join_is_made_again_without_a_member_that_died_during_it() -> None:
     assert {one.id for one in anew.members} == {three[0].id, three[2].id, new.id}
     # Without the join it would not be removed, as too few members would be left.
     assert to_remove(aborted(joint), dead_for(AFTER_S, dead), AFTER_S) is None
+
+
+def test_a_replacement_during_a_join_needs_a_free_name() -> None:
+    """Goal: the replacement of a member that died during a join may have that member's name, but not the joiner's. It
+    may be the joiner itself."""
+    three, new = members(3), member(9)
+    base = epoch_of(three)
+    joint = joint_of(base, joined(base, new))
+    back, dead = aborted(joint), three[1]
+    with pytest.raises(ChangeRefused, match="has a peer named"):
+        redone_with(back, joint, dead.id, replace(member(8), name=new.name), same=False)
+    for one in (replace(member(8), name=dead.name), new):
+        anew = redone_with(back, joint, dead.id, one, same=False)
+        assert set(anew.members) == {three[0], three[2], new, one}
 
 
 def test_a_change_of_replicas_is_made_anew_without_a_dead_member() -> None:
