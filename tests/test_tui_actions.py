@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -95,6 +96,16 @@ def test_impact_of_a_change_of_the_ring() -> None:
         "Now healthy; it tolerates 1 more failure now.",
         "Afterwards 3 peers keep 3 copies of everything, of which 1 may fail.",
     ]
+
+
+def test_impact_without_a_quorum_or_a_verdict() -> None:
+    """Goal: the line about the present state is a sentence also if there is no number of tolerated failures."""
+    for verdict, tolerates, line in (
+        ("unavailable", 0, "Now unavailable; part of the data has no quorum."),
+        ("unknown", None, "Now unknown; how many failures it tolerates is not known."),
+    ):
+        now = replace(cluster_of(cluster()), verdict=verdict, tolerates=tolerates)
+        assert line in impact(ACTIONS["drain"], peer(), now, None, MOVES)
 
 
 def test_impact_of_removing_the_dead() -> None:
@@ -193,6 +204,30 @@ def test_removal_asks_for_the_name() -> None:
         await pilot.press("2", "tab", "tab", "enter")
         await until(pilot, lambda: ("remove", TWO, False) in client.asked)
         await until(pilot, lambda: not isinstance(app.screen, Acting))
+
+    play(healthy_events(), story, client=client)
+
+
+def test_the_right_name_at_the_wrong_time() -> None:
+    """Goal: before the plan is shown, and while the action runs, Enter does nothing and the name is not called wrong."""
+    planned = asyncio.Event()
+
+    class Slow(Obeying):
+        async def change_node(self, name: str, action: str, *, plan: bool = False) -> dict[str, Any]:
+            await planned.wait()
+            return await super().change_node(name, action, plan=plan)
+
+    client = Slow(held=True)
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await opened(app, pilot, "2", "down", "X", shows="Asking for the plan")
+        await pilot.press("shift+tab", *"peer-2", "enter")
+        planned.set()
+        await until(pilot, lambda: "8,192 copies" in screen(app))
+        assert "That is not" not in screen(app) and len(client.asked) == 1
+        await opened(app, pilot, "enter", "enter", shows="Requested.")
+        await until(pilot, lambda: len(client.asked) > 1)
+        assert "That is not" not in screen(app) and len(client.asked) == 2
 
     play(healthy_events(), story, client=client)
 

@@ -69,8 +69,10 @@ class Acting(Confirm, TellsTroubles):
 
     def accept(self) -> None:
         """If `allowed()`, start the action in a worker of the app. The dialog stays open meanwhile."""
+        if not self._planned:
+            return  # the dialog says already what it waits for
         if not self.allowed():
-            super().accept()  # shows what is missing
+            super().accept()  # says that the name is wrong
             return
         self._planned = False
         self.say([LEFT])

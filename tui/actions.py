@@ -92,7 +92,8 @@ def impact(
     lines = [action.dead if dead and action.dead else action.says, "", *_moves(plan, cluster)]
     if cluster is None:
         return lines
-    lines += ["", f"Now {cluster.look.word.lower()}; it {tolerance(cluster.tolerates, cluster.verdict)}."]
+    tolerated = tolerance(cluster.tolerates, cluster.verdict, subject="it ")
+    lines += ["", f"Now {cluster.look.word.lower()}; {tolerated}."]
     if action.name in ("drain", "remove") and peer is not None:
         lines += _afterwards(cluster, peer)
     return lines

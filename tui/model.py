@@ -238,16 +238,16 @@ def headline(cluster: Cluster) -> str:
     return f"{cluster.look.word}  {tolerance(cluster.tolerates, cluster.verdict)}"
 
 
-def tolerance(failures: int | None, verdict: str) -> str:
-    """How many more failures the cluster tolerates, in words that begin with "tolerates". A whole clause instead if
-    `failures` is None (not known), or if it is 0 and the verdict is "unavailable"."""
+def tolerance(failures: int | None, verdict: str, subject: str = "") -> str:
+    """How many more failures the cluster tolerates, in words that begin with `subject` and "tolerates". A whole
+    clause instead if `failures` is None (not known), or if it is 0 and the verdict is "unavailable"."""
     if failures is None:
         return "how many failures it tolerates is not known"
     if failures > 0:
-        return f"tolerates {failures} more failure{'s' if failures != 1 else ''} now"
+        return f"{subject}tolerates {failures} more failure{'s' if failures != 1 else ''} now"
     if verdict == "unavailable":
         return "part of the data has no quorum"
-    return "tolerates no further failure now"
+    return f"{subject}tolerates no further failure now"
 
 
 def partition_words(cluster: Cluster) -> list[tuple[str, str]]:
