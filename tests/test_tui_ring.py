@@ -6,11 +6,13 @@ import asyncio
 import json
 from base64 import b64encode
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 from unittest import mock
 
 import pytest
 from hypothesis import HealthCheck, given, settings
+from rich.text import Text
 from textual.pilot import Pilot
 from textual.widgets import Static
 
@@ -20,9 +22,11 @@ from tests.recordings import DATA
 from tests.test_tui_model import JSON
 from tests.tui_canned import PEERS, Clock, cluster, healthy_events, node, play, screen, tell
 from tui.app import TopApp
-from tui.found import Found, found_of, rows_of, summary
+from tui.found import FOUND_COLUMNS, Found, FoundRow, Holder, found_of, rows_of, summary
 from tui.mapview import MapView
+from tui.model import LEAVING, cluster_of
 from tui.partitions import CLASSES
+from tui.ringwords import _append_owners
 from tui.rows import Rows
 
 
@@ -117,6 +121,20 @@ def test_without_colour_or_unicode_digits_tell(no_color: bool, monkeypatch: pyte
         assert "!!232!!232" in screen(app) and "! unavailable 1,639" in screen(app)
 
     play(events(), story, unicode=no_color, size=(200, 70))
+
+
+def test_a_map_without_the_focus_has_no_cursor() -> None:
+    """Goal: without the focus no cell is drawn as the cursor, not even in a last line that has no lower half."""
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await shown(app, pilot, "3")
+        app.screen.set_focus(None)
+        view = app.screen.query_one(MapView)
+        await answered(app, pilot, lambda: not view.has_focus)
+        view.fit = replace(view.fit, columns=view.fit.cells, zoom_x=1, zoom_y=1)
+        assert set(view.render_line(0).text) == set(" 0▀")
+
+    play(events(), story)
 
 
 def test_a_death_is_seen_at_once_and_a_peer_that_is_not_whole() -> None:
@@ -482,3 +500,13 @@ def test_over_a_recording_it_never_shows_more_health_than_was_told(name: str) ->
     else:
         assert worst["moving"] + worst["moved"] == 154
         assert len({count.get("moving") for count in seen}) > 8  # the number falls step by step
+
+
+@pytest.mark.parametrize("state", LEAVING)
+def test_an_owner_that_leaves_is_alive(state: str) -> None:
+    """Goal: as with any living owner, the copy of one that leaves is green, and it is said if it lacks data."""
+    row = FoundRow("owner 1", "owner 1", 0, None, (Holder("1", "peer-1", state, True),), True, True)
+    assert FOUND_COLUMNS[-1].cell(row)[1] == "green"
+    text, lacking = Text(), replace(cluster_of(nodes()).peers[0], state=state, whole=False)
+    _append_owners(text, [("1", "peer-1")], {"1": lacking}, unicode=True)
+    assert "but no full copy" in text.plain

@@ -12,7 +12,7 @@ from itertools import chain
 from tui.clean import clean_name
 from tui.fields import Json, as_int, as_list, as_mapping
 from tui.heatmap import CHUNK, KEY
-from tui.model import DASH, LOOKS, Peer, size_words
+from tui.model import DASH, LEAVING, LOOKS, Peer, size_words
 from tui.rows import Cell, Column
 
 
@@ -171,9 +171,9 @@ def _holder(one: Holder, row: FoundRow) -> str:
 
 
 def _colour(holders: Sequence[Holder]) -> str:
-    """Green if every holder has its copy and is alive, draining or suspect. Yellow if only some are like that, or if a
+    """Green if every holder has its copy and is alive, suspect or LEAVING. Yellow if only some are like that, or if a
     copy is unknown. Otherwise red."""
-    there = [one.holds is True and one.state in ("alive", "draining", "suspect") for one in holders]
+    there = [one.holds is True and one.state in ("alive", "suspect", *LEAVING) for one in holders]
     if there and all(there):
         return "green"
     return "yellow" if any(there) or any(one.holds is None for one in holders) else "red"

@@ -196,7 +196,7 @@ class MapView(Widget, can_focus=True):
     def _blocks(self, y: int) -> list[tuple[str, Style]]:
         """Line `y` of the map as half blocks: the upper half is one row of cells, the lower half the next one."""
         upper, lower = self._row(2 * y // self.fit.zoom_y), self._row((2 * y + 1) // self.fit.zoom_y)
-        at = self.fit.cell_of(self._cursor) if self.has_focus else NOTHING
+        at = self.fit.cell_of(self._cursor) if self.has_focus else None
         drawn = []
         for column in range(max(len(upper), len(lower))):
             top = upper[column] if column < len(upper) else NOTHING
@@ -213,7 +213,7 @@ class MapView(Widget, can_focus=True):
 
     def _glyphs(self, y: int) -> list[tuple[str, Style]]:
         """Line `y` of the map with one glyph for each cell."""
-        at = self.fit.cell_of(self._cursor) if self.has_focus else NOTHING
+        at = self.fit.cell_of(self._cursor) if self.has_focus else None
         first_line = y % self.fit.zoom_y == 0
         drawn = []
         for cell in self._row(y // self.fit.zoom_y):

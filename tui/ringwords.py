@@ -9,7 +9,7 @@ from rich.text import Text
 
 from tui.clean import clean
 from tui.heatmap import COLOURS, SIGNS, colour_of
-from tui.model import LOOKS, Peer, epoch_words
+from tui.model import LEAVING, LOOKS, Peer, epoch_words
 from tui.partitions import (
     CLASSES,
     DEGRADED,
@@ -137,7 +137,7 @@ def _append_owners(
             f"{look.glyph if unicode else look.plain} {clean(name, unicode=unicode)} ", style=look.colour
         )
         text.append(f"{look.word}", style="not bold")
-        if peer is not None and peer.whole is False and peer.state in ("alive", "suspect", "draining"):
+        if peer is not None and peer.whole is False and peer.state in ("alive", "suspect", *LEAVING):
             text.append(" but no full copy", style="yellow")
         text.append("  ")
     if not owners:
