@@ -38,6 +38,21 @@ from tools.devview import panel_lines
 # --- processes
 
 
+def test_an_added_peer_that_is_too_slow_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: if an added peer does not start in time, the layout is unchanged and its process does not stay behind."""
+    monkeypatch.setattr("tools.devcluster.LAUNCH_S", 0.0)
+    layout = Layout(tmp_path, 1, free_port(2), 3)
+    pids: list[int] = []
+    cluster = DevCluster(layout, lambda peer: pids.append(peer.pid or 0), lambda *_: ["/bin/sleep", "600"])
+
+    async def story() -> None:
+        with pytest.raises(DevError, match="peer-2 did not start"):
+            await cluster.add()
+        assert is_gone(pids[0]) and cluster.layout == layout and len(cluster.peers) == 1
+
+    asyncio.run(story())
+
+
 def test_start_death_return_and_stop(tmp_path: Path) -> None:
     """Goal: all peers become ready. A killed one stays dead until it is started by hand; then it is adopted, and stopped
     with the others."""

@@ -195,7 +195,8 @@ class DevCluster:
 
     async def add(self) -> Peer:
         """Start one more peer, save the larger layout, and return the peer before it is ready. It joins the ring by
-        itself. Raises DevError as `room_for_one` and `launch`; then the layout is unchanged."""
+        itself. Raises DevError as `room_for_one` and `launch`; then the layout is unchanged, and a slow process is
+        killed."""
         before = self.layout
         with room_for_one(before) as grown:
             peer = Peer(grown.places[-1])
@@ -206,6 +207,8 @@ class DevCluster:
             except BaseException:
                 self.peers.remove(peer)
                 self.layout = before
+                if peer.running:
+                    await self.kill(peer)
                 raise
         return peer
 
