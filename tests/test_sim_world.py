@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import os
+from collections import Counter
 
 import pytest
 from click.testing import CliRunner
@@ -194,3 +195,26 @@ def test_few_operations_are_enough_when_few_are_asked_for() -> None:
     """Goal: a run with `--operations 100` is short and passes."""
     result = run_seed(3, Options(operations=100))
     assert result.ok and 100 <= result.operations < 500, result.problems
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "registers --peers 5 --operations 40",
+        "--peers 5",
+        "objects",
+        "objects --peers 4",
+        "objects --hours 0.5",
+    ],
+)
+def test_the_hint_replays_the_same_run(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: the command that is printed for a bad seed has the options that shaped the run."""
+
+    def bad(seed: int, options: object, story: bool = False) -> Result:
+        return Result(seed, ["broken"], 0, 0.0, "", Counter(), Counter(), Counter(), [])
+
+    monkeypatch.setattr("tools.sim_command.run_seed", bad)
+    monkeypatch.setattr("tools.sim_command._run_with_progress", bad)
+    result = CliRunner().invoke(sim, [*command.split(), "--seed", "7"])
+    named = f"registers {command}" if command.startswith("--") else command
+    assert f"(replay: atoll sim {named} --seed 7 --story)" in result.output

@@ -195,7 +195,8 @@ def registers(
     totals = _run(run_seeds(range(first, first + seeds), run_seed, options, count), seeds, Totals(), stderr)
     _report(totals, time.monotonic() - started, stdout)
     enough = totals.seeds >= ENOUGH_SEEDS and options.peers == 3
-    _end(totals, "registers", lambda seed: run_seed(seed, options, story=True), enough, stdout)
+    command = _with_given(ctx, "peers", "operations")
+    _end(totals, command, lambda seed: run_seed(seed, options, story=True), enough, stdout)
 
 
 def _print_all(result: Result, stdout: Console) -> NoReturn:
@@ -207,14 +208,21 @@ def _print_all(result: Result, stdout: Console) -> NoReturn:
     sys.exit(0 if result.ok else 1)
 
 
+def _with_given(ctx: click.Context, *names: str) -> str:
+    """The running subcommand with those of the options `names` that differ from their defaults: "objects --peers 5"."""
+    defaults = {option.name: option.default for option in ctx.command.params}
+    given = [name for name in names if ctx.params[name] not in (None, defaults[name])]
+    return " ".join([str(ctx.command.name), *(f"--{name} {ctx.params[name]}" for name in given)])
+
+
 def _end(
     totals: Totals, command: str, again: Callable[[int], Outcome], enough: bool, stdout: Console
 ) -> None:
     """Print the verdict of a batch, and return if it is good.
 
     Exits with 1 if a seed was bad, after printing the story of the first one, which `again(seed)` runs anew. Also exits
-    with 1 if `enough` seeds ran and some fault or safeguard never occurred. `command`: the subcommand to name in the
-    hint for a replay.
+    with 1 if `enough` seeds ran and some fault or safeguard never occurred. `command`: the subcommand and its options,
+    as the hint for a replay names them.
     """
     if totals.bad:
         worst = totals.bad[0]
@@ -275,7 +283,8 @@ def objects(
     totals = _run(results, seeds, object_totals(), stderr)
     _report(totals, time.monotonic() - started, stdout)
     enough = totals.seeds >= ENOUGH_OBJECT_SEEDS and peers is None
-    _end(totals, "objects", lambda seed: _run_with_progress(seed, options, story=True), enough, stdout)
+    command = _with_given(ctx, "peers", "hours")
+    _end(totals, command, lambda seed: _run_with_progress(seed, options, story=True), enough, stdout)
 
 
 def _run_with_progress(seed: int, options: ObjectOptions, story: bool = False) -> Result:
