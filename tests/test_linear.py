@@ -383,3 +383,17 @@ def test_nonsense_is_refused(op: Op) -> None:
     """Goal: an impossible operation raises ValueError."""
     with pytest.raises(ValueError, match=r"no such|answered before"):
         check_key([op])
+
+
+def test_an_order_that_is_no_longer_than_a_dead_end() -> None:
+    """Goal: a good verdict has the order that explains every answer, not an equally long one that cannot be finished."""
+    ops = history("""
+        0 9 delete -> ok
+        0 10 put a -> ok
+        0 - put-if-match b if=a -> unknown
+        0 - delete-if-match if=b -> unknown
+        11 12 get -> absent
+        13 14 put b -> ok
+        15 16 get -> absent""")
+    verdict = check_key(ops)
+    assert verdict.ok and verdict.order[-1] == ops[-1] and verdict.state is None

@@ -108,3 +108,11 @@ def test_bad_histories(name: str) -> None:
     assert not verdict.ok
     assert verdict.stuck
     assert "none of these can come next" in verdict.explain()
+
+
+def test_an_order_that_is_no_longer_than_a_dead_end() -> None:
+    """Goal: a history is accepted although the search first finds an equally long order that cannot be finished."""
+    null = Version("1", null=True)
+    write, remove, read = Op(Write(null), 0, 9), Op(Remove("null"), 0, 10), Op(Read(None, null), 11, 12)
+    verdict = check([write, remove, read, Op(Write(Version("2"), if_absent=True), 0)])
+    assert verdict.ok and verdict.order == (remove, write, read)

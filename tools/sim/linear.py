@@ -275,7 +275,8 @@ class _Search:
         if self.steps > self.max_steps:
             raise Undecided(f"no verdict on {len(self.known)} operations within {self.max_steps} steps")
         placed, ready, bound = self.settle(placed, state)
-        if len(self.path) > self.best_length:
+        # A dead end may be longer than a complete order, as it may hold more unknown operations.
+        if len(self.path) > self.best_length or placed == self.all_placed:
             self.best_length = len(self.path)
             self.best = (tuple(self.path), state, tuple(self.known[i] for i in ready))
         if placed == self.all_placed:

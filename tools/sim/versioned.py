@@ -222,7 +222,8 @@ class _Search:
                 stack.pop()
                 continue
             path += move[0]
-            if len(path) > len(longest):
+            # A dead end may be longer than a complete order, as it may hold more unanswered operations.
+            if len(path) > len(longest) or move[1] & self.needed == self.needed:
                 longest, best = path.copy(), move
             stack.append((self._moves(*move[1:]), len(path)))
         _, placed, state = best
