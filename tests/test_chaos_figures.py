@@ -4,12 +4,13 @@ problems."""
 from __future__ import annotations
 
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from tools.chaos import mixed, outage, rebuild
 from tools.chaos.figures import Line, of_outage, of_rebuild
-from tools.chaos.load import Operation
+from tools.chaos.load import Operation, Worker
 from tools.chaos.rebuild import Rebuild
 
 
@@ -27,6 +28,16 @@ def test_what_clients_saw_of_an_outage() -> None:
     assert (found.before_s, found.during_s) == (3 / outage.CALM_S, 0.5)
     assert (found.slowest_first_s, found.slowest_later_s) == (2.2, 1.5)
     assert found.quiet_s == pytest.approx(2.5)
+
+
+def test_a_load_that_died_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: an error that ends the thread of a load is among its findings, so that the run does not pass."""
+    connect = mock.Mock(side_effect=OSError("too many open files"))
+    monkeypatch.setattr(mixed, "AsyncClient", connect)
+    for load in (mixed.MixedLoad([], ("", ""), 1), Worker(0, connect, 1)):
+        load.start()
+        load.stop()
+        assert load.wrong == ["the load ended early: OSError: too many open files"]
 
 
 def test_figures_against_aims() -> None:

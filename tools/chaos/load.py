@@ -6,6 +6,7 @@ from __future__ import annotations
 import random
 import threading
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -70,6 +71,16 @@ def recording(operations: list[Operation], kind: str) -> Iterator[None]:
     operations.append(Operation(kind, begun_s, time.monotonic() - begun_s, failure))
 
 
+@contextmanager
+def reporting_crash(wrong: list[str]) -> Iterator[None]:
+    """Wrap all that the thread of a load does. An error that ends it is added to `wrong`, so that the run fails."""
+    try:
+        yield
+    except Exception as error:  # noqa: BLE001 - reported as a problem of the run
+        wrong.append(f"the load ended early: {type(error).__name__}: {error}")
+        traceback.print_exc()
+
+
 def wrong_content(key: str, found: bytes | None) -> str:
     """The message for a key with unexpected content. `found` is None if there was no object."""
     return f"{key} holds {'nothing' if found is None else f'{len(found)} other bytes'}"
@@ -109,7 +120,7 @@ class Worker:
 
     def _run(self) -> None:
         """Run random operations with short pauses, until `stop`."""
-        with self._connect() as client:
+        with reporting_crash(self.wrong), self._connect() as client:
             while not self._stop.is_set():
                 key = self._chance.choice(list(self.keys))
                 self._stop.wait(PAUSE_S * 2 * self._chance.random())
@@ -175,7 +186,7 @@ class Load:
 
     @property
     def wrong(self) -> list[str]:
-        """A message for each read that returned unexpected content."""
+        """A message for each read that returned unexpected content, and for each client that ended early."""
         return [text for worker in self.workers for text in worker.wrong]
 
     def verify(self, *peers: int) -> int:

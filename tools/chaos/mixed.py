@@ -18,7 +18,7 @@ from blake3 import blake3
 
 from peer.client.aio import AsyncClient
 from peer.errors import AtollError, NotFound
-from tools.chaos.load import DELETED, Operation, State, recording, wrong_content
+from tools.chaos.load import DELETED, Operation, State, recording, reporting_crash, wrong_content
 
 BUCKET = "mixed"
 KIB = 1024
@@ -41,7 +41,7 @@ def body(key: str, version: int) -> memoryview:
 class MixedLoad:
     """`clients` clients with `keys_each` object keys each, which send one request after the other. `keys` is (access
     key, secret key). `start` returns when a put of every key was tried, or when the load's thread has failed; `stop`
-    returns when the last operation has ended."""
+    returns when the last operation has ended. `wrong` then lists wrong answers, and the error if the thread failed."""
 
     def __init__(
         self, urls: Sequence[str], keys: tuple[str, str], clients: int, keys_each: int = KEYS
@@ -54,9 +54,7 @@ class MixedLoad:
         self._versions = 0
         self._stop = threading.Event()
         self._ready = threading.Event()
-        self._thread = threading.Thread(
-            target=lambda: asyncio.run(self._run()), name="mixed load", daemon=True
-        )
+        self._thread = threading.Thread(target=self._in_thread, name="mixed load", daemon=True)
         self.operations: list[Operation] = []
         self.wrong: list[str] = []
 
@@ -67,6 +65,10 @@ class MixedLoad:
     def stop(self) -> None:
         self._stop.set()
         self._thread.join()
+
+    def _in_thread(self) -> None:
+        with reporting_crash(self.wrong):
+            asyncio.run(self._run())
 
     async def _run(self) -> None:
         access, secret = self._credentials
