@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
@@ -11,7 +12,7 @@ from click.testing import CliRunner
 from tools.churn.command import ring_churn, summary
 from tools.churn.faults import Pace
 from tools.churn.machine import HASTY
-from tools.churn.run import Options, Result, run_seed
+from tools.churn.run import Options, Result, Run, run_seed
 
 QUICK = Pace().faster(5.0)
 """Removal after three minutes, and a change of the ring every half minute."""
@@ -43,6 +44,20 @@ def test_a_seed_repeats_a_run_exactly() -> None:
     first, again = run_seed(7, options), run_seed(7, options, story=True)
     assert first.digest == again.digest and first.datagrams == again.datagrams
     assert again.lines and run_seed(8, options).digest != first.digest
+
+
+@pytest.mark.parametrize("second", ["down", "frozen"])
+def test_overlapping_absences_are_one(second: str) -> None:
+    """Goal: an absence lasts from the beginning of its first reason to the end of its last one."""
+    fleet = Run(1, Options(members=3)).fleet
+    machine = fleet.machines[0]
+    steps = [(fleet.away, "frozen"), (fleet.away, second), (fleet.back, "frozen"), (fleet.back, second)]
+    with closing(fleet.loop):
+        for now, (step, reason) in zip((10.0, 20.0, 30.0, 30.0), steps, strict=True):
+            fleet.loop.now = now
+            step(machine, reason)
+            assert fleet.away_s(machine, 60.0) == now - 10.0
+    assert not fleet.is_away(machine)
 
 
 def test_hasty_removal_is_caught() -> None:

@@ -95,7 +95,7 @@ class Fleet(Surroundings):
         self._at: dict[Address, Machine] = {}
         self.asked_to_leave: set[str] = set()
         self.dead_for_good: dict[str, float] = {}  # member id -> since when
-        self._away: dict[int, dict[str, float]] = {}  # machine -> reason -> since when
+        self._away: dict[int, dict[str, float]] = {}  # machine -> reason -> start of the whole absence
         self.absences: dict[int, list[tuple[float, float]]] = {}  # machine -> (from, to), the last few
         self.decided: dict[tuple[int, int], Epoch] = {}
         self.epochs: list[Epoch] = []  # in the order in which a process first used them
@@ -153,8 +153,9 @@ class Fleet(Surroundings):
         return self.newest().member(machine.id)
 
     def away(self, machine: Machine, reason: str) -> None:
-        """Record that the machine cannot be reached from now on, and why."""
-        self._away.setdefault(machine.index, {})[reason] = self.loop.now
+        """Record that the machine cannot be reached from now on, and why. If it is away already, that absence goes on."""
+        reasons = self._away.setdefault(machine.index, {})
+        reasons[reason] = min(reasons.values(), default=self.loop.now)
 
     def back(self, machine: Machine, reason: str) -> None:
         """Record that this reason has ended. The machine is back once no reason is left."""
