@@ -30,9 +30,7 @@ class Judge:
         """Check the removals in an epoch that is used for the first time, and add it to the story. `before` is the
         newest epoch until now; None at the founding."""
         fleet = self.fleet
-        names = {member.id: member.name for member in epoch.everybody}
         if before is not None:
-            names |= {member.id: member.name for member in before.everybody}
             there = {member.id for member in epoch.members}
             final = self._last_final
             gone = [
