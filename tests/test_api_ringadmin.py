@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
+from peer.api.admin import abort
 from peer.api.ringadmin import SUSPECT_S, RingAdmin
-from peer.errors import Invalid, NotFound
+from peer.errors import AtollError, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.replication.agreement.proposals import RingRefused
 from peer.status.cluster import ClusterView
 from ring.changes import joined, revised
@@ -216,3 +218,18 @@ def test_a_zone_that_is_not_unicode_is_invalid() -> None:
         assert (await admin.change_member("p2", {"zone": "Zürich"}, plan=False))["applied"]
 
     simulate(scenario, 3)
+
+
+@pytest.mark.parametrize(
+    ("kind", "code"),
+    [(RingRefused, "abort_refused"), (Unavailable, "abort_unknown"), (UnknownOutcome, "abort_unknown")],
+)
+def test_a_change_that_may_take_effect_is_not_noted_as_refused(kind: type[AtollError], code: str) -> None:
+    """Goal: the journal calls a change refused only if it cannot take effect. It has the error in either case."""
+    call = Mock(method="POST", id="r-1", request=Mock(raw_path="/v1/cluster/ring/abort"))
+    call.context.ring.abort.side_effect = kind("the cause")
+    with pytest.raises(kind):
+        asyncio.run(abort(call))
+    _, _, noted, message = call.context.journal.note.call_args.args
+    assert noted == code and "the cause" in message
+    assert ("was refused" in message) == (kind is RingRefused)

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from peer.api.arguments import read_json, truth
 from peer.api.context import Call
-from peer.errors import AtollError, Invalid
+from peer.errors import AtollError, Invalid, Unavailable
 from peer.http.urls import decode_name
 from peer.status.journal import ADMIN, INFO, WARNING
 
@@ -77,8 +77,9 @@ def _plan(call: Call) -> bool:
 def _noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
     """Write an operator's request and its result into the journal and the audit log, unless `plan` (a dry run).
 
-    The journal's code is `code` if the block succeeds, CODE_refused after an AtollError, and CODE_unknown after any
-    other exception. Exceptions are raised again.
+    The journal's code is `code` if the block succeeds. It is CODE_unknown after Unavailable, because a change of the
+    ring may still be decided then, and after an exception that is no AtollError. After any other AtollError it is
+    CODE_refused. Exceptions are raised again.
     """
     note, path = call.context.journal.note, call.request.raw_path.partition("?")[0][:200]
     asked = f"{call.method} {path} (request {call.id})"
@@ -86,6 +87,10 @@ def _noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
         call.audit(f"cluster.{code}", path)
     try:
         yield
+    except Unavailable as error:
+        if not plan:
+            note(WARNING, ADMIN, f"{code}_unknown", f"{asked} failed, but may still take effect: {error}")
+        raise
     except AtollError as error:
         if not plan:
             note(WARNING, ADMIN, f"{code}_refused", f"{asked} was refused: {error}")
