@@ -520,6 +520,17 @@ def test_wrong_credentials_and_nobody_there(cluster: FakeCluster, tmp_path: Path
         asyncio.run(run(options, Access(["http://127.0.0.1:1"], ACCESS_KEY, SECRET_KEY), lambda words: None))
 
 
+def test_comparisons_are_printed_in_lines(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: with `--beside`, `-o name` and `-o jsonl` print a line for each comparison."""
+    report = Report({}, {}, beside=[beside.summarise(BY_NAME["head"], [(100.0, 80.0, 400.0)])])
+    monkeypatch.setattr("tools.bench.run.run", AsyncMock(return_value=report))
+    command = ["bench", "--beside", "--start", "1", "-o"]
+    assert atoll([*command, "name"]) == 0 and capsys.readouterr().out == "head\n"
+    assert atoll([*command, "jsonl"]) == 0 and json.loads(capsys.readouterr().out)["s3_of_api"] == 0.8
+
+
 def test_command_prints_json(
     cluster: FakeCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -175,5 +175,5 @@ def run_and_print(options: Options) -> None:
     elif asked.output == "json":
         click.echo(json.dumps(report.document()))
     else:
-        for result in report.document()["workloads"]:
+        for result in report.document()["beside" if report.beside else "workloads"]:
             click.echo(json.dumps(result) if asked.output == "jsonl" else result["name"])
