@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.errors import Unavailable
+from peer.errors import NotFound, Unavailable
 from peer.replication.messages import INFO, OK
 from peer.replication.quorum import Owners
 from peer.status.cluster import ClusterView
@@ -391,3 +391,17 @@ def test_ready_is_who_reaches_a_majority() -> None:
     for state in ("dead", "left", "unknown"):
         peers.states["three"] = state
         assert peers.view.ready() == (False, ["no majority of the peers is in reach: 1 of 3"])
+
+
+def test_a_member_that_leaves_while_it_is_asked_is_not_found() -> None:
+    """Goal: if a member leaves the ring before its report arrives, the request for its details raises NotFound."""
+    peers = Peers()
+    epoch, send = peers.replica.epoch, peers.replica.send
+
+    def leave_and_send(*arguments: Any) -> None:
+        epoch.members = epoch.everybody = epoch.members[:2]
+        send(*arguments)
+
+    peers.replica.send = leave_and_send
+    with pytest.raises(NotFound, match="there is no peer 'three'"):
+        asyncio.run(peers.view.node("three"))

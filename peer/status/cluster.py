@@ -257,6 +257,7 @@ class ClusterView:
         Raises NotFound."""
         member = self.find(name)
         info = await self._infos.asked(member.id)
+        member = self.find(member.id)  # it may have left the ring meanwhile
         node = next(one for one in self._nodes(self.snapshot()) if one["id"] == member.id)
         for part in (
             "process",
