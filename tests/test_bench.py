@@ -293,6 +293,20 @@ def test_listing_by_s3_is_signed_and_walked() -> None:
     assert source.judge(200, 0, b"<r/>") == "no keys" and source.judge(503, 0, b"") == "status 503"
 
 
+def test_listing_by_s3_is_verified() -> None:
+    """Goal: with --verify, the keys of a listing over S3 must ascend, also between pages, and be as many as were stored.
+    A wrong listing does not affect the next one."""
+    runner = Runner(AsyncMock(), Bodies("seed"), Plan(keys=3, verify=True), lambda _: None)
+    (source,) = runner._sources(BY_NAME["s3-list"], 1, S3Heads("bench", ACCESS_KEY, SECRET_KEY))
+    first = b"<Key>a</Key><Key>b</Key><NextContinuationToken>x</NextContinuationToken>"
+    for last, wrong in (
+        (b"<Key>b</Key>", "keys out of order"),
+        (b"<Key>c</Key><Key>d</Key>", "wrong number of keys"),
+        (b"<Key>c</Key>", ""),
+    ):
+        assert [source.judge(200, len(page), page) for page in (first, last)] == ["", wrong]
+
+
 def test_ratios_are_those_of_each_turn() -> None:
     """Goal: ratios are computed within each turn, so a turn in which the machine was slow does not change them. A turn with
     errors raises BenchError."""

@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import cycle
+from itertools import cycle, pairwise
 from urllib.parse import quote
 
 from tools.bench.bodies import Bodies
@@ -21,6 +21,7 @@ from tools.bench.wire import Endpoint, Part
 
 NEXT = re.compile(rb'"next"\s*:\s*("(?:[^"\\]|\\.)*"|null)\s*\}\s*$')
 REPEATED_S = 300.0
+KEY = re.compile(rb"<Key>([^<]*)<")
 TOKEN = re.compile(rb"<NextContinuationToken>([^<]+)<")
 
 
@@ -275,15 +276,24 @@ class List(_Source):
 
 
 class S3List(_Source):
-    """Lists keys page by page through the S3 port, and starts again after the last page. Units are keys."""
+    """Lists keys page by page through the S3 port, and starts again after the last page. Units are keys.
+
+    With `verify`, the keys must ascend, and a complete listing must have `total` keys.
+    """
 
     keep = True
 
-    def __init__(self, heads: S3Heads, prefix: str, limit: int) -> None:
+    def __init__(
+        self, heads: S3Heads, prefix: str, limit: int, total: int = 0, *, verify: bool = False
+    ) -> None:
         super().__init__(heads)
         self._signed = heads.signed
         self._query = f"list-type=2&max-keys={limit}&prefix={quote(prefix, safe='')}"
+        self._total = total
+        self._verify = verify
         self._token = ""
+        self._walked = 0
+        self._last = b""
         self._keys = 0
 
     def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
@@ -295,7 +305,16 @@ class S3List(_Source):
         token = TOKEN.search(body)
         self._token = "" if token is None else f"continuation-token={quote(token[1].decode(), safe='')}&"
         self._keys = body.count(b"<Key>")
-        return "" if self._keys else "no keys"
+        wrong = self._check(KEY.findall(body)) if self._verify else ""
+        return wrong if self._keys else "no keys"
+
+    def _check(self, keys: list[bytes]) -> str:
+        """Count the keys of a page. Returns "", or what is wrong with their order or, on the last page, their number."""
+        chain, walked = [self._last, *keys], self._walked + len(keys)
+        self._last, self._walked = (chain[-1], walked) if self._token else (b"", 0)
+        if not all(a < b for a, b in pairwise(chain)):
+            return "keys out of order"
+        return "" if self._token or walked == self._total else "wrong number of keys"
 
     def weigh(self, length: int) -> tuple[int, int]:
         return length, self._keys

@@ -160,7 +160,10 @@ class Runner:
         if workload.kind == "put":
             return [Put(heads, bodies, self._fresh(workload.name), size) for _ in range(clients)]
         if isinstance(heads, S3Heads) and workload.kind == "list":
-            return [S3List(heads, "list/", LIST_PAGE) for _ in range(clients)]
+            return [
+                S3List(heads, "list/", LIST_PAGE, self.plan.keys, verify=self.plan.verify)
+                for _ in range(clients)
+            ]
         if workload.kind == "list":
             return [
                 List(heads, "list/", LIST_PAGE, self.plan.keys, verify=self.plan.verify)
