@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 
 from peer.errors import NotFound, Unavailable
-from peer.replication.messages import INFO, OK
+from peer.replication.messages import FAILED, INFO, OK, STALE
 from peer.replication.quorum import Owners
 from peer.status.cluster import ClusterView
 from peer.status.infos import offset_s
+from peer.status.workers import WorkersView
 
 PORTS = {"peer_port": 3, "s3_port": 1, "api_port": 2}
 NAMES = ("one", "two", "three")
@@ -405,3 +406,20 @@ def test_a_member_that_leaves_while_it_is_asked_is_not_found() -> None:
     peers.replica.send = leave_and_send
     with pytest.raises(NotFound, match="there is no peer 'three'"):
         asyncio.run(peers.view.node("three"))
+
+
+@pytest.mark.parametrize(
+    ("reply", "message"),
+    [
+        ((FAILED, "InsufficientStorage", "the disk is full"), "the disk is full"),
+        ((STALE, 3), "it refused the command"),
+        (Unavailable("no answer in time"), "it did not answer; perhaps nothing has changed there"),
+    ],
+)
+def test_a_command_to_workers_says_why_it_failed_on_a_peer(reply: Any, message: str) -> None:
+    """Goal: a peer that cannot execute a command is reported with its error, and not as silent."""
+    peers = Peers()
+    peers.replica.send = lambda member, _, deadline_s, done: done(reply if member == "two" else (OK, []))
+    workers: Any = SimpleNamespace(names=["scrub"])
+    told = asyncio.run(WorkersView(peers.replica, workers, peers.view).command("pause", "scrub", None, 0.0))
+    assert told["failed"] == [{"node": "two", "message": message}]

@@ -1,7 +1,7 @@
 """The background workers of all peers: their state, and commands that pause, resume, start or throttle them.
 
 A command goes to every peer, or to one. Pauses and limits are stored durably. The answer names the peers that did not reply:
-perhaps nothing has changed there.
+perhaps nothing has changed there. It also names the peers that could not execute the command, each with its error.
 """
 
 from __future__ import annotations
@@ -45,7 +45,12 @@ class WorkersView:
         for member in self._members():
             if member.id in infos:
                 workers += self._shown(member, infos[member.id].get("healing", {}).get("workers", []))
-        return {"workers": workers, "failed": self._failed(self._members(), infos, "it did not answer")}
+        failed = [
+            {"node": one.name, "message": "it did not answer"}
+            for one in self._members()
+            if one.id not in infos
+        ]
+        return {"workers": workers, "failed": failed}
 
     async def command(self, verb: str, worker: str, node: str | None, value: float) -> dict[str, Any]:
         """Send a command (VERBS) for one worker, or for ALL, to one node, or to all members if `node` is None. `value`
@@ -71,10 +76,11 @@ class WorkersView:
         workers = [
             one for member in members if member.id in told for one in self._shown(member, told[member.id])
         ]
-        return {
-            "workers": workers,
-            "failed": self._failed(members, told, "it did not answer; perhaps nothing has changed there"),
-        }
+        why = dict.fromkeys(ids, "it did not answer; perhaps nothing has changed there")
+        for refuser, reply in poll.refusals:
+            why[refuser] = reply[2] if reply[0] == FAILED else "it refused the command"
+        failed = [{"node": one.name, "message": why[one.id]} for one in members if one.id not in told]
+        return {"workers": workers, "failed": failed}
 
     def _members(self) -> list[Member]:
         return in_order(self._replica.epoch.members)
@@ -87,11 +93,6 @@ class WorkersView:
             {"worker": status["name"], "node": node} | {k: v for k, v in status.items() if k != "name"}
             for status in statuses
         ]
-
-    @staticmethod
-    def _failed(members: list[Member], told: Mapping[str, Any], message: str) -> list[dict[str, str]]:
-        """The members that are not in `told`, each with this message."""
-        return [{"node": member.name, "message": message} for member in members if member.id not in told]
 
     def _on_command(self, message: messages.Workers, reply: Reply) -> None:
         """(WORKERS, 0, verb, [worker], value) -> OK, [the new status of each]."""
