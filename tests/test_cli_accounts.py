@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import secrets
 from pathlib import Path
@@ -12,6 +13,7 @@ from peer.client.profile import load_profile
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
 from tests.test_api_accounts import PASSWORD, post
+from tools.cli import common_options, top
 
 
 @pytest.fixture
@@ -60,6 +62,39 @@ def test_a_new_profile(atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.
     assert atoll("login", name, "--endpoint", cluster.api_url(1)).code == 0
     assert atoll("ls").code == 0 and atoll("logout", "--everywhere").code == 0
     assert atoll("ls").code == 4
+
+
+@pytest.fixture
+def signed_in(atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> str:
+    """The name of a new user whose session is in the profile."""
+    name = f"joe-{secrets.token_hex(4)}"
+    assert post(cluster, "/v1/auth/register", {"user": name, "password": PASSWORD}).status == 201
+    monkeypatch.setenv("ATOLL_PASSWORD", PASSWORD)
+    assert atoll("login", name, "--endpoint", cluster.api_url(1)).code == 0
+    return name
+
+
+def test_top_uses_the_session(atoll: Atoll, signed_in: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: the client of `top` acts for the user who has signed in."""
+    assert atoll("mb", signed_in).code == 0
+    monkeypatch.setattr(common_options, "current", common_options.Settings)
+
+    async def buckets() -> list[str]:
+        source = top._source(None)
+        try:
+            client = source.client()
+            assert client is not None
+            return [bucket.name for bucket in await client.buckets()]
+        finally:
+            await source.close()
+
+    assert asyncio.run(buckets()) == [signed_in] and atoll("rb", signed_in).code == 0
+
+
+def test_bench_needs_a_key(atoll: Atoll, signed_in: str) -> None:
+    """Goal: `bench` refuses a session, and says how to give an access key."""
+    refused = atoll("bench")
+    assert refused.code == 2 and "session" in refused.err and "--credentials-file" in refused.err
 
 
 def test_s3_clients_of_a_user(atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -127,15 +127,15 @@ def bench(
 
 def run_and_print(options: Options) -> None:
     """Run the bench and print the report. Ctrl-C and SIGTERM stop the temporary cluster, delete the bucket and raise
-    KeyboardInterrupt. Raises NoPeerAnswers if no peer gives the cluster's state, ClickException if the bench fails in
-    another way."""
+    KeyboardInterrupt. Raises Invalid for a session in place of an access key, NoPeerAnswers if no peer gives the
+    cluster's state, ClickException if the bench fails in another way."""
     import asyncio
     import signal
 
     import uvloop
     from rich.console import Console
 
-    from peer.errors import NoPeerAnswers
+    from peer.errors import Invalid, NoPeerAnswers
     from tools.bench.run import Access, progress_to_stderr, run
     from tools.bench.target import BenchError, NobodyAnswersError
     from tools.cli import session
@@ -145,6 +145,11 @@ def run_and_print(options: Options) -> None:
     access = None
     if not options.start:
         profile = session.resolve(asked)
+        if profile.token:
+            raise Invalid(
+                "the bench needs an operator's access key and cannot use the session of `atoll login`: give "
+                "--credentials-file FILE, or run `atoll logout` if the profile has keys"
+            )
         keys = (profile.access_key or "", profile.secret_key or "")
         tls = None
         if all(url.startswith("https:") for url in profile.endpoints):
