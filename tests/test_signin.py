@@ -314,6 +314,7 @@ def test_who_mistypes_a_code_is_told_so() -> None:
         wrong = f"{(int(shown) + 1) % 1_000_000:06d}"
         for code, said in (
             (wrong, "this code is wrong"),
+            ("12345é", "this code is wrong"),
             (shown, "this code was used already"),
             (shown[:5], "a code has 6 digits"),
             (recovery[0][:-1] + "1", "this recovery code is wrong"),

@@ -140,7 +140,7 @@ class Factors:
         totp = pyotp.TOTP(self._sealer.open(proof.sealed, proof.key).decode())
         present = self._env.wall_us() // SECOND_US // STEP_S
         for step in STEPS:
-            if hmac.compare_digest(totp.generate_otp(present + step), code):
+            if code.isascii() and hmac.compare_digest(totp.generate_otp(present + step), code):
                 return present + step
         return None
 
