@@ -71,7 +71,9 @@ async def _buckets(call: S3Call, after: str, prefix: str, most: int) -> list[Buc
 
 def _before(prefix: str) -> str:
     """A name after which the first bucket with this prefix follows. `~` sorts after all characters of a name."""
-    return f"{prefix[:-1]}{chr(ord(prefix[-1]) - 1)}~" if prefix else ""
+    if not " " < prefix[-1:] < "~":  # it is empty, or no name has it
+        return prefix
+    return f"{prefix[:-1]}{chr(ord(prefix[-1]) - 1)}~"
 
 
 async def create(call: S3Call) -> web.StreamResponse:

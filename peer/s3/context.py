@@ -119,11 +119,11 @@ class S3Call(context.Call[S3Context]):
             raise S3Error("InvalidArgument", f"{name} is true or false", ArgumentName=name)
         return value.lower() == "true"
 
-    def number(self, name: str, default: int, least: int, most: int) -> int:
-        """Return a query parameter, or else a header, as a whole number; `default` if it is missing or empty. Raises
-        S3Error unless a given value is from `least` to `most` inclusive."""
-        value = self.query.get(name) or self.headers.get(name)
-        if not value:
+    def number(self, name: str, default: int | None, least: int, most: int) -> int:
+        """Return a query parameter or header as a whole number; `default` if it is missing or empty. Raises S3Error if it
+        is not from `least` to `most`, or if it is missing and `default` is None."""
+        value = self.query.get(name) or self.headers.get(name) or ""
+        if not value and default is not None:
             return default
         if not (value.isascii() and value.isdigit() and len(value) <= 18 and least <= int(value) <= most):
             raise S3Error(

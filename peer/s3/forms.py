@@ -84,7 +84,7 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
     name. Raises S3Error if the file is missing or the fields exceed their limits, ValueError for a malformed form."""
     fields: dict[str, str] = {}
     left = FIELDS_BYTES
-    while len(fields) < FIELDS_MOST:
+    for _ in range(FIELDS_MOST):
         body.waits()
         part = await reader.next()
         body.moved()
@@ -96,6 +96,7 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
         if name.lower() == FILE:
             return fields, part, filename
         value = b""
+        body.waits()  # for the whole field, which is short
         while piece := await part.read_chunk(8192):
             value += piece
             left -= len(piece)

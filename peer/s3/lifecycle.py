@@ -110,7 +110,7 @@ def _conditions(node: Node) -> dict[str, Any]:
     """The conditions in a Filter, or in the And within it."""
     if (several := node.one("And")) is not None:
         node.only("And")
-        return _conditions(several)
+        node = several
     node.only("Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan")
     sizes = {"ObjectSizeGreaterThan": "larger_than", "ObjectSizeLessThan": "smaller_than"}
     found: dict[str, Any] = _numbers(node, sizes)

@@ -153,9 +153,8 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
 
 
 def part_number(call: S3Call) -> int:
-    """Return the request's `partNumber`; 0 if it is missing or empty. Raises S3Error unless a given value is from 1 to
-    PARTS_MOST."""
-    return call.number("partNumber", 0, 1, PARTS_MOST)
+    """Return the request's `partNumber`. Raises S3Error unless it is from 1 to PARTS_MOST."""
+    return call.number("partNumber", None, 1, PARTS_MOST)
 
 
 def _span(call: S3Call, size: int) -> Span:
