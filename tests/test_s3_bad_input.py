@@ -612,3 +612,22 @@ def test_spoiled_requests(places: Places, sent: Spoiled) -> None:
 def test_many_spoiled_requests(places: Places, sent: Spoiled) -> None:
     """Goal: the port answers 5,000 spoiled requests correctly. They are different in every run."""
     check(places, sent)
+
+
+def test_odd_requests_that_random_changes_do_not_find() -> None:
+    """Goal: a NUL at the end of a prefix, deep nesting, an empty part number and endless fields get their proper answers."""
+    nested = b"<And>" * 2000 + b"</And>" * 2000
+    rules = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter>%b</Filter></Rule></LifecycleConfiguration>"
+    fields = b'--b\r\nContent-Disposition: form-data; name="same"\r\n\r\n\r\n' * 200 + b"--b--\r\n"
+    with Inside() as port:
+        assert port.ask("PUT", "/box").status == port.ask("PUT", "/box/key", body=b"x").status == 200
+        answers = [
+            port.ask("GET", "/?prefix=b%00"),
+            port.ask("GET", "/?prefix=b%EE%80%80"),  # U+E000, which follows the surrogates
+            port.ask("PUT", "/box?lifecycle", body=rules % nested),
+            port.ask("PUT", "/box?policy", body=b"[" * 9000 + b"]" * 9000),
+            port.ask("GET", "/box/key?partNumber="),
+            port.ask("POST", "/box", {"Content-Type": "multipart/form-data; boundary=b"}, fields),
+        ]
+    codes = ["", "", "MalformedXML", "MalformedPolicy", "InvalidArgument", "MaxPostPreDataLengthExceeded"]
+    assert [answer.code for answer in answers] == codes

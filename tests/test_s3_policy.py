@@ -89,7 +89,11 @@ def test_conditions(condition: dict[str, Any], fits: dict[str, str], fails: dict
 
 def test_policies_for_some_networks_are_not_public() -> None:
     """Goal: a policy for a private network is not public, one for every address is, as in S3."""
-    networks = {"10.0.0.0/8": False, "0.0.0.0/0": True}
+    networks = {"10.0.0.0/8": False, "0.0.0.0/0": True, "128.0.0.0/1": True, "0.0.0.0/0.0.0.0": True}
+    networks |= {"2001:db8::/32": False, "fd00::/8": False, "2000::/3": True}
+    assert policy({"Condition": {"IpAddress": {"aws:Referer": "10.0.0.0/8"}}}).is_public, (
+        "any client can claim that"
+    )
     for network, public in networks.items():
         assert policy({"Condition": {"IpAddress": {"aws:SourceIp": network}}}).is_public is public
 

@@ -6,6 +6,8 @@ import itertools
 import json
 from pathlib import Path
 from typing import Any
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
 
 import boto3
 import pytest
@@ -13,6 +15,7 @@ from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
+from peer.s3.routes import BUCKET, OBJECT
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
 from tests.s3_world import boto, code_of
@@ -254,3 +257,53 @@ def test_a_first_policy_binds_the_owner_on_all_peers_at_once(
     s3.put_bucket_policy(Bucket=box, Policy=allowing(box, "s3:GetObject", "s3:DeleteObject", Effect="Deny"))
     assert refused(reader.get_object, Bucket=box, Key="site/a") == DENIED
     assert refused(writer.delete_object, Bucket=box, Key="site/a") == DENIED
+
+
+def test_a_copy_is_judged_by_the_version_that_it_names(cluster: ClusterWorld, s3: Any, box: str) -> None:
+    """Goal: another tenant can copy a public version, but not a private one, whichever of them is current."""
+    name = f"user-of-{box}"
+    assert cluster.call("POST", "/v1/users", json.dumps({"name": name}).encode()).status == 201
+    made = cluster.call("POST", "/v1/keys", json.dumps({"user": name}).encode()).json
+    other = boto(cluster, key=(made["access_key"], made["secret_key"]))
+    other.create_bucket(Bucket=name)
+    s3.put_bucket_versioning(Bucket=box, VersioningConfiguration={"Status": "Enabled"})
+
+    def put(acl: str) -> dict[str, Any]:
+        version = s3.put_object(Bucket=box, Key="k", Body=acl.encode(), ACL=acl)["VersionId"]
+        return {
+            "Bucket": name,
+            "Key": "copy",
+            "CopySource": {"Bucket": box, "Key": "k", "VersionId": version},
+        }
+
+    private, public = put("private"), put("public-read")
+    assert refused(other.copy_object, **private) == DENIED
+    put("private")
+    other.copy_object(**public)
+    assert other.get_object(Bucket=name, Key="copy")["Body"].read() == b"public-read"
+
+
+def test_a_bulk_deletion_is_judged_by_the_versions_that_it_names(s3: Any, box: str) -> None:
+    """Goal: a policy that protects one version holds in DeleteObjects, too."""
+    s3.put_bucket_versioning(Bucket=box, VersioningConfiguration={"Status": "Enabled"})
+    kept, free = (s3.put_object(Bucket=box, Key="k")["VersionId"] for _ in range(2))
+    that_one = {"StringEquals": {"s3:VersionId": kept}}
+    s3.put_bucket_policy(
+        Bucket=box, Policy=allowing(box, "s3:DeleteObjectVersion", Effect="Deny", Condition=that_one)
+    )
+    done = s3.delete_objects(
+        Bucket=box, Delete={"Objects": [{"Key": "k", "VersionId": one} for one in (kept, free)]}
+    )
+    assert [one["VersionId"] for one in done["Deleted"]] == [free]
+
+
+def test_a_link_of_version_2_allows_no_other_operation(s3: Any, box: str) -> None:
+    """Goal: a parameter that selects another operation breaks a link's signature. Else an upload link could lift a hold."""
+    link = s3.generate_presigned_url("put_object", {"Bucket": box, "Key": "site/a"})
+    assert "AWSAccessKeyId" in link
+    selecting = {name for operation in (*BUCKET, *OBJECT) for name in operation.needs}
+    for name in selecting - {"list-type"}:  # both kinds of listing need the same right
+        with pytest.raises(HTTPError) as error:
+            urlopen(Request(f"{link}&{name}", method="PUT"), timeout=60)
+        with error.value as answer:
+            assert b"SignatureDoesNotMatch" in answer.read(), name

@@ -41,7 +41,7 @@ async def delete_objects(call: S3Call) -> web.StreamResponse:
     if any(allowed):
         act_there(call, call.where)
         wanted = [
-            one._replace(bypass=await may_bypass(call, one.key))
+            one._replace(bypass=await may_bypass(call, one.key, one.version))
             for one, yes in zip(unwanted, allowed, strict=True)
             if yes
         ]
@@ -59,7 +59,7 @@ async def _may_delete(call: S3Call, where: Where, unwanted: Deletion) -> bool:
     if call.signed.access_key is not None:
         call.principal.need(WRITE, call.bucket, unwanted.key)
     action = "DeleteObject" if unwanted.version is None else "DeleteObjectVersion"
-    return await may(call, where, action, unwanted.key)
+    return await may(call, where, action, unwanted.key, version=unwanted.version)
 
 
 def _unwanted(entry: Node) -> Deletion:

@@ -75,7 +75,7 @@ async def find_source(call: S3Call, named: Source) -> Found:
     if call.signed.access_key is not None:
         call.principal.need(READ, named.bucket, named.key)
     action = "GetObject" if named.version is None else "GetObjectVersion"
-    where = await need(call, named.bucket, action, key=named.key)
+    where = await need(call, named.bucket, action, key=named.key, version=named.version)
     try:
         with acting_for(where.bucket.tenant):
             found = await call.context.objects.find(named.bucket, named.key, version=named.version)

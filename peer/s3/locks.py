@@ -118,7 +118,11 @@ async def put_retention(call: S3Call) -> web.StreamResponse:
         return wanted._replace(held=lock.held)
 
     await call.context.objects.lock(
-        call.bucket, call.key, change, version_of(call), bypass=await may_bypass(call)
+        call.bucket,
+        call.key,
+        change,
+        version_of(call),
+        bypass=await may_bypass(call, call.key, version_of(call)),
     )
     return web.Response()
 
@@ -140,12 +144,12 @@ async def put_hold(call: S3Call) -> web.StreamResponse:
     return web.Response()
 
 
-async def may_bypass(call: S3Call, key: bytes | None = None) -> bool:
+async def may_bypass(call: S3Call, key: bytes, version: str | None) -> bool:
     """Whether the request may end a retention in governance mode: it asks for that, and the sender has the right for
-    `key`, by default the request's key. Raises S3Error."""
+    this version of `key` (None: the current one). Raises S3Error."""
     if call.headers.get(BYPASS, "").lower() != "true" or call.where is None:
         return False
-    return await may(call, call.where, "BypassGovernanceRetention", call.key if key is None else key)
+    return await may(call, call.where, "BypassGovernanceRetention", key, version=version)
 
 
 def lock_in(call: S3Call) -> Lock:

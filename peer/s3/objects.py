@@ -201,7 +201,7 @@ async def _part(call: S3Call, head: Head) -> tuple[Span, dict[str, str]]:
     """Return the byte range of the part that `partNumber` selects, and headers about it. The number is the part's
     position in the object, from 1; an object that was not uploaded in parts has one part. Raises S3Error if there is no
     such part, or if the request also has a Range."""
-    number = call.number("partNumber", 0, 1, PARTS_MOST)
+    number = call.number("partNumber", None, 1, PARTS_MOST)
     if "Range" in call.headers:
         raise S3Error("InvalidRequest", "Cannot specify both Range header and partNumber query parameter")
     parts = await call.context.objects.multipart.parts_of(head)
@@ -228,7 +228,7 @@ async def delete(call: S3Call) -> web.StreamResponse:
         write_conditions(call.headers),
         operation_id(call),
         version_of(call),
-        bypass=await may_bypass(call),
+        bypass=await may_bypass(call, call.key, version_of(call)),
     )
     headers = {DELETE_MARKER: "true"} if deleted.marker else {}
     if deleted.version is not None:

@@ -222,10 +222,19 @@ class Condition(NamedTuple):
 
     @property
     def narrows(self) -> bool:
-        """Whether it is a plain IpAddress condition in which no network ends with `/0`. Then a statement for everybody
-        does not make the policy public."""
-        by_network = self.operator == "IpAddress" and not self.negated and not self.if_exists
-        return by_network and not any(value.endswith("/0") for value in self.wanted)
+        """Whether it admits only senders from narrow networks. Then a statement for everybody does not make the policy
+        public. A network is narrow if it is private, or no larger than /8 (IPv4) or /32 (IPv6)."""
+        if (self.operator, self.key) != ("IpAddress", "aws:sourceip") or self.negated or self.if_exists:
+            return False
+        networks = [ipaddress.ip_network(value, strict=False) for value in self.wanted]
+        return all(
+            one.prefixlen >= 8 if one.version == 4 else one.prefixlen >= 32 or one.subnet_of(_UNIQUE_LOCAL)
+            for one in networks
+        )
+
+
+_UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")
+"""The private addresses of IPv6."""
 
 
 # --- statements

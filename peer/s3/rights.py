@@ -63,22 +63,22 @@ FROM_QUERY: Final = {
     "s3:prefix": "prefix",
     "s3:delimiter": "delimiter",
     "s3:max-keys": "max-keys",
-    "s3:versionid": "versionId",
 }
 FROM_HEADERS: Final = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
 
 
-async def need(call: S3Call, name: str, *actions: str, key: bytes = b"") -> Where:
+async def need(call: S3Call, name: str, *actions: str, key: bytes = b"", version: str | None = None) -> Where:
     """Return the bucket `name`, of any tenant, with its rights, if the sender may do all `actions` on `key` (b"": on
     the bucket). Raises S3Error (AccessDenied), NotFound, Unavailable. The grants of the access key are not checked.
 
     Actions are named as in S3, without `s3:`. The first one is the operation; an ACL that allows it also allows the
     others, as parts of it. From now on, the request fails with BucketChanged if the bucket's rights change.
+    `version`: as for `may`.
     """
     for fresh in (False, True):  # cached rights may be outdated, so they are never a reason to refuse
         where = await find_where(call, name, fresh=fresh)
         if _all_allowed(where) or all(
-            [await may(call, where, action, key, actions[0]) for action in actions]
+            [await may(call, where, action, key, actions[0], version=version) for action in actions]
         ):
             return where
     raise S3Error("AccessDenied")
@@ -87,7 +87,7 @@ async def need(call: S3Call, name: str, *actions: str, key: bytes = b"") -> Wher
 async def enter(call: S3Call, *actions: str) -> None:
     """Check `actions` on the request's bucket and key, set `call.where`, and let the request act for the bucket's
     tenant. Raises as `need`."""
-    call.where = await need(call, call.bucket, *actions, key=call.key)
+    call.where = await need(call, call.bucket, *actions, key=call.key, version=call.query.get("versionId"))
     act_there(call, call.where)
 
 
@@ -140,13 +140,21 @@ def _all_allowed(where: Where) -> bool:
 
 
 async def may(
-    call: S3Call, where: Where, action: str, key: bytes = b"", part_of: str = "", *, name: bytes | None = None
+    call: S3Call,
+    where: Where,
+    action: str,
+    key: bytes = b"",
+    part_of: str = "",
+    *,
+    name: bytes | None = None,
+    version: str | None = None,
 ) -> bool:
     """Whether the sender's tenant, the policy and the ACLs allow `action` (without `s3:`) on `key`; b"" stands for the
     bucket. The grants of the access key are not checked.
 
     `part_of`: the operation to which the action belongs; an ACL that allows it is enough. `name`: the value for
     `s3:prefix`, to ask whether the sender could list that key. May read the object's head, for its tags or its ACL.
+    `version`: the version of the key that the action is about; None for the current one.
     Raises Unavailable, and S3Error as `_facts`.
     """
     bucket, rights, own = where.bucket, where.rights, where.own
@@ -157,14 +165,16 @@ async def may(
         policy = read_policy(rights[POLICY], bucket.name, rights.get(PRINCIPALS, "{}"))
         if not own and policy.is_public and RESTRICT in blocks(rights):
             return False
-        head = await _head(call, where, key) if policy.asks_for_tags and key else None
+        head = await _head(call, where, key, version) if policy.asks_for_tags and key else None
         resource = f"{bucket.name}/{key.decode('utf-8', 'replace')}" if key else bucket.name
         said = policy.judge(
-            RequestedAction(f"s3:{action}", resource, senders(call), _facts(call, action, head, name))
+            RequestedAction(
+                f"s3:{action}", resource, senders(call), _facts(call, action, head, name, version)
+            )
         )
     if said is not None or own:
         return said != DENY
-    return await _by_acl(call, where, part_of or action, key)
+    return await _by_acl(call, where, part_of or action, key, version)
 
 
 async def hides(call: S3Call) -> bool:
@@ -198,25 +208,23 @@ def read_policy(text: str, bucket: str, principals: str) -> Policy:
     return Policy.parse(text, bucket, json.loads(principals))
 
 
-async def _head(call: S3Call, where: Where, key: bytes) -> Head | None:
-    """Return the head of `key`, in the version that the request's query names, by default the current one; None if it
-    is missing or a delete marker."""
+async def _head(call: S3Call, where: Where, key: bytes, version: str | None) -> Head | None:
+    """Return the head of `key` in this version (None: the current one). Returns None if it is missing or a delete
+    marker."""
     with acting_for(where.bucket.tenant):
         try:
-            found = await call.context.objects.find(
-                where.bucket.name, key, inline=False, version=call.query.get("versionId")
-            )
+            found = await call.context.objects.find(where.bucket.name, key, inline=False, version=version)
         except NotFound:
             return None
     return found.head
 
 
-async def _by_acl(call: S3Call, where: Where, action: str, key: bytes) -> bool:
+async def _by_acl(call: S3Call, where: Where, action: str, key: bytes, version: str | None) -> bool:
     """Whether the ACL of the bucket, or that of an object, allows others to do this. If the object is missing, senders
     that may list it are allowed to ask, so that they learn that it is missing."""
     rights = where.rights
     if action in BY_OBJECT_ACL:
-        head = await _head(call, where, key)
+        head = await _head(call, where, key, version)
         if head is None:
             return await may(call, where, "ListBucket", name=key)
         acl, wanted = acl_of(head), "READ"
@@ -237,7 +245,7 @@ def acl_of(head: Head) -> str:
     return kept if kept in CANNED else "private"
 
 
-def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None) -> Facts:
+def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None, version: str | None) -> Facts:
     """Return the function that gives the request's value for a condition key. `head` supplies the object's tags;
     `name`, if given, is the value of `s3:prefix`. For `s3:RequestObjectTag`, the function raises S3Error if the action
     is PutObjectTagging or the tags are malformed."""
@@ -254,6 +262,8 @@ def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None) -> 
             return (tags_of(call.headers) or {}).get(key[len(REQUEST_TAG) :])
         if key == "s3:prefix" and name is not None:
             return name.decode("utf-8", "replace")
+        if key == "s3:versionid":
+            return version
         if key in FROM_QUERY:
             return call.query.get(FROM_QUERY[key])
         if key in FROM_HEADERS:

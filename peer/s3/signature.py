@@ -420,9 +420,19 @@ SUBRESOURCES = frozenset(
             "versioning",
         ),
         *("versions", "website"),
+        *(
+            "attributes",
+            "encryption",
+            "intelligent-tiering",
+            "legal-hold",
+            "ownershipControls",
+            "policyStatus",
+        ),
+        *("publicAccessBlock", "retention"),
     )
 )
-"""The query parameters that a signature of version 2 covers."""
+"""The query parameters that a signature of version 2 covers. Each that selects an operation must be among them. Otherwise
+the holder of a link could append it, and do something else in the name of the signer."""
 
 
 def _by_old_url(
