@@ -13,6 +13,7 @@ import pytest
 
 from peer.accounts.factors import SecondFactorRequired
 from peer.accounts.fresh import TRUSTED_S
+from peer.accounts.names import check_name
 from peer.accounts.networks import Origin
 from peer.accounts.passes import PASS_S, VIEWS
 from peer.accounts.passwords import check_password
@@ -67,6 +68,13 @@ def test_a_name_belongs_to_one_user() -> None:
                 await all_three[number].users.create(NewUser(f"user{number}"))
 
     simulate(scenario)
+
+
+def test_a_letter_without_a_unicode_name() -> None:
+    """Goal: a letter for which Python knows no name is allowed, and does not hide a mix of similar alphabets."""
+    assert check_name("a\U00017000") == "a\U00017000"
+    with pytest.raises(Invalid, match="mixes alphabets"):
+        check_name("a\U00017000\u0430")
 
 
 def test_a_name_is_free_a_day_after_its_peer_died() -> None:

@@ -42,7 +42,8 @@ def check_name(name: str) -> str:
             f"{name[:80]!r} cannot be a name: use up to {MOST_CHARACTERS} letters, digits, and . - _ or blanks between them",
             code="InvalidArgument",
         )
-    if len({unicodedata.name(letter).split()[0] for letter in name if letter.isalpha()} & _ALIKE) > 1:
+    alphabets = {unicodedata.name(letter, "").partition(" ")[0] for letter in name if letter.isalpha()}
+    if len(alphabets & _ALIKE) > 1:
         raise Invalid(
             f"{name!r} mixes alphabets whose letters look alike; write it in one of them",
             code="InvalidArgument",
