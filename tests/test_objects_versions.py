@@ -298,6 +298,18 @@ def test_suspended_buckets_have_one_null_version() -> None:
     simulate(scenario)
 
 
+def test_a_malformed_version_id_changes_nothing() -> None:
+    """Goal: a change of tags for a malformed version id raises NoSuchVersion, and the current version stays as it is."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        version = await it.put(it.a, b"one")
+        for wrong in (version[:-1], "z" * 32, ""):
+            assert (await error_of(it.b.retag("bucket", KEY, {"a": "b"}, wrong))).code == "NoSuchVersion"
+        assert (await it.c.find("bucket", KEY)).head.tags is None
+
+    simulate(scenario)
+
+
 def test_a_null_version_that_is_replaced_all_the_time_is_found() -> None:
     """Goal (VERSION-8): the null version moves between history and head while it is being looked for, and is still found."""
 

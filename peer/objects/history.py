@@ -250,8 +250,10 @@ class History:
 
     async def describe(self, version: str | None, change: Callable[[Head], Head]) -> Version | None:
         """Change the properties of a version, such as its tags; with `version` None, of the current one. Return the
-        version as it is afterwards; None if there is none. A delete marker is not changed."""
+        version as it is afterwards; None if there is none, or if the id is malformed. A delete marker is not changed."""
         row = None if version is None else row_named(version)
+        if row is None and version is not None:
+            return None
         above = NONE
         for _ in range(TRIES):
             read = await self._read_head(above, want_side=True)
