@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 import pytest
@@ -432,6 +432,27 @@ def test_a_restart_goes_on_where_it_was() -> None:
         assert again._at.done == "bucket-4"
         await complete(again)
         assert cluster.make(0)._at.done == ""
+
+    simulate(scenario)
+
+
+def test_a_pass_goes_on_after_an_empty_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: a pass goes on after a page of the listing that has no buckets, and the next pass lists from the start."""
+
+    async def scenario(cluster: Cluster) -> None:
+        listed = cluster.a.buckets.page
+        asked: list[str] = []
+
+        async def empty_first(after: str, limit: int) -> tuple[Sequence[Bucket], str | None]:
+            assert after not in asked
+            asked.append(after)
+            return await listed(after, limit) if after else ([], "abandoned")
+
+        monkeypatch.setattr(cluster.a.buckets, "page", empty_first)
+        for _ in range(2):
+            asked.clear()
+            await complete(cluster.upkeep[0])
+            assert asked == ["", "abandoned"]
 
     simulate(scenario)
 

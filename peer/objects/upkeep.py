@@ -124,7 +124,8 @@ class Upkeep(PassWorker):
         stored = meta.load(rows, _WALK)
         self._at = PassPosition(*msgpack.unpackb(stored)) if stored else PassPosition()
         self._buckets: deque[Bucket] = deque()
-        self._listed_all = False
+        self._list_after: str | None = self._at.done
+        """The name after which the next page of buckets begins; None once all are listed."""
         self._visit: ExaminedBucket | None = None
         self._kept_s = self.env.now()
         self._plain = 0
@@ -167,7 +168,7 @@ class Upkeep(PassWorker):
         await self._replica.throttle.each(strays, self._do, AT_ONCE)
         self._end_pass()
         self.detail["plain"], self._plain = self._plain, 0
-        self._partition, self._listed_all = 0, False
+        self._partition, self._list_after = 0, ""
         self._strays.clear()
         self._at = PassPosition()
         await self._keep()
@@ -184,11 +185,10 @@ class Upkeep(PassWorker):
         their rows out of `_strays` (UPKEEP-3). A bucket that `_open` does not open is skipped."""
         while self._visit is None:
             if not self._buckets:
-                if self._listed_all:
+                if self._list_after is None:
                     return None
-                found, rest = await self._objects.buckets.page(self._at.done, BUCKETS_A_PAGE)
+                found, self._list_after = await self._objects.buckets.page(self._list_after, BUCKETS_A_PAGE)
                 self._buckets.extend(found)
-                self._listed_all = rest is None
                 ids = {bucket.id for bucket in found}
                 for row in [row for row in self._strays if _bucket_of(row) in ids]:
                     del self._strays[row]
