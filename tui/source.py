@@ -35,18 +35,21 @@ class Source(Protocol):
 
 class Live:
     """A running cluster. `keys()` returns access key and secret key, or None until `atoll dev` has founded the cluster.
-    `pinned`, and the result of `tls()`, are the `pin` and `tls` of `AsyncClient`."""
+    `token`, `pinned` and the result of `tls()` are the `token`, `pin` and `tls` of `AsyncClient`. With a token, both keys
+    must be ""."""
 
     def __init__(
         self,
         endpoints: Sequence[str],
         keys: Callable[[], Keys | None],
         *,
+        token: str | None = None,
         pinned: bool = False,
         tls: Callable[[], ssl.SSLContext | None] = lambda: None,
     ) -> None:
         self._endpoints = list(endpoints)
         self._keys = keys
+        self._token = token
         self._pinned = pinned
         self._tls = tls
         self._client: AsyncClient | None = None
@@ -66,7 +69,12 @@ class Live:
             from peer.client import AsyncClient
 
             self._client = AsyncClient(
-                self._endpoints, access_key=keys[0], secret_key=keys[1], pin=self._pinned, tls=self._tls()
+                self._endpoints,
+                access_key=keys[0],
+                secret_key=keys[1],
+                token=self._token,
+                pin=self._pinned,
+                tls=self._tls(),
             )
         return self._client
 

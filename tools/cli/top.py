@@ -6,7 +6,7 @@ import asyncio
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,8 +16,6 @@ import click
 from tools.cli import common_options
 
 if TYPE_CHECKING:
-    from peer.client import AsyncClient, Event
-    from peer.client.profile import Profile
     from tui.source import Source
 
 END_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
@@ -50,35 +48,15 @@ def top(plain: bool, readonly: bool, theme: str, replay: Path | None) -> None:
 def _source(replay: Path | None) -> Source:
     """Where the terminal UI gets its events: from a recording, or from the cluster."""
     from tools.cli import session
-    from tui.source import Recorded
+    from tui.source import Live, Recorded
 
     if replay is not None:
         return Recorded(replay)
     asked = common_options.current()
-    return _Cluster(session.resolve(asked), pinned=asked.endpoint is not None)
-
-
-class _Cluster:
-    """The `Source` for a profile's cluster. It uses the profile's session or keys, like other commands."""
-
-    def __init__(self, profile: Profile, *, pinned: bool) -> None:
-        self._profile = profile
-        self._pinned = pinned
-        self._client: AsyncClient | None = None
-
-    def events(self) -> AsyncIterator[Event]:
-        return self.client().events()
-
-    def client(self) -> AsyncClient:
-        if self._client is None:
-            from peer.client import AsyncClient  # slow to import; the first picture need not wait for it
-
-            self._client = AsyncClient.from_profile(self._profile, pin=self._pinned)
-        return self._client
-
-    async def close(self) -> None:
-        if self._client is not None:
-            await self._client.close()
+    profile = session.resolve(asked)
+    keys = (profile.access_key or "", profile.secret_key or "")
+    pinned = asked.endpoint is not None
+    return Live(profile.endpoints, lambda: keys, token=profile.token, pinned=pinned, tls=profile.tls_context)
 
 
 async def _run(source: Source, readonly: bool, theme: str, plain: bool) -> None:
