@@ -333,6 +333,20 @@ def test_bare_server_answers_all_that_is_compared() -> None:
     assert all(work > 0 for work in asyncio.run(story()))
 
 
+def test_bare_server_is_not_verified(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: `--beside --verify` verifies the cluster, but not the bare server, which stores nothing."""
+    aim = target(cluster)
+    verified: dict[str, bool] = {}
+
+    async def turn(runner: Runner, workload: object) -> Round:
+        verified["cluster" if runner.target is aim else "bare"] = runner.plan.verify
+        return Round(array("d", [0.1]), cpu_s=0.5)
+
+    monkeypatch.setattr(Runner, "turn", turn)
+    asyncio.run(beside.measure(["get-4k"], aim, "bucket", QUICK, lambda _: None))
+    assert verified == {"cluster": True, "bare": False}
+
+
 def test_single_client_visits_every_peer(cluster: FakeCluster) -> None:
     """Goal: a single client sends its requests to all peers in turn."""
     aim, bodies = target(cluster), Bodies("seed")

@@ -7,7 +7,7 @@ of the servers; CPU time of the load generator is not counted.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import median
 
 from tools.bench.bodies import Bodies
@@ -37,11 +37,11 @@ async def measure(
     names: Sequence[str], target: Target, bucket: str, plan: Plan, progress: Progress
 ) -> list[Beside]:
     """Compare the workloads `names`, which must be among `workloads.COMPARED`, in `plan.rounds` turns each, after one
-    turn to warm up. Raises BenchError."""
+    turn to warm up. `plan.verify` does not apply to the bare server, which stores nothing. Raises BenchError."""
     found = []
     async with bare_server() as bare:
         runner = Runner(target, Bodies(bucket, target.chunk_bytes), plan, progress)
-        floor = Runner(bare, Bodies("floor", target.chunk_bytes), plan, progress)
+        floor = Runner(bare, Bodies("floor", target.chunk_bytes), replace(plan, verify=False), progress)
         for name in names:
             workload = BY_NAME[name]
             three = ((runner, workload), (runner, BY_NAME[f"s3-{name}"]), (floor, workload))
