@@ -101,7 +101,7 @@ class ClusterOperations:
     ) -> Call[dict[str, Any]]:
         """Control background workers, on every peer or only on `node`. `worker`: the name of one, or "all". `verb` is
         "pause", "resume", "start" or "throttle", which limits them to `per_second` items. `failed` in the result names
-        the peers that did not answer. Raises NotFound."""
+        the peers that did not answer or could not execute the command. Raises NotFound."""
         query = wire.query({"node": node, "per_second": per_second})
         path = f"/v1/cluster/workers/{quote(worker, safe='')}/{quote(verb, safe='')}{query}"
         return send("POST", path, f"{verb} {worker}", None, dict[str, Any])
