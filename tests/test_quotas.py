@@ -8,9 +8,10 @@ from dataclasses import replace
 
 import pytest
 
-from peer.accounts.quotas import IDLE_S, SETTLE_S
+from peer.accounts.quotas import IDLE_S, SETTLE_S, Ledger
 from peer.accounts.records import UNLIMITED, Limits
 from peer.accounts.service import Accounts
+from peer.accounts.usage import Amount
 from peer.accounts.users import NewUser
 from peer.errors import AtollError, Denied
 from peer.objects.callers import CALLER, ROOT, Caller
@@ -127,6 +128,17 @@ def test_many_writes_fill_it_to_the_brim(limits: Limits) -> None:
         assert objects == told.count("") == 60
 
     simulate(scenario, limits)
+
+
+def test_steady_writes_settle() -> None:
+    """Goal (QUOTA-2): while writes go on without a pause, each stays reserved for SETTLE_S and little longer."""
+    ledger = Ledger()
+    for number in range(1, 500):
+        now_s = number * SETTLE_S / 64
+        ledger.held = Amount(1, 1)
+        ledger.store(Amount(1, 1), now_s)
+        assert min(number, 64) <= ledger.reserved(now_s).objects <= 80
+        assert len(ledger._settling) <= 6
 
 
 def test_bodies_of_unknown_length_and_parts() -> None:

@@ -39,6 +39,8 @@ from peer.objects.weights import bucket_label, user_label
 from peer.replication.replica import Replica
 
 SETTLE_S: Final = 0.5
+SLOT_S: Final = SETTLE_S / 5
+"""Writes in the same time slot of this length settle together, with the last of them. This bounds the size of a ledger."""
 IDLE_S: Final = 10.0
 BLOCK: Final = Amount(64 << 20, 300)
 """The size of all coordinators' blocks together. If BLOCK_PART of the limit is more, that is the size."""
@@ -100,23 +102,29 @@ class Ledger:
         self.held, self.free = _less(self.held, amount), self.free.plus(amount)
 
     def store(self, amount: Amount, now_s: float) -> None:
-        """Note that a request has stored this, or may have. It stays reserved for SETTLE_S (QUOTA-2)."""
+        """Note that a request has stored this, or may have. It stays reserved for SETTLE_S (QUOTA-2), and at most
+        SLOT_S longer."""
         self.held = _less(self.held, amount)
-        if self._settling and self._settling[-1][0] > now_s + 0.8 * SETTLE_S:
+        self._release_settled(now_s)
+        until_s = now_s + SETTLE_S
+        if self._settling and self._settling[-1][0] // SLOT_S == until_s // SLOT_S:
             amount = amount.plus(self._settling.pop()[1])
-        self._settling.append((now_s + SETTLE_S, amount))
+        self._settling.append((until_s, amount))
 
     def reserved(self, now_s: float) -> Amount:
         """All that is reserved now: asked for, free, taken by requests, or just stored. First releases what has settled
         (QUOTA-2), and the rest of a block that was not used for IDLE_S."""
-        while self._settling and self._settling[0][0] <= now_s:
-            self._settling.popleft()
+        self._release_settled(now_s)
         if now_s > self.used_s + IDLE_S:
             self.free = NOTHING
         total = self.asked.plus(self.free).plus(self.held)
         for _, amount in self._settling:
             total = total.plus(amount)
         return total
+
+    def _release_settled(self, now_s: float) -> None:
+        while self._settling and self._settling[0][0] <= now_s:
+            self._settling.popleft()
 
 
 class Quotas:
