@@ -32,9 +32,11 @@ class ChangeRefused(ValueError):
 
 
 def joined(base: Epoch, member: Member) -> Epoch:
-    """Add a member, which gets its share of the partitions. If it is in the ring already, return `base`, even if its
-    zone or weight differs. Refused if its id is in the ring with another name or address, or its name with another
-    id."""
+    """Add a member, which gets its share of the partitions.
+
+    Return `base` if it is in the ring already, even with another zone or weight. Raises ChangeRefused if its id is
+    known with another name or address, or if another member has its name.
+    """
     known = base.member(member.id)
     if known is not None:
         if replace(known, state=ACTIVE, zone=member.zone, weight=member.weight) == member:
@@ -76,8 +78,8 @@ def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same:
     `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. With `same`, `member` is
     the peer that was `old_id`, back under a new id, and keeps the weight, zone and state of `old_id`.
 
-    Return `base` if `old_id` is not a member of both epochs, or if `member` is in `base` already. Refused if a member
-    of either epoch, other than `old_id`, has its name with another id.
+    Return `base` if `old_id` is not a member of both epochs, or if `member` is in `base` already. Refused if a third
+    member of either epoch has the name of `member`.
     """
     old = joint.member(old_id)
     if old is None or base.member(old_id) is None or base.member(member.id) is not None:
@@ -112,8 +114,8 @@ def undrained(base: Epoch, member_id: str) -> Epoch:
 
 
 def removed(base: Epoch, member_id: str) -> Epoch:
-    """Remove a member; return `base` if it is none. The caller checks that it is dead or holds no partition any more.
-    Refused if it is active and fewer active members than replicas would be left."""
+    """Remove a member; return `base` if it is not in the ring. The caller checks that it is dead or holds no partition
+    any more. Refused if it is active and fewer active members than replicas would be left."""
     if base.member(member_id) is None:
         return base
     member = _member(base, member_id)
@@ -154,8 +156,8 @@ def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: s
 
 
 def with_replicas(base: Epoch, replicas: int) -> Epoch:
-    """Set another number of replicas for all partitions. A number higher than the present one needs as many active
-    members."""
+    """Set the number of replicas for all partitions. Raises ChangeRefused if it is not from 1 to MAX_REPLICAS, or if it
+    is raised above the number of active members."""
     if type(replicas) is not int or not 1 <= replicas <= MAX_REPLICAS:
         raise ChangeRefused(
             "InvalidArgument", f"replicas are from 1 to {MAX_REPLICAS}, not {str(replicas)[:20]}"
@@ -173,7 +175,7 @@ def with_replicas(base: Epoch, replicas: int) -> Epoch:
 
 
 def upgraded(base: Epoch, level: int) -> Epoch:
-    """Raise the format level to `level`. A level is never lowered."""
+    """Raise the format level to `level`. Return `base` if it has that level or a higher one."""
     if base.format_level >= level:
         return base
     _final(base)

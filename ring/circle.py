@@ -42,8 +42,7 @@ class Circle:
         self._circle: SortedDict[int, str] = SortedDict(circle)
 
     def walk(self, partition: int, partition_power: int) -> Iterator[str]:
-        """Yield the id of every member once, in the order in which a clockwise walk from the partition's start meets
-        them."""
+        """Yield each member's id once, in the order of their first tokens clockwise from the partition's start."""
         start = partition_start(partition, partition_power)
         circle = self._circle
         seen: set[str] = set()

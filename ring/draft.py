@@ -65,16 +65,17 @@ class Draft:
         return count
 
     def free(self, partition: int, leaver: int, taker: int) -> bool:
-        """Whether an exchange copies no additional data: the replica of `leaver` is fresh, or `taker` is the member that
-        is away."""
+        """Whether `taker` can replace `leaver` without an additional copy of data. That is so if `leaver` got the
+        replica only in this step, or if `taker` gave up its own in this step (DRAFT-2)."""
         return leaver in self.fresh[partition] or self.away[partition] == taker
 
     def movable(self, partition: int, leaver: int, taker: int) -> bool:
-        """Whether DRAFT-2 allows that `leaver` gives its place to `taker` in this step."""
+        """Whether `taker` can replace `leaver` without moving a second live replica of the partition in this step
+        (DRAFT-2)."""
         return self.away[partition] is None or self.free(partition, leaver, taker)
 
     def fits(self, partition: int, leaver: int, taker: int) -> bool:
-        """Whether `taker` may own the partition instead of `leaver` (DRAFT-1, DRAFT-3)."""
+        """Whether `taker` is no owner yet, and the bounds for zones allow it to replace `leaver` (DRAFT-1, DRAFT-3)."""
         if taker in self.rows[partition]:
             return False
         goal = self.goal
@@ -84,8 +85,8 @@ class Draft:
         )
 
     def add(self, partition: int, member: int) -> None:
-        """Add an owner to a partition that has too few. Its replica is fresh, unless it is the member that was away;
-        then none is away any more (DRAFT-2)."""
+        """Add an owner to a partition that has too few. If the member is the partition's `away`, clear that; otherwise
+        mark its replica as `fresh` (DRAFT-2)."""
         self.rows[partition].append(member)
         if self.away[partition] == member:
             self.away[partition] = None
@@ -118,9 +119,9 @@ class Draft:
     def spread(self, partition: int) -> bool:
         """Move one replica so that the zones of a partition come closer to their bounds (SHARE-2).
 
-        The replica moves out of a zone with too many, or into a zone with too few, or both. The owner with the largest
-        surplus gives it, and the member with the smallest gets it. Return whether a replica was moved. Call it again
-        until it returns False.
+        The replica moves out of a zone with too many, or into a zone with too few, or both. Among the possible moves,
+        it prefers the giver with the largest surplus, then the taker with the smallest. Return whether a replica was
+        moved. Call it again until it returns False.
         """
         goal, row = self.goal, self.rows[partition]
         counts = [0] * len(goal.low)
@@ -143,10 +144,11 @@ class Draft:
         return False
 
     def give(self, taker: int, partitions: Iterable[int], *, free_only: bool) -> None:
-        """Give replicas to `taker` until it has its target. They come from members above their targets.
+        """Move replicas from members above their targets to `taker`, until it has its target or each of `partitions`
+        was tried once, in order.
 
-        In each partition the owner with the largest surplus gives its place. The partitions are tried once, in the order
-        given. With `free_only`, only exchanges that copy no additional data are made.
+        Of the owners that may give up their place, the one with the largest surplus does. With `free_only`, only
+        exchanges that copy no additional data are made.
         """
         allowed = self.free if free_only else self.movable
         surplus, rows = self.surplus, self.rows

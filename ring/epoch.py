@@ -124,7 +124,7 @@ class Epoch:
         return by_id(known.values())
 
     def voters(self) -> tuple[str, ...]:
-        """The members that decide the next epoch, sorted by id: see `choose_voters`."""
+        """The ids of the members that decide the next epoch, sorted: see `choose_voters`."""
         return choose_voters(self.members)
 
     def encode(self) -> bytes:
@@ -207,7 +207,7 @@ def _check_named(table: Table, members: Sequence[Member]) -> None:
 
 
 def choose_voters(members: Sequence[Member]) -> tuple[str, ...]:
-    """The ids of the members that decide the next epoch, sorted: all members, or five of them if there are more.
+    """The ids of the members that decide the next epoch, sorted: all members, but at most five.
 
     The five are spread over zones as evenly as the sizes of the zones permit. Zones take turns, ordered by their lowest
     member id; in its turn a zone gives its lowest id that is not chosen yet. Names, addresses and capacities have no

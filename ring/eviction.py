@@ -106,9 +106,9 @@ def prospects(
     epoch: Epoch, dead_s: Mapping[str, float], evict_after_s: float = EVICT_AFTER_S,
     known_obstacles: Mapping[str, str] | None = None,
 ) -> list[Prospect]:  # fmt: skip
-    """What will happen to each dead member, the longest dead first. `dead_s` is the result of `Sightings.dead_s`. With
-    `evict_after_s` 0 no member is removed. `known_obstacles` is the result of `obstacles` for these members, if the caller
-    has it already."""
+    """For each dead member of the epoch, when its removal is due or what prevents it; the longest dead first. `dead_s`
+    is the result of `Sightings.dead_s`. With `evict_after_s` 0 no member is removed. `known_obstacles` is the result of
+    `obstacles` for these members, if the caller has it already."""
     if known_obstacles is None:
         known_obstacles = obstacles(epoch, dead_s.keys())
     found = []
@@ -131,8 +131,8 @@ def obstacles(epoch: Epoch, dead: Collection[str]) -> dict[str, str]:
 
 
 def turn_s(epoch: Epoch, me: str, dead: Collection[str]) -> float | None:
-    """How many seconds `me` waits before it proposes a removal that is due; None if `me` does not propose removals
-    (EVICT-6)."""
+    """How many seconds `me` waits before it proposes a removal that is due; None if it proposes none, because it is no
+    voter, is only joining or is in `dead` (EVICT-6)."""
     before = {member.id for member in epoch.previous_members or epoch.members}
     living = [voter for voter in epoch.voters() if voter in before and voter not in dead]
     return living.index(me) * TURN_S if me in living else None
@@ -145,8 +145,8 @@ def waits_for(joint: Epoch, member_id: str) -> bool:
 
 
 def lost_majorities(epoch: Epoch, dead: Collection[str], of: str = "") -> str:
-    """How many partitions have lost the majority of their owners, as a sentence; "" if none has. In a joint epoch the
-    old owners count, because the next change starts from them. With `of`, only the partitions of that member count."""
+    """How many partitions lack a living majority of owners, as a sentence; "" if none does. In a joint epoch the old
+    owners count, because the next change starts from them. With `of`, only the partitions of that member count."""
     table = epoch.table if epoch.previous is None else epoch.previous
     gone = frozenset(dead)
     touched = (

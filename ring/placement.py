@@ -87,8 +87,8 @@ class _Step:
         self.draft = Draft(rows, self.goal)
 
     def trim(self) -> None:
-        """Drop replicas that are too many after their number was lowered: first in crowded zones, then at members above
-        their targets."""
+        """After the number of replicas was lowered, drop the excess owners of each partition: first those in zones
+        above their bound, then those with the largest surplus."""
         draft, goal = self.draft, self.goal
         for partition, row in enumerate(draft.rows):
             while len(row) > self.width:
@@ -145,12 +145,13 @@ class _Step:
             take(min(filter(welcome, range(len(self.ids))), key=self._burden))
 
     def _burden(self, member: int) -> tuple[bool, int]:
-        """How badly one more replica suits a member, as a sort key. Beyond the member's tolerance the replica would have
-        to be moved on, at a cost (RING-4)."""
+        """A sort key for members that could take one more replica, best first: (whether it would exceed the member's
+        tolerance, the member's surplus). Such an excess would have to be moved on, at a cost (RING-4)."""
         return len(self.draft.places[member]) >= self.goal.most[member], self.draft.surplus[member]
 
     def _walk(self, partition: int, wanted: set[int]) -> Iterator[int]:
-        """The wanted members in the order of the walk. Other members may be among them."""
+        """The `wanted` members in the order of the walk. If more than FEW_MEMBERS are wanted, it yields all members, so
+        the caller must filter."""
         index = self.index
         if len(wanted) > FEW_MEMBERS:
             return (index[member_id] for member_id in self.circle.walk(partition, self.power))
@@ -198,8 +199,8 @@ class _Step:
         return bool(over) and self.draft.relay(over, under, free_only=True)
 
     def _relay_live(self) -> bool:
-        """Bring a member outside its tolerance one replica closer to it, which copies data. Return whether that was
-        possible."""
+        """Move one replica's worth of load from or to a member that is outside its tolerance, even if that copies data.
+        Return whether that was possible."""
         draft, goal = self.draft, self.goal
         over, under = self._off_target()
         for member, places in enumerate(draft.places):

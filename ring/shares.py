@@ -92,7 +92,7 @@ class _Zone:
         raise AssertionError("a zone cannot hold more copies than it has members")
 
     def bends(self) -> set[Fraction]:
-        """The levels at which `bounded` changes its slope."""
+        """The levels at which `bounded` may change its slope."""
         caps = {Fraction(1, weight) for weight in self.weights}
         return caps | {self.level_for(self.low), self.level_for(self.high)}
 
