@@ -33,8 +33,8 @@ class Broadcasts:
         return member in self._tier_of
 
     def put(self, member: str, message: bytes) -> None:
-        """Queue news about `member` in place of older news about it. If the queue is full, the oldest of the news that were
-        sent most often are dropped."""
+        """Queue news about `member` in place of older news about it. If the queue is full, one message is dropped
+        (`_drop_one`)."""
         self.discard(member)
         self._tiers[0][member] = message
         self._tier_of[member] = 0
@@ -48,8 +48,8 @@ class Broadcasts:
             del self._tiers[tier][member]
 
     def take(self, room: int, limit: int) -> list[bytes]:
-        """Messages of at most `room` bytes together. Each then counts as sent once more; after `limit` times it leaves
-        the queue."""
+        """Choose messages of at most `room` bytes together: first the one about this member, then those sent least
+        often. Each counts as sent once more, and leaves the queue after `limit` times."""
         taken: list[bytes] = []
         if not self._tier_of:
             return taken

@@ -57,7 +57,8 @@ class Keyring:
         return _FORMAT + self._salt + nonce + self._sealer.encrypt(nonce, body, self._about)
 
     def open(self, sealed: bytes) -> bytes:
-        """The body of a datagram that a member of this cluster has sealed. Raises Stranger for any other."""
+        """Decrypt a datagram and return its body. Raises Stranger if it is damaged, from another cluster, or sealed
+        with a key that is not in this keyring."""
         if len(sealed) < SEAL_BYTES or sealed[:1] != _FORMAT:
             raise Stranger("not a sealed datagram")
         salt, nonce, rest = sealed[1:17], sealed[17:29], sealed[29:]

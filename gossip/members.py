@@ -96,8 +96,8 @@ class Members:
         """Adopt a belief, which must overrule the present one (GOSSIP-1). Return whether the member's state has
         changed.
 
-        This clears its `suspicion` and `due`. It moves to the roster `recent` when it stops living, and back to
-        `living` when it returns.
+        This clears the member's `suspicion` and `due`. The member moves to the roster `recent` when it stops living,
+        and back to `living` when it returns.
         """
         assert belief > member.belief, "GOSSIP-1"
         before, state = member.belief[2], belief[2]

@@ -162,7 +162,7 @@ class Prober:
 
     def _relay_waits(self, sequence: int) -> None:
         """The timer of a relayed probe fired. The first time, after most of the timeout, send a Nack. The second time,
-        an interval later, forget the probe: the asker no longer waits. Does nothing if the target has answered."""
+        an interval later, forget the probe. Does nothing if the target has answered."""
         host, relay = self._host, self._relays.get(sequence)
         if relay is None:
             return

@@ -75,8 +75,8 @@ class Roster(Generic[T]):
         return self._items[int(self._rng.random() * len(self._items))] if self._items else None
 
     def sample(self, count: int, accept: Callable[[T], bool]) -> list[T]:
-        """Up to `count` different random items for which `accept` is true. It may return fewer than there are if they
-        are rare."""
+        """Up to `count` different random items for which `accept` is true. A large roster gets only 4 * `count` tries,
+        so acceptable items may be missed."""
         chosen: list[T] = []
         items = self._items
         if len(items) <= 4 * count:

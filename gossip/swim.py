@@ -120,8 +120,8 @@ class Swim:
         return self.timers.next_clock()
 
     def serve(self, clock: float, payload: bytes) -> bytes:
-        """Return the reply to an exchange that another member began: a probe, or a membership, which is merged first.
-        Raises Malformed or Stranger; then no belief has changed."""
+        """Return the reply to another member's request over TCP. The request is a probe or a membership; a membership
+        is merged first. Raises Malformed or Stranger; then no belief has changed."""
         self._observe(clock)
         return self._sync.serve(payload)
 
@@ -172,8 +172,8 @@ class Swim:
 
     @property
     def announced(self) -> bool:
-        """Whether no news about this member wait to be sent any more. It stays False while there is no member to send
-        them to."""
+        """Whether the queue has no news about this member. Queued news stay there while there is no member to send them
+        to."""
         return self.me.id not in self._broadcasts
 
     def learn(self, clock: float, records: Iterable[bytes]) -> None:
@@ -187,8 +187,9 @@ class Swim:
                 self.members.add(record, raw, self.timers.now)
 
     def _observe(self, clock: float) -> None:
-        """Advance the clock. If this process was paused and is later than `probe_timeout_s`, raise the awareness score;
-        if later than `resync_after_s`, begin to fetch the whole membership."""
+        """Advance the clock, and react to a pause of this process. If a timer is overdue by more than
+        `probe_timeout_s`, raise the awareness score. Beyond `resync_after_s`, also begin to fetch the whole membership,
+        unless this member is leaving."""
         late = self.timers.observe(clock)
         if late > 0.0:
             self.stats.pauses += 1
@@ -326,9 +327,11 @@ class Swim:
         """Handle a claim about this member, or a record with its id (`state` ALIVE).
 
         A later boot belongs to another process and sets `superseded`. An earlier boot sets `_owe_record`, so that
-        `receive` answers with the present record. Within this boot, unless this member is leaving: every accusation
-        sets `_owe_record`, one that is not outdated also raises the incarnation and the awareness score, and a record
-        of a higher incarnation is overruled by a still higher one.
+        `receive` answers with the present record.
+
+        Within this boot, a leaving member does nothing. Otherwise an accusation sets `_owe_record`. Unless it is
+        outdated, it also raises the incarnation and the awareness score. A record of a higher incarnation is overruled
+        by a still higher one.
         """
         if boot != self.me.boot:
             # After a claim about an earlier boot, the sender gets the present record. A later boot belongs to another
@@ -430,8 +433,8 @@ class Swim:
             self._gossip_timer = self.timers.at(self.timers.now + wait, self._gossip)
 
     def _gossip(self, _: object) -> None:
-        """Send news to up to `gossip_fanout` living members, and perhaps tell one recently dead member that it was
-        declared dead. Set the timer again only while there are news, and members in `living` or `recent`."""
+        """Send news to up to `gossip_fanout` living members. Pick a random member of `recent`, and if it was declared
+        dead, tell it so. Set the timer again only while there are news, and members in `living` or `recent`."""
         for member in self.members.living.sample(self.config.gossip_fanout, lambda member: True):
             if not self._broadcasts:
                 break

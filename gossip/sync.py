@@ -39,10 +39,9 @@ class Sync:
         self._resync_tries = 0
 
     def start(self) -> None:
-        """Begin to compare memberships, and to try dead members again.
+        """Set the timers for comparing memberships and for retrying dead members.
 
-        The first comparison comes after one probe interval, when this member has met others, and a random part of its
-        own interval.
+        The first comparison is scheduled only after one probe interval, when this member has met others.
         """
         host = self._host
         host.timers.at(host.timers.now + host.config.probe_interval_s, self._begin)
@@ -106,8 +105,8 @@ class Sync:
         self._ask(member.address, payload, timeout_s, sequence)
 
     def _ask(self, address: Address, payload: bytes, timeout_s: float, sequence: int | None) -> None:
-        """Begin an exchange. `sequence` is that of the probe; None for a comparison. It is skipped if too many wait for
-        an answer."""
+        """Begin an exchange. `sequence` is that of the probe; None for a comparison. If `_PENDING_MOST` exchanges wait
+        for an answer, only count this one as skipped."""
         host = self._host
         if len(self._pending) >= _PENDING_MOST:
             host.stats.exchanges_skipped += 1
@@ -122,8 +121,9 @@ class Sync:
         return self._state(STATE)
 
     def serve(self, payload: bytes) -> bytes:
-        """Answer another member's request: a probe with this member's id, a membership by merging it and returning the
-        merged one. Raises Malformed or Stranger; then nothing has changed."""
+        """Return the reply to another member's request. A probe is answered with this member's id, whichever member it
+        asks for. A membership is merged, and answered with the result. Raises Malformed or Stranger; then nothing has
+        changed."""
         content = decode(self._cluster_id, payload)
         if content.kind == PROBE:
             return encode_probe(self._cluster_id, self._host.me.id, PROBE_REPLY, self._host.me.id)
@@ -175,7 +175,8 @@ class Sync:
         return content
 
     def _state(self, kind: int) -> bytes:
-        """Encode everything that this member knows of itself and all others."""
+        """Encode the record and belief of this member and of each known one, living or not. `kind` is STATE or
+        STATE_REPLY."""
         host = self._host
         entries = [host.own_entry()]
         entries.extend((member.raw, *member.belief) for member in host.members.known.values())

@@ -37,9 +37,11 @@ class Timers:
         self._forgave = False
 
     def observe(self, clock: float) -> float:
-        """Advance `now` to `clock`, the caller's monotonic seconds, less all pauses. If the earliest timer is overdue
-        by more than `late_s`, leave that pause out, too, and return by how many seconds it is overdue. Otherwise return
-        0."""
+        """Advance `now` to `clock`, the caller's monotonic seconds, less the pauses of this process.
+
+        If the earliest timer is overdue by more than `late_s`, that is a new pause: return by how many seconds the
+        timer is overdue. Otherwise return 0.
+        """
         awake = clock - self._slept_s
         heap = self._heap
         late = 0.0
@@ -56,7 +58,7 @@ class Timers:
         return late
 
     def at(self, deadline: float, action: Callable[[Any], None], argument: object = None) -> Timer:
-        """Arm a timer and return it, for `cancel`. From `deadline` on `pop_due` returns it, and the caller of that runs
+        """Arm a timer for `deadline`, in awake time, and return it for `cancel`. The caller of `pop_due` runs
         `action(argument)`."""
         self._armed += 1
         timer: Timer = [deadline, self._armed, action, argument]
