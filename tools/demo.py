@@ -212,8 +212,8 @@ class _Tour:
         return AsyncClient(urls, access_key=keys[0], secret_key=keys[1])
 
     async def _account(self, name: str, root: Sequence[str], peer: int) -> tuple[str, str]:
-        """Create a user with the `root` keys. Returns a new access key of the user and its secret. `peer`: `first` of
-        `_client`."""
+        """Create a user with the `root` keys. Returns a new access key of the user and its secret. `peer`: the index of
+        the endpoint that is listed first."""
         async with self._client(root, peer) as operator:
             await operator.create_user(name)
             key = await operator.create_access_key(user=name, label="demo")
@@ -229,11 +229,12 @@ async def _fulfils(ask: Callable[[], Awaitable[ClusterInfo]], holds: Callable[[C
 
 
 def _state(info: ClusterInfo, name: str) -> str:
+    """The state of the peer with this name, such as "alive"; "unknown" if it is not listed."""
     return next((node.state for node in info.nodes if node.name == name), "unknown")
 
 
 def _is_whole(info: ClusterInfo) -> bool:
-    """Whether all peers live and every object has all its copies."""
+    """Whether all peers are alive, the verdict is "healthy" and every object has all its copies."""
     redundancy: Any = info.raw.get("redundancy") or {}
     alive = all(node.state == "alive" for node in info.nodes)
     return alive and info.verdict == "healthy" and redundancy.get("whole") is True

@@ -60,6 +60,7 @@ class Peer:
 
     @property
     def running(self) -> bool:
+        """Whether a pid is known for the peer. It does not check the process."""
         return self.pid is not None
 
 
@@ -166,8 +167,8 @@ class DevCluster:
         self._reap(peer)
 
     async def revive(self, peer: Peer, deadline_s: float) -> None:
-        """Start a dead peer, and wait for all peers as `start` does. Raises DevError if this one dies, or if any is
-        still not ready after `deadline_s` seconds."""
+        """Start a dead peer, and wait until each peer is ready, dead, or unready only for a full disk. Raises DevError
+        if this one dies, or after `deadline_s` seconds."""
         await self._spawn(peer)
         try:
             async with asyncio.timeout(deadline_s):
@@ -195,8 +196,8 @@ class DevCluster:
 
     async def add(self) -> Peer:
         """Start one more peer, save the larger layout, and return the peer before it is ready. It joins the ring by
-        itself. Raises DevError as `room_for_one` and `launch`; then the layout is unchanged, and a slow process is
-        killed."""
+        itself. Raises DevError if `room_for_one` refuses or the peer does not start; then the layout is unchanged, and
+        a slow process is killed."""
         before = self.layout
         with room_for_one(before) as grown:
             peer = Peer(grown.places[-1])
@@ -384,8 +385,8 @@ def exit_words(code: int) -> str:
 
 
 def _signal(peer: Peer, number: signal.Signals) -> None:
-    """Send a signal to the peer's process, and to no other. A child may not hold the lock on its directory yet; for an
-    adopted process that lock is the only proof."""
+    """Send a signal to the peer's process, if it runs. A child is identified by its parent, because it may not have
+    locked its directory yet. An adopted process is identified by that lock."""
     if peer.process is not None:
         signal_child(peer.process.pid, number)
     else:

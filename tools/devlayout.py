@@ -67,7 +67,8 @@ class Place:
 
     @property
     def log(self) -> Path:
-        """The log stands beside the directory, because a peer refuses a new directory that contains other files."""
+        """The path of the peer's log. It is beside the directory, because a peer refuses a new directory that contains
+        other files."""
         return self.directory.with_name(f"{self.name}.log")
 
     @property
@@ -99,8 +100,8 @@ class Layout:
 
     @property
     def ca_file(self) -> Path | None:
-        """The certificate of the cluster's own authority, the same for all peers; None without TLS. The first peer that
-        starts creates it."""
+        """The path of the certificate of the cluster's own authority; None without TLS. The file exists only after a
+        peer has started."""
         files = [place.directory / "ca.pem" for place in self.places]
         return next((file for file in files if file.exists()), files[0]) if self.tls == "auto" else None
 
@@ -171,11 +172,11 @@ def root_credentials(file: Path) -> tuple[str, str]:
 def settle(
     data: Path, peers: int | None, port: int | None, replicas: int | None, tls: bool | None = None
 ) -> Layout:
-    """The layout to run: the saved one, or for a new cluster the given values (None: the default). Later starts may only add
-    peers and change TLS.
+    """The layout to run: the saved one, or for a new cluster the given values (None: the default). Later starts may
+    only add peers and change TLS.
 
     Raises:
-        DevError: a given value contradicts the existing cluster.
+        DevError: a given value contradicts the existing cluster, or the saved layout cannot be read.
     """
     saved = load(data)
     if saved is None:
@@ -212,7 +213,7 @@ def peer_command(place: Place, layout: Layout) -> list[str]:
 
 
 def peer_environment(data: Path | None = None) -> dict[str, str]:
-    """The environment of a peer: this process's, without the variables that configure `atoll dev` itself.
+    """The environment of a peer: this process's, without its ATOLL_ variables except those in PASSED_ON.
 
     The peer runs the same installation of Atoll, whatever modules lie in the current directory, and writes its log as
     text. Registration is open, and e-mail goes to the log. With `data` it also gets the socket of the `atoll dev` that
@@ -246,8 +247,8 @@ def dev_socket(data: Path) -> Path | None:
 
 @contextmanager
 def room_for_one(layout: Layout) -> Iterator[Layout]:
-    """Create the directory of one more peer, and yield the layout with it. The `with` block starts the peer. After it
-    the layout is saved; if it fails, the directory is removed if it is still empty.
+    """Create the directory of one more peer, and yield the layout with it. The `with` block starts the peer. If the
+    block succeeds, the layout is saved. If it raises, the directory is removed unless it contains files.
 
     Raises DevError at MAX_PEERS, if the ports are in use, or if the directory exists, as while another peer is being
     added.
@@ -342,10 +343,11 @@ _reserved: dict[int, int] = {}  # descriptors of locked files, held until this p
 
 
 def free_port(peers: int) -> int:
-    """The first port of a range in which all ports of a cluster of `peers` are free now. Raises DevError if there is none.
+    """The first port of a range in which all ports of a cluster of `peers` are free now. Raises DevError if there is
+    none.
 
     The range stays reserved until this process ends: other processes that call this, such as tests that run at the same
-    time, get other ranges.
+    time, get other ranges. This process may get the same one again while its ports are free.
     """
     for port in range(17400, 60000, PORTS_APART * MAX_PEERS):
         if not _reserve(port):

@@ -33,8 +33,11 @@ def root_keys(layout: Layout) -> Keys | None:
 
 
 def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
-    """Return the founder's additional environment variables: the root key, unless `keys` is None, and for a new cluster
-    the first operator. That operator's password is generated here, and written to `layout.admin_file`."""
+    """Return the founder's additional environment variables. They set the root key, unless `keys` is None.
+
+    For a new cluster they also set the first operator, whose password is generated here and written to
+    `layout.admin_file`.
+    """
     root = {} if keys is None else {"ATOLL_ROOT_ACCESS_KEY": keys[0], "ATOLL_ROOT_SECRET_KEY": keys[1]}
     if layout.places[0].initialised:
         return root

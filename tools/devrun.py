@@ -50,11 +50,12 @@ END_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 def run(
     data: Path, peers: int | None, port: int | None, replicas: int | None, tls: bool | None, *, plain: bool
 ) -> None:
-    """Found or restart the cluster in `data`, run it until a signal, stop it.
+    """Found or restart the cluster in `data`, run it until a signal comes or the user quits, and stop it. `plain`:
+    print lines instead of the live view.
 
     Raises:
-        DevError: ports are in use, a cluster is running there, or options contradict it: then nothing was started. Or a peer
-            could not start; then the others have been stopped.
+        DevError: ports are in use, a cluster is running there, or options contradict it: then nothing was started. Or
+            `DevCluster.start` failed: then all peers have been stopped.
     """
     new = not data.exists()
     lock = take_lock(data)
@@ -268,11 +269,11 @@ def start_one(layout: Layout, place: Place, deadline_s: float = 30.0) -> int:
 
 
 def add_one(layout: Layout) -> tuple[Place, int]:
-    """Add one peer for an `atoll dev` that runs in another process. Returns its place and pid. The peer joins the ring by
-    itself.
+    """Add one peer for an `atoll dev` that runs in another process. Returns its place and pid. The peer joins the ring
+    by itself.
 
     Raises:
-        DevError: the ports are in use, another peer is being added, or it did not start; then the layout is unchanged.
+        DevError: `room_for_one` refuses, or the peer did not start; then the layout is unchanged.
     """
     with room_for_one(layout) as grown:
         place = grown.places[-1]

@@ -102,8 +102,8 @@ class DevServer:
         """Answer one request: "show" (states and ticket), "check" (of a ticket), or a verb of `do`. A DevError is sent
         as `error`.
 
-        A fault that may hit the peer that forwards the answer is applied only after the connection was closed by the
-        other side, or after PASSED_ON_S.
+        Kill, freeze and cut may hit the peer that forwards the answer. So they wait until the other side has closed the
+        connection, at most PASSED_ON_S.
         """
         deferred: Deferred | None = None
         reply: dict[str, Any]
@@ -165,8 +165,8 @@ class DevServer:
         """Carry out "add" or "reset", or one of "kill", "freeze", "cut", "fill", "corrupt" and "start" on the peer
         `name`. Raises DevError.
 
-        Returns a message and a deferred action, or None for that. Kill, freeze and cut take effect only when the caller
-        runs the action, after the client has read the message.
+        Returns a message and a deferred action. Kill, freeze and cut take effect only when the caller runs that action,
+        after the client has read the message. For the other verbs the action is None.
         """
         if verb == "add":
             added = await self._cluster.add()
@@ -247,6 +247,7 @@ class DevServer:
     # --- inside
 
     def _state(self, name: str) -> State:
+        """The recorded faults of the peer with this name; an entry without faults is created on first use."""
         return self._states.setdefault(name, State())
 
     def _word(self, peer: Peer, state: State | None = None) -> str:
@@ -287,7 +288,8 @@ def _signal(peer: Peer, number: signal.Signals) -> None:
 
 @asynccontextmanager
 async def serving(cluster: DevCluster) -> AsyncIterator[DevServer]:
-    """Serve the socket while the block runs."""
+    """Listen on a Unix socket for requests to break and restore peers while the block runs. DATA/dev.sock links to the
+    socket."""
     served = DevServer(cluster)
     link = socket_link(cluster.layout.data)
     home = Path(tempfile.mkdtemp(prefix="atoll-dev-"))

@@ -27,14 +27,14 @@ def atoll_command() -> str:
 
 
 def _on_every_path(script: Path) -> bool:
-    """Whether `atoll` is found by name in other terminals, too, and not only because this one has activated an
-    environment."""
+    """Whether `atoll` on the PATH is this script, and runs outside a virtual environment. Other terminals are then
+    assumed to find it, too."""
     found = shutil.which("atoll")
     return sys.prefix == sys.base_prefix and found is not None and Path(found).samefile(script)
 
 
 def try_commands(atoll: str) -> list[str]:
-    """Commands to paste that store, list and read something. They are short, because a wrapped line cannot be pasted.
+    """Commands to paste that store a file and list it. They are short, because a wrapped line cannot be pasted.
     `atoll`: the result of `atoll_command`; unless that is plain "atoll", a first line sets an alias or PATH."""
     script = Path(atoll)
     named = [] if atoll == "atoll" else [f"alias atoll='{atoll}'"]

@@ -135,7 +135,8 @@ class Air:
         self._schedule(start, _STALL, node, length_s, None)
 
     def contact(self, node: Node, address: Address) -> None:
-        """Exchange memberships with the process at this address, as a starting member does."""
+        """Begin an exchange of memberships with the process at this address: send it a join request. `run` delivers the
+        request and the reply."""
         self._exchange(node, Exchange(-1, address, node.swim.join_request(self.now), 10.0))
 
     # Hooks for subclasses.
@@ -145,7 +146,7 @@ class Air:
         return True
 
     def noted(self, node: Node, member: Member) -> None:
-        """A process has changed what it believes of another one."""
+        """Hook: the state or record of `member` has changed in the view of `node`."""
 
     def stopped(self, node: Node) -> None:
         """A process has begun to stall."""
@@ -156,7 +157,7 @@ class Air:
     # One process
 
     def _begin_stall(self, node: Node) -> None:
-        """Stop the process if a stall is planned."""
+        """If a stall is planned, pause the process and schedule its resumption."""
         if node.stall_s > 0.0 and not node.stalled:
             node.stalled = True
             self._schedule(self.now + node.stall_s, _RESUME, node, None, None)

@@ -116,7 +116,7 @@ def stalls(
     rounds: int = 4,
     drain_first: bool = True,
 ) -> StallReport:
-    """In a cluster of `size` members, pause `stalled` of them for `length_s` each, at slightly different moments. Do
+    """In a cluster of `size` members, pause the first `stalled` for `length_s` each, at slightly different moments. Do
     that `rounds` times, a few seconds apart. Returns how often the other members were falsely suspected or declared
     dead."""
     world = World(size, loss, seed, config, drain_first=drain_first)

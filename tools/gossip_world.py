@@ -78,7 +78,7 @@ class World(Air):
         self.end(self.nodes[index])
 
     def stats(self) -> Stats:
-        """The sum over all members."""
+        """Each gossip counter, summed over all members, including a crashed one."""
         sums = {}
         for name in (item.name for item in fields(Stats)):
             sums[name] = sum(getattr(node.swim.stats, name) for node in self.nodes.values())

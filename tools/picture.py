@@ -97,8 +97,7 @@ async def screenshot(layout: Layout, cluster: DevCluster) -> str:
 
 
 def standalone(svg: str) -> str:
-    """Remove fonts that would be loaded from elsewhere, and name common ones instead: where a picture may load nothing, the
-    reader's own fonts are used."""
+    """Return the SVG with common local fonts in place of its web fonts, for viewers that load no external files."""
     svg = re.sub(r"@font-face\s*\{.*?\}\s*", "", svg, flags=re.DOTALL)
     return re.sub(r"font-family: (Fira Code|[a-z0-9-]*matrix\b)[^;]*;", f"font-family: {FONTS};", svg)
 

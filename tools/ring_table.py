@@ -115,10 +115,10 @@ def _change(old: Table, members: Sequence[Member]) -> Change:
 
 
 def _minimum(old: Table, new: Table, members: Sequence[Member]) -> int:
-    """The least number of replicas that had to move: what members lack of their fair shares, rounded down, or what removed
-    members held, whichever is more.
+    """A lower bound for the replicas that had to move.
 
-    Places that a partition did not have before are filled, not moved.
+    It is the larger of two sums: what members lack of their fair shares (rounded down), and the places that the
+    remaining members do not hold. Places that the old table did not have are subtracted: they are filled, not moved.
     """
     lacking = sum(max(0, math.floor(fair) - held) for held, fair in _loads(old, members))
     kept = sum(held for held, _ in _loads(old, members))

@@ -239,7 +239,8 @@ def _end(
 
 def _control(name: str, first: int, seeds: int, stdout: Console) -> bool:
     """Run seeds without the safeguard `name` until one fails, and print the result. Tries `seeds` of them from `first`
-    on, or the control's own number if that is larger. Returns True if a seed fails, and passes with the safeguard."""
+    on, or the control's own number if that is larger. Returns True if a seed fails without the safeguard and passes
+    with it."""
     control = CONTROLS[name]
     caught = hunt(control, first, max(seeds, control.seeds))
     if caught is None:
@@ -345,19 +346,22 @@ Caught = tuple[int, str]
 
 
 def _object_control(control: ObjectControl, stdout: Console) -> bool:
-    """As `_control`, for a safeguard in the simulation of objects."""
+    """Simulate objects without one safeguard, and print the result. Returns True if a seed fails without it and passes
+    with it."""
     again = partial(control.run, unsafe=False)
     return _print_control(control.name, control.breaks, hunt_objects(control), again, stdout)
 
 
 def _version_control(control: VersionControl, stdout: Console, first: int = 0) -> bool:
-    """As `_control`, for a rule in the model of versions."""
+    """Run the model of versions without one rule, from seed `first` on, and print the result. Returns True if a seed
+    fails without it and passes with it."""
     again = partial(control.run, unsafe=False)
     return _print_control(control.name, control.breaks, hunt_versions(control, first), again, stdout)
 
 
 def _disk_control(name: str, breaks: str, stdout: Console) -> bool:
-    """As `_control`, for a safeguard in the simulation of chunks on disk. `breaks`: what goes wrong without it."""
+    """Simulate chunks on disk without the safeguard `name`, and print the result. Returns True if a seed fails without
+    it and passes with it. `breaks`: what goes wrong without it."""
     return _print_control(name, breaks, hunt_on_disk(name), run_chunk_seed, stdout)
 
 

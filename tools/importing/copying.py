@@ -51,8 +51,8 @@ class Copier:
         """Store the version as the current one of its key. A delete marker deletes the key. Returns the ETag of the new
         version, "" after a deletion. Raises AtollError.
 
-        `replaces`: the ETag of the target's current version, "" if there is none. If a client has changed the key
-        since, nothing is stored, and the error's code is one of `CHANGED` in `taking`. A deletion with `replaces` "" is
+        `replaces`: the ETag of the target's current version, "" if there is none. If the key has another ETag by now,
+        nothing is stored, and the error's code is one of `CHANGED` in `taking`. A deletion with `replaces` "" is
         unconditional. `progress` is called with each number of bytes read, and with a negative one if the copy starts
         again.
         """
@@ -130,8 +130,9 @@ class Copier:
     def is_same(self, source: Version, target: Version) -> bool:
         """Whether the target's version is an up-to-date copy of the source's, or both are delete markers.
 
-        With equal sizes and ETags, it is enough that the target's is newer. Otherwise both stores are asked, and the
-        source's ETag, user metadata and content type must match. Tags and locks are not compared. Raises AtollError.
+        The sizes must be equal. With equal ETags, it is enough that the target's is newer. Otherwise both stores are
+        asked, and the source's ETag, user metadata and content type must match. Tags and locks are not compared. Raises
+        AtollError.
         """
         if (source.marker, source.size) != (target.marker, target.size) or source.marker:
             return source.marker and target.marker
@@ -185,8 +186,8 @@ class Copier:
 
     def _described(self, answer: Json, version: Version, body: _Body) -> Json:
         """The headers, metadata, tags and lock for the request that stores the version. Fetches the tags from the
-        source, and adds the entries ETAG and MTIME as `with_entry` does. Raises Corrupt if the bytes do not match an
-        ETag that is their MD5."""
+        source. Adds the metadata entries ETAG and MTIME if there is room; an existing MTIME is kept. Raises Corrupt if
+        the ETag should be the MD5 of `body` and is not."""
         fields = {name: answer[name] for name in DESCRIBING if name in answer}
         metadata = dict(answer.get("Metadata") or {})
         if "PartsCount" not in answer and body.md5 != version.etag:

@@ -68,8 +68,8 @@ class Place:
             raise Unavailable("interrupted")
 
     def ask(self, operation: str, **arguments: Any) -> Json:
-        """Call an operation of boto3's S3 client and return its response. Retries with back-off while the store throttles.
-        Raises AtollError."""
+        """Call an operation of boto3's S3 client and return its response. Retries with back-off while the store
+        throttles, for up to about PATIENCE_S. Raises AtollError."""
         pause_s, left_s = PAUSE_S, PATIENCE_S
         while True:
             self.check()
@@ -83,8 +83,8 @@ class Place:
             pause_s, left_s = pause_s * 2, left_s - max(pause_s, 1.0)
 
     def _ask(self, operation: str, arguments: Json) -> Json:
-        """Call the operation at the first address that answers. An address that does not answer is tried last from then
-        on. A `Body` is rewound for each address. Raises AtollError, Unavailable if none answers."""
+        """Call the operation at the first address that answers. An address that does not answer moves to the end of the
+        list. A `Body` is rewound for each address. Raises AtollError, Unavailable if none answers."""
         for client in self._clients:
             if "Body" in arguments:
                 arguments["Body"].seek(0)

@@ -36,7 +36,7 @@ class Planned(NamedTuple):
 
 
 def buckets_of(source: Place) -> list[str]:
-    """The names of all buckets that the keys can list. Raises AtollError."""
+    """The sorted names that ListBuckets returns for the source's credentials. Raises AtollError."""
     try:
         return sorted(bucket["Name"] for bucket in source.ask("list_buckets").get("Buckets", ()))
     except Denied as error:
@@ -55,8 +55,8 @@ def need_another(source: Place, target: Place, buckets: Sequence[tuple[str, str,
 
 
 def _owner(place: Place) -> str:
-    """The id of the account that owns the buckets; "" if the store does not tell. Two addresses with the same id are
-    assumed to belong to the same store."""
+    """The id of the account that owns the buckets; "" if the store does not tell, or the request fails. Two addresses
+    with the same id are assumed to belong to the same store."""
     try:
         return str(place.ask("list_buckets").get("Owner", {}).get("ID", ""))
     except AtollError:
@@ -83,7 +83,7 @@ def _planned(source: Place, target: Place, bucket: tuple[str, str, str]) -> Plan
 
 
 def is_there(target: Place, bucket: str) -> bool:
-    """Whether the target has this bucket. Raises AtollError for any other answer than "not found", for example if the
+    """Whether the target has this bucket. Raises AtollError for any error other than "not found", for example if the
     name is not allowed or the bucket belongs to another user."""
     try:
         target.ask("get_bucket_location", Bucket=bucket)  # an error of HEAD has no message
@@ -93,7 +93,8 @@ def is_there(target: Place, bucket: str) -> bool:
 
 
 def count(source: Place, bucket: str, prefix: str) -> Amount:
-    """Count the objects on the first `PAGES_MOST` pages of a bucket's listing. Raises AtollError."""
+    """Count the current objects below `prefix` and their bytes, on at most `PAGES_MOST` pages of the listing. `whole`
+    is False if there are more. Raises AtollError."""
     objects = size = 0
     asked = {"Bucket": bucket, "Prefix": prefix}
     for _ in range(PAGES_MOST):

@@ -81,8 +81,8 @@ def take_retention(source: Place, target: Place, bucket: str, into: str) -> list
 
 
 def take_settings(source: Place, target: Place, bucket: str, into: str) -> list[str]:
-    """Copy the settings that the target does not have yet. Settings made at the target are kept. Returns what could not be
-    copied, with the reasons."""
+    """Copy the bucket's lifecycle rules, CORS rules, tags and policy, each only if the target has none. The policy is
+    rewritten to name `into`. Returns what was not copied: settings that failed, with the reasons, and ACL grants."""
     left = _granted(source, bucket)
     for name, field, argument in SETTINGS:
         try:

@@ -60,9 +60,13 @@ class Taking:
         self._seen: IO[str] | None = None
 
     def run(self, transfers: Transfers, tally: Tally, *, counted: bool = False) -> bool:
-        """Run one pass. Returns False if it gave up because a store has stopped answering. `counted`: `transfers`
-        already expects all current objects of the bucket, so unchanged ones are subtracted. Errors of single keys go to
-        `tally`. Raises AtollError if a listing fails."""
+        """Run one pass: copy what the target lacks, and delete the copies of keys that the source has deleted since the
+        last pass.
+
+        Returns False if it gave up because a store has stopped answering. `counted`: `transfers` already expects all
+        current objects of the bucket, so unchanged ones are subtracted. Errors of single keys go to `tally`. Raises
+        AtollError if a listing fails.
+        """
 
         def same(at_source: list[Version]) -> None:
             transfers.unchanged()
@@ -101,8 +105,9 @@ class Taking:
         """Yield the keys that may differ, and those that the source has deleted since the last pass. Other keys that
         only the target has are ignored.
 
-        Calls `same` with the source's versions of each key that needs no copy. That includes a key that was deleted at
-        the target and is unchanged at the source. Once exhausted, it replaces `_seen` with the keys of this pass.
+        Calls `same` with the source's versions of each key that it skips as unchanged. That includes a key that an
+        earlier pass listed at the target, if it was deleted there and is unchanged at the source. Once exhausted, it
+        replaces `_seen` with the keys of this pass.
         """
         name, into, prefix, versions, _ = self._bucket
         source = histories(self._source, name, prefix, versions=versions)
@@ -174,9 +179,12 @@ class Taking:
     def _missing(
         self, at_source: list[Version], at_target: list[Version], known: str | None
     ) -> list[Version]:
-        """The source's versions after the last one that the target has, oldest first like both arguments. Old versions
-        that the source has removed since they were copied do not matter. `known`: see `Task.known`. Raises Conflict if
-        versions are missing and a client has stored the target's current version."""
+        """The source's versions from the first one that the target lacks. All three lists are oldest first.
+
+        The source's versions are matched in order against the target's. Other versions at the target are skipped, even
+        its current one. `known`: see `Task.known`. Raises Conflict if versions are missing and a client has stored the
+        target's current version.
+        """
         same, is_same = 0, True
         for version in at_target:
             is_same = same < len(at_source) and self._copier.is_same(at_source[same], version)
@@ -190,9 +198,9 @@ class Taking:
         return missing
 
     def _is_of_client(self, at_target: Version, at_source: Version, known: str | None) -> bool:
-        """Whether a client has stored the target's version: it is newer than the source's, or no import stored it.
-        Compares whole seconds, as some stores give no more. Always False if its ETag is `known`, that of the source in
-        the last pass."""
+        """Whether the target's version counts as stored by a client: it is newer than the source's, or no import stored
+        it. Compares whole seconds, as some stores give no more. Always False if its ETag is `known`, that of the source
+        in the last pass."""
         if at_target.etag == known:
             return False
         newer = at_target.modified.replace(microsecond=0) > at_source.modified
@@ -210,7 +218,8 @@ def _plainly_same(at_source: list[Version], at_target: list[Version]) -> bool:
 
 
 def _lines(file: IO[str] | None) -> Iterator[tuple[str, tuple[str, bool]]]:
-    """The keys that the last pass saw at the source, with their ETags there and whether the target had them."""
+    """Yield (key, (ETag at the source, whether a pass listed the key at the target)) from the file that the last pass
+    wrote. Yields nothing if `file` is None."""
     if file is not None:
         file.seek(0)
         for line in file:
