@@ -61,7 +61,7 @@ class Buffer:
         return self.record[HEADER_BYTES:] if n is None else self.record[HEADER_BYTES : HEADER_BYTES + n]
 
     def swap(self, other: Buffer) -> None:
-        """Exchange memory with a buffer of the same size. A view taken before shows memory of the other buffer now."""
+        """Exchange memory with a buffer of the same size. Existing views stay with the memory, not with the buffer."""
         assert len(self.record) == len(other.record), "buffers of different sizes"
         self._map, other._map = other._map, self._map
         self.record, other.record = other.record, self.record
@@ -248,7 +248,8 @@ class BufferPool:
             waiter.future.set_result(buffer)
 
     def _expire(self, waiter: _Waiter, deadline_s: float) -> None:
-        """Dequeue a waiter after `deadline_s` seconds. Unless its future is done, fail it and count a timeout."""
+        """The timer of `take`: dequeue the waiter and, unless its future is done, fail it and count a timeout.
+        `deadline_s` is how long it has waited, for the error."""
         self._withdraw(waiter)
         assert waiter.future is not None
         if not waiter.future.done():

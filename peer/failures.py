@@ -70,9 +70,12 @@ class Failures:
             log.warning("a message from %s is refused (%d so far): %s", sender or "a stranger", times, error)
 
     def _count(self, places: dict[Key, _Place], key: Key, fault: bool) -> int:
-        """Count one error at a place. Returns the number so far if it should be logged now: at the first error, then
-        once a minute at most. Otherwise returns 0. `fault`: add it to `faults`, too. Beyond PLACES_MOST places, the one
-        whose last error is the oldest is forgotten."""
+        """Count one error in `places[key]`, and with `fault` also in `faults`. Returns the place's count if the error
+        should be logged now, else 0.
+
+        A place is logged at its first error, then once a minute at most. Beyond PLACES_MOST places, the one whose last
+        error is the oldest is forgotten.
+        """
         now = time.monotonic()
         with self._lock:
             place = places.pop(key, None) or _Place(fault, 0, time.time_ns() // 1000, now, now - AGAIN_S)
@@ -117,7 +120,7 @@ class Failures:
 
 
 def in_short(error: BaseException) -> str:
-    """The type of an error and its line, for messages to clients and peers."""
+    """An error as "KeyError at peer/x.py:12", without its text, for messages to clients and peers."""
     return f"{type(error).__name__} at {line_of(error)}"
 
 

@@ -35,7 +35,8 @@ NAMED_MOST: Final = 3
 
 
 def remedy(code: str, peers: Collection[str] = ()) -> str:
-    """The remedy for a health code, with the names of the peers concerned; "" if the fault heals by itself."""
+    """The remedy for a health code, which may name `peers`. "" for a code that is unknown, or whose fault heals by
+    itself."""
     return REMEDIES.get(code, "").format(peers=names(peers) or "that peer")
 
 

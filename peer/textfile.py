@@ -41,8 +41,8 @@ def text_of(content: bytes, name: str) -> str:
 
 
 def plain_bytes(content: bytes, name: str) -> bytes:
-    """The content without byte-order mark and Windows line ends, as bytes. For formats such as PEM, whose syntax is
-    ASCII.
+    """The content without byte-order mark, and with CRLF and CR replaced by LF. For formats such as PEM, whose syntax
+    is ASCII.
 
     Raises Invalid for UTF-16 and UTF-32, with `name` as the file's name.
     """

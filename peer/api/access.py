@@ -42,8 +42,8 @@ def check_bucket(call: Call, bucket: str, part: str, key: bytes | None) -> None:
     """Raise Denied unless the grants of the sender's access key allow a request under /v1/buckets/{bucket}.
 
     `part`: the path segment after the bucket, such as "objects"; "" for the bucket itself. `key`: the object's key,
-    None if the path has none; a listing is then checked by its `prefix`. Senders without grants always pass, and so do
-    the parts IN_BODY, which their handlers check.
+    None if the path has none; a listing is then checked by its `prefix`. The parts IN_BODY pass, because their handlers
+    check them. So do senders that are not limited by grants (`grants` is None).
     """
     principal = call.principal
     if principal.grants is None or part in IN_BODY:

@@ -77,9 +77,8 @@ def _plan(call: Call) -> bool:
 def _noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
     """Write an operator's request and its result into the journal and the audit log, unless `plan` (a dry run).
 
-    The journal's code is `code` if the block succeeds. It is CODE_unknown after Unavailable, because a change of the
-    ring may still be decided then, and after an exception that is no AtollError. After any other AtollError it is
-    CODE_refused. Exceptions are raised again.
+    The journal's code is `code` if the block succeeds. An AtollError other than Unavailable appends "_refused". Any
+    other exception appends "_unknown", because the change may still take effect. Exceptions are raised again.
     """
     note, path = call.context.journal.note, call.request.raw_path.partition("?")[0][:200]
     asked = f"{call.method} {path} (request {call.id})"

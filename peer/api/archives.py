@@ -162,8 +162,8 @@ def _title(selection: Selection) -> str:
 
 
 def _sealed(address: str) -> str:
-    """What the signature is for: a hash of the address. The signature contains it and is in the address itself, so it has
-    to be short."""
+    """The text that is signed for an archive's URL: its hash. The signature contains this text and is appended to the
+    URL, so the text has to be short."""
     return "archive " + hashlib.sha256(address.encode()).hexdigest()
 
 
@@ -194,7 +194,7 @@ def _packed(names: tuple[str, ...]) -> str:
 
 
 def _unpacked(packed: str) -> tuple[str, ...]:
-    """Return the names in a parameter. Raises Invalid."""
+    """Return the names that `_packed` has encoded. Raises Invalid if they are damaged or exceed SELECTED_BYTES."""
     if not packed:
         return ()
     opener = zlib.decompressobj()
@@ -368,8 +368,8 @@ async def send_archive(
 
 
 async def _unchanged(call: Call, bucket: str, one: ArchivedObject) -> Found:
-    """Look up the object again, and return it. Raises NotFound if it is gone, and Unavailable (ObjectReplaced) if its
-    size or ETag has changed since the archive was planned (ARCHIVE-3)."""
+    """Look up the planned version of the object again, and return it. Raises NotFound if it is gone, and Unavailable
+    (ObjectReplaced) if its size or ETag has changed since the archive was planned (ARCHIVE-3)."""
     found = await call.context.objects.find(bucket, one.key, version=one.version)
     if (found.head.size, found.head.etag) != (one.size, one.etag):
         raise Unavailable(

@@ -29,8 +29,8 @@ async def read_body(call: Call, most: int) -> bytes:
 
 
 async def read_json(call: Call, most: int = 0) -> dict[str, Any]:
-    """Return the body, which has to be a JSON object; {} if there is none. `most`: bytes that it may have even if the
-    port's limit is lower. Raises Invalid."""
+    """Return the body, which has to be a JSON object; {} if there is none. Its size is limited to `most` bytes or the
+    port's limit for JSON, whichever is larger. Raises Invalid."""
     data = await read_body(call, max(most, call.context.limits.json_bytes))
     if not data.strip():
         return {}
@@ -85,8 +85,8 @@ class Fields:
         return value
 
     def time_us(self, name: str) -> int | None:
-        """A time in ISO 8601 with its zone, in microseconds since 1970, and at least 1; None if the field is missing or
-        null."""
+        """Parse a time in ISO 8601, which must have a zone, to microseconds since 1970. Times up to the start of 1970
+        give 1. None if the field is missing or null."""
         value = self.text(name)
         if value is None:
             return None

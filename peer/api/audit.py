@@ -14,7 +14,7 @@ from peer.times import DAY_US, iso_time
 
 
 async def search(call: Call) -> web.StreamResponse:
-    """List the rows of a span of time, by default of the last day."""
+    """List a page of the audit log from `since` to `until`, by default of the last day."""
     call.only("since", "until", "user", "kind", "after", "limit")
     now_us = call.context.replica.env.wall_us()
     start, limit = page_of(call)

@@ -45,7 +45,8 @@ async def login(call: Call) -> web.StreamResponse:
 
 
 async def link(call: Call) -> web.StreamResponse:
-    """Begin a session with a link that an operator made (`peer.api.users.make_link`)."""
+    """Begin a session with a link that an operator made (`peer.api.users.make_link`), or ask for a second factor
+    first."""
     call.only()
     fields = await _fields(call)
     ticket = fields.need("link")
@@ -262,6 +263,7 @@ def _registered(user: User) -> dict[str, Any]:
 
 
 def _session(session: Session, current: bytes) -> dict[str, Any]:
+    """A session as answers describe it. `current`: the id of the request's own session."""
     return {
         "id": session.id.hex(),
         "current": session.id == current,
@@ -273,4 +275,5 @@ def _session(session: Session, current: bytes) -> dict[str, Any]:
 
 
 async def _fields(call: Call) -> Fields:
+    """Read the JSON body."""
     return Fields(await read_json(call), "the body")

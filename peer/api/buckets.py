@@ -32,8 +32,8 @@ TITLE_CHARACTERS = 100
 
 
 async def list_buckets(call: Call) -> web.StreamResponse:
-    """List a page of the buckets of the sender's tenant; for an access key with grants, only those that these cover.
-    Operators can ask for the buckets of another tenant."""
+    """List a page of the buckets of the sender's tenant; for an access key with grants, only the buckets that its
+    grants cover. Operators can ask for the buckets of another tenant."""
     call.only("after", "limit", "tenant")
     limit = parse_int(call.argument("limit", str(LIST_MOST)), "limit", 1, LIST_MOST)
     buckets, after = call.context.objects.buckets, call.argument("after")

@@ -36,7 +36,8 @@ async def ring(call: Call) -> web.StreamResponse:
 
 
 async def lookup(call: Call) -> web.StreamResponse:
-    """Answer with the owners of a key. With `chunks=true`, also say where its chunks are, beginning with number `from`."""
+    """Answer with the owners of a key; without a key, with those of the bucket's shard 0. With a key and `chunks=true`,
+    also say where a page of its chunks is, beginning with number `from`."""
     call.only("bucket", "key", "chunks", "from")
     key = check_key(call.query["key"].encode()) if "key" in call.query else None
     chunks, first = truth(call, "chunks"), parse_int(call.argument("from", "0"), "from", 0, MOST_CHUNKS)
@@ -48,13 +49,14 @@ async def lookup(call: Call) -> web.StreamResponse:
 
 
 async def views(call: Call) -> web.StreamResponse:
-    """Answer with which peer believes which others alive."""
+    """Answer with each peer's view in gossip: the members that it does not believe alive."""
     call.only()
     return web.json_response(await call.context.cluster.views())
 
 
 async def log(call: Call) -> web.StreamResponse:
-    """List the newest entries of the journals of all peers, oldest first. Only operators see those about mails."""
+    """List the newest entries of the journals of the peers that answer, oldest first. Only operators see those about
+    mails."""
     call.only("limit")
     limit = parse_int(call.argument("limit", str(KEPT)), "limit", 1, KEPT)
     told = await call.context.cluster_journal.listed(limit)

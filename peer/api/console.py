@@ -55,7 +55,7 @@ async def page(call: Call, path: str) -> web.StreamResponse:
 
 
 def is_page(path: str) -> bool:
-    """Whether a path belongs to the page."""
+    """Whether a path is one of the console's PAGES or lies below ASSETS. The file need not exist."""
     return path in PAGES or path.startswith(ASSETS)
 
 
@@ -95,9 +95,10 @@ def _cookie(call: Call) -> str:
 async def console(call: Call) -> web.StreamResponse:
     """POST /v1/console: answer with the cluster's members and settings, the user of the page, and a new pass.
 
-    The user comes from the Authorization header, else from the cookie. `user` and `pass` are null without a valid
-    session. A session token in the header is stored in the cookie; an invalid header raises Denied. The cookie is
-    deleted if it is invalid, or if the body has `leave`, which does not end the session itself.
+    The user comes from the Authorization header, else from the cookie if a page of this cluster sends it. `user` and
+    `pass` are null without a valid session. A session token in the header is stored in the cookie; an invalid header
+    raises Denied. The cookie is deleted if it is invalid, or if the body has `leave`, which does not end the session
+    itself.
     """
     call.only()
     request, accounts = call.request, call.context.accounts
@@ -216,7 +217,7 @@ async def sign(call: Call) -> web.StreamResponse:
 
 
 def _address(path: str, version: str | None) -> str:
-    """The path that a signature is for: of an object, or of one version."""
+    """The text that is signed for an object: `path`, with `version` in the query if one is given."""
     return f"{path}{'&' if '?' in path else '?'}version={quote(version, safe='')}" if version else path
 
 

@@ -65,8 +65,8 @@ class ArchiveNames:
         self._guests = 0
 
     def take(self, count: int, *, guest: bool) -> None:
-        """Reserve room for `count` names. Raises Unavailable if there are too many already. `guest`: for somebody who
-        has only a share link."""
+        """Reserve room for `count` names. Raises Unavailable if they do not fit. `guest`: for somebody who has only a
+        share link."""
         if self.count + count > self.MOST or (guest and self._guests + count > self.GUESTS_MOST):
             raise Unavailable("this peer is sending too many archives; try again later", code="SlowDown")
         self.count += count

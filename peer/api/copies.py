@@ -86,8 +86,8 @@ def _names(asked: Fields, bucket: str, *, versions: bool = True) -> tuple[bytes,
 
 
 async def _found(call: Call, bucket: str, key: bytes, asked: Fields, version: str | None) -> Found:
-    """Read `if_match` as the last field of `asked`, and look up the source. Raises Invalid if other fields are left,
-    NotFound, and Conflict if the source's ETag does not match."""
+    """Look up the source of a copy. Call it after all fields of `asked` except `if_match` were read: any other that is
+    left raises Invalid. Raises NotFound, and Conflict if the source's ETag does not match `if_match`."""
     if_match = asked.text("if_match")
     asked.end()
     wanted = None if if_match is None else Conditions(parse_etags(if_match, "if_match"))

@@ -94,8 +94,8 @@ async def _settings(call: Call) -> dict[str, Any]:
 
 
 async def _need_masters(call: Call) -> bytes:
-    """Return the fingerprint of the newest master key. Raises MissingMaster if this peer has none, and Conflict if
-    another living peer lacks the newest one, because that peer could not serve what is encrypted next. The peers are
+    """Return the fingerprint of this peer's newest master key. Raises MissingMaster if this peer has none, and Conflict
+    if another living peer lacks the newest one, because that peer could not serve what is encrypted next. The peers are
     asked anew; those that do not answer are not checked."""
     prints = call.context.objects.keys.masters.fingerprints
     if not prints:
@@ -118,7 +118,8 @@ async def _need_masters(call: Call) -> bytes:
 
 
 def _truth(body: dict[str, Any], name: str) -> bool:
-    """Return the only field of a body, which is true or false. Raises Invalid."""
+    """Return the boolean `body[name]`. Raises Invalid if it is missing or no boolean, or if the body has other
+    fields."""
     wanted = body.get(name)
     if set(body) != {name} or not isinstance(wanted, bool):
         raise Invalid(f'the body is {{"{name}": true}} or false', code="InvalidArgument")

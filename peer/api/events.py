@@ -32,9 +32,12 @@ class _Listener:
         self._check: asyncio.Task[bool] | None = None
 
     async def may_go_on(self) -> bool:
-        """Whether the listener may still receive events. If that cannot be checked, the stream ends, and the client gets
-        the reason when it connects again. With a pass for the views, however, the stream goes on (PASS-3). A slow check
-        then continues beside the stream, so that a revocation still ends it."""
+        """Whether the listener still has the rights with which the stream began; False after any change of them.
+
+        If the check fails with an AtollError, only a valid pass for the views gives True (PASS-3). With a pass, the
+        pass also decides if the check takes longer than CHECK_S. That check goes on, and a later call returns its
+        result.
+        """
         if self._check is None:
             self._check = asyncio.ensure_future(self._credentials.has_same_rights(self._principal))
         await asyncio.wait((self._check,), timeout=None if self._view is None else CHECK_S)
@@ -56,7 +59,7 @@ class _Listener:
 
 
 async def stream(call: Call) -> web.StreamResponse:
-    """Send events until the client disconnects, stops reading or loses the right to them, or until this peer stops."""
+    """Send events until the client disconnects, stops reading or has its rights changed, or until this peer stops."""
     call.only("types")
     types = [kind for kind in call.argument("types").split(",") if kind] or TYPES
     if unknown := set(types).difference(TYPES):

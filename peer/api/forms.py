@@ -34,7 +34,7 @@ async def upload_form(call: Call, bucket: str) -> web.StreamResponse:
     """Store the files of a form (multipart/form-data). Each `file` field becomes an object; its key is the parameter
     `prefix` and the file name.
 
-    Small files are stored several at a time. If one fails, the error names those that are stored nevertheless. With
+    Small files are stored several at a time. If one fails, the error names up to ten that are stored nevertheless. With
     If-None-Match: *, files whose keys exist are left out and listed in the answer. If all of them exist, the status is
     412.
     """
@@ -132,7 +132,9 @@ class FormFiles:
         return [told for _, told in sorted(self._results.items()) if isinstance(told, str)]
 
     async def take(self, key: bytes, source: FormPart, headers: Mapping[str, str]) -> None:
-        """Store the next file; if it is small, only begin to. Raises the error of this file, or of an earlier one."""
+        """Store the next file. One of up to SMALL bytes is only read here, and stored in the background. Its error is
+        raised by a later `take`, or by `__aexit__`. Waits while AT_ONCE files, or one with this key, are being
+        stored."""
         kind = content_type_of(headers, DEFAULT_TYPE)
         self._seen[key] += 1
         number, time = self._seen.total(), self._seen[key]

@@ -14,7 +14,7 @@ async def alive(call: Call) -> web.StreamResponse:
 
 
 async def ready(call: Call) -> web.StreamResponse:
-    """GET /ready: 503 with the reasons while this peer cannot do its part."""
+    """GET /ready: 503 with the reasons while this peer is not ready to serve clients (`ClusterView.ready`)."""
     cluster = call.context.cluster
     is_ready, reasons = cluster.ready()
     answer = {"ready": is_ready, "reasons": reasons, "disk_full": cluster.disk_full}
@@ -22,8 +22,8 @@ async def ready(call: Call) -> web.StreamResponse:
 
 
 async def cluster(call: Call) -> web.StreamResponse:
-    """GET /health/cluster: 503 while some data is unavailable. With `maintenance=NODE`: 412 if some data would be
-    unavailable without that node."""
+    """GET /health/cluster: 503 while a partition has no majority. With `maintenance=NODE` instead: 412 if a partition
+    would have no majority without that node."""
     call.only("maintenance")
     await call.context.cluster.refresh()
     verdict = call.context.cluster.verdict()

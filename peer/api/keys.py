@@ -39,8 +39,9 @@ async def list_keys(call: Call) -> web.StreamResponse:
 
 
 async def create_key(call: Call) -> web.StreamResponse:
-    """Create a key for the sender. Operators can create one for another user. Only this answer has the secret. If an
-    access key that expires sends the request, its expiry is the default, and a later one raises Denied."""
+    """Create a key for the sender. Operators can create one for another user. Only this answer has the secret. If the
+    request is sent with an access key that expires, the new key expires with it by default. Asking for a later time
+    raises Denied."""
     call.only()
     accounts = call.context.accounts
     asked = Fields(await read_json(call), "the key")

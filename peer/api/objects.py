@@ -86,7 +86,8 @@ async def get_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
 
 
 async def delete_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Delete an object. With `version`, delete that version for good."""
+    """Delete an object; in a bucket that keeps versions, add a delete marker. With `version`, delete that version for
+    good."""
     call.only("version")
     headers, version = call.request.headers, call.query.get("version")
     deleted = await call.context.objects.delete(

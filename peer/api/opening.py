@@ -70,8 +70,8 @@ WHY: Final = {
 
 
 async def open_link(call: Call, token: str, name: bytes) -> web.StreamResponse:
-    """Answer with what a link opens. `name`: the path after the token, which continues the shared prefix after that
-    prefix's last slash."""
+    """Answer with what a link opens. `name`: the path after the token, relative to the shared prefix's folder. With the
+    prefix `a/b`, the name `bc` means the key `a/bc`. For a link to one object, `name` must be empty."""
     return await _for_people(call, _open(call, token, name))
 
 
@@ -100,7 +100,7 @@ async def _for_people(call: Call, answer: Awaitable[web.StreamResponse]) -> web.
 
 
 def _is_person(call: Call) -> bool:
-    """Whether a browser asks for a page."""
+    """Whether the request accepts text/html, as a browser's does. False for HEAD."""
     return call.method != "HEAD" and "text/html" in call.request.headers.get("Accept", "")
 
 
@@ -171,13 +171,14 @@ async def _open(call: Call, token: str, name: bytes) -> web.StreamResponse:
 
 
 def _folder(link: Link) -> bytes:
-    """The part of the shared prefix that names in the link omit."""
+    """The shared prefix up to and including its last slash. Names in the link are relative to it."""
     return link.key[: link.key.rfind(b"/") + 1]
 
 
 async def _object(call: Call, link: Link, key: bytes, version: str | None) -> web.StreamResponse:
     """Answer with the object: as a page for people, as a download, or as the content that the page shows. Sending the
-    content counts as a download of the link, except a preview (`show`) of a link without a limit."""
+    content counts as a download of the link, except for a Range that continues a download, and for a preview (`show`)
+    of a link without a limit."""
     call.only("download", "show")
     _check(link, key)
     shows, reads = truth(call, "show"), call.method == "GET"
@@ -267,8 +268,8 @@ def _hidden(error: NotFound) -> NotFound:
 
 
 def _headers(found: Found, key: bytes) -> dict[str, str]:
-    """The headers for a download through a link: the object's, without user metadata and HIDDEN, as an attachment, and
-    with SECRET and UNTRUSTED."""
+    """The object's headers for a download through a link, as an attachment. User metadata and HIDDEN are left out;
+    SECRET and UNTRUSTED are added."""
     own = "\0"  # no header begins so
     told = {
         name: value for name, value in object_headers(found.head, own).items() if not name.startswith(own)
@@ -289,8 +290,8 @@ def _name(found: Found, key: bytes) -> str:
 
 
 async def _list(call: Call, link: Link, prefix: bytes) -> web.StreamResponse:
-    """Answer with the objects and folders below a prefix: as a page for people, else as JSON. With `zip`, send all
-    objects as a zip file."""
+    """Answer with up to `limit` objects and folders below a prefix: as HTML for people, else as JSON. With `zip`, send
+    all objects as a zip file."""
     call.only("after", "limit", "delimiter", "zip")
     _check(link, prefix)
     folder = prefix[: prefix.rfind(b"/") + 1]
@@ -326,7 +327,7 @@ async def _list(call: Call, link: Link, prefix: bytes) -> web.StreamResponse:
 
 
 def _behind(keys: list[bytes], folder: bytes) -> list[bytes]:
-    """The keys without the folder that they begin with."""
+    """The keys without their prefix `folder`."""
     return [key[len(folder) :] for key in keys]
 
 

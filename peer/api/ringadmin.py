@@ -75,7 +75,8 @@ class RingAdmin:
         return await self._run(word, lambda base: self._without(base, node), plan, make)
 
     async def change_member(self, name: str, wanted: dict[str, Any], *, plan: bool) -> dict[str, Any]:
-        """Give a peer the `capacity_bytes`, the `zone` or both from `wanted`, the request's body, which is emptied."""
+        """Give a peer the `capacity_bytes`, the `zone` or both from `wanted`, the request's body. They are removed from
+        it."""
         node = self._view.find(name)
         capacity, zone = wanted.pop("capacity_bytes", None), wanted.pop("zone", None)
         if wanted or (capacity is None and zone is None):
@@ -100,8 +101,8 @@ class RingAdmin:
 
     async def upgrade(self, *, plan: bool) -> dict[str, Any]:
         """Raise the ring's format level to the highest that this peer reads. This is refused unless every member,
-        including dead ones, has announced by gossip that it reads that level. Afterwards no member can go back to an
-        earlier version."""
+        including dead ones, has announced by gossip that it reads that level. Afterwards no member can go back to a
+        version that cannot read it."""
         return await self._run(f"format level {READS}", self._upgraded, plan)
 
     async def abort(self) -> dict[str, Any]:

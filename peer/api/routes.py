@@ -300,8 +300,8 @@ def of_link(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
 
 def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     """Check the sender's grants for a path under /v1/buckets/, and return its handler's awaitable. `raw` is the path as
-    it was sent. If its key is empty, the parameter KEY is taken out of the query instead. Raises Denied, NotFound,
-    MethodNotAllowed."""
+    it was sent. If the object's key in it is empty, the parameter KEY is the key, and is removed from `call.query`.
+    Raises Denied, NotFound, MethodNotAllowed."""
     raw_name, slash, tail = raw[len(BUCKETS) + 1 :].partition("/")
     name = decode_name(raw_name)
     part, of_key, raw_key = tail.partition("/")
@@ -320,7 +320,7 @@ def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
 def answer_other_path(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     """Check the sender's rights for a path outside of buckets and share links, and return its handler's awaitable.
     Raises NotFound, Denied, MethodNotAllowed. An unknown path is refused before rights are checked, so the answer is
-    the same for everybody."""
+    the same for all users."""
     found = _route_of(raw)
     if found is None:
         raise NotFound(f"there is nothing at {raw[:200]!r}; see /openapi.json", code="NoSuchPath")

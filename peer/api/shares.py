@@ -20,7 +20,8 @@ LIFE_S: Final = 7 * 86_400
 
 
 async def create_share(call: Call) -> web.StreamResponse:
-    """Create a link. Anybody who has it can read the object, or all objects below the prefix."""
+    """Create a link with which anybody can read an object, or all objects below a prefix. It can have a password and a
+    limit of downloads, and by default ends after LIFE_S."""
     call.only()
     user, accounts = _user(call), call.context.accounts
     asked = Fields(await read_json(call), "the share")

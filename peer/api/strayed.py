@@ -21,7 +21,8 @@ class WrongPort(Invalid):
 
 
 def is_of_s3(call: Call) -> bool:
-    """Whether a request has an S3 signature, in its Authorization header or its URL. The signature is not verified."""
+    """Whether a request has an S3 signature, in its Authorization header or, without that header, in its URL. The
+    signature is not verified."""
     given = call.request.headers.get("Authorization")
     if given is None:
         return any(part in call.request.raw_path for part in SIGNED)

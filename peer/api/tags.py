@@ -43,6 +43,7 @@ async def delete_tags(call: Call, bucket: str, key: bytes) -> web.StreamResponse
 
 
 async def _retag(call: Call, bucket: str, key: bytes, tags: dict[str, str] | None) -> Head:
+    """Replace the tags of the object, or of the `version` in the query, and return its head. None removes them."""
     return await call.context.objects.retag(bucket, key, tags, call.query.get("version"))
 
 

@@ -19,7 +19,8 @@ from peer.times import iso_time
 
 
 async def list_targets(call: Call) -> web.StreamResponse:
-    """List all targets for operators, in no particular order; for others the names of those that serve their tenant."""
+    """List a page of targets, in no particular order. Users other than operators get only the names, of the targets
+    that serve their tenant."""
     call.only("after", "limit")
     start, limit = page_of(call)
     page = await call.context.targets.page(start, limit)
@@ -54,7 +55,7 @@ async def delete_target(call: Call, name: str) -> web.StreamResponse:
 
 
 async def test_target(call: Call, name: str) -> web.StreamResponse:
-    """Send a test event like that of S3 from this peer, and answer whether the target accepted it."""
+    """Send an `s3:TestEvent` from this peer, and answer whether the target accepted it."""
     call.only()
     targets = call.context.targets
     target = await targets.find(name)

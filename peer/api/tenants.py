@@ -18,8 +18,8 @@ from peer.times import iso_time
 
 
 async def list_tenants(call: Call) -> web.StreamResponse:
-    """List all tenants: that of the operators first, the others in no particular order. With `search`, list those whose
-    name contains a text, in the order of names."""
+    """List a page of tenants, in no particular order. With `search`, list those whose name contains that text, sorted
+    by name. The operators' tenant, if it is listed, comes first in both cases."""
     call.only("after", "limit", "search")
     tenants, text = call.context.accounts.tenants, call.query.get("search")
     start, limit = page_of(call)

@@ -40,7 +40,7 @@ BUCKETS_MOST = 50
 
 
 async def own_uploads(call: Call) -> web.StreamResponse:
-    """List the uploads that the sender has begun and not finished, bucket by bucket.
+    """List the uploads that the sender's user has begun and not finished, bucket by bucket.
 
     A page ends after BUCKETS_MOST buckets, so it may be empty although more follow.
     """
@@ -135,7 +135,7 @@ async def put_part(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
 
 
 async def get_upload(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Answer with the settings of the future object, and the parts that have arrived."""
+    """Answer with the settings of the future object, and a page of the parts that have arrived."""
     call.only("upload", "after", "limit")
     page = await call.context.objects.multipart.parts(
         bucket,

@@ -14,8 +14,8 @@ from peer.objects.buckets import LIST_MOST
 
 
 async def get_usage(call: Call) -> web.StreamResponse:
-    """Answer with the usage of the sender, its tenant and their buckets. With `all`, answer with that of all tenants, for
-    operators."""
+    """Answer with the usage of the sender, its tenant and a page of the tenant's buckets. An access key with grants
+    gets only the buckets that they cover. With `all`, operators get the usage of all tenants."""
     call.only("all", "after", "limit")
     reports = call.context.accounts.reports
     after = call.argument("after")

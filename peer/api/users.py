@@ -28,8 +28,8 @@ PAGE_MOST: Final = 1000
 
 
 async def list_users(call: Call) -> web.StreamResponse:
-    """List all users, or those of a tenant, in no particular order. With `search`, list those whose name or email
-    address contains a text, in the order of names."""
+    """List a page of all users, or of those of a tenant, in no particular order. With `search`, list those whose name
+    contains that text, sorted by name, then those whose email address does."""
     call.only("tenant", "after", "limit", "search")
     accounts = call.context.accounts
     start, limit = page_of(call)
@@ -131,8 +131,8 @@ async def set_password(call: Call, name: str) -> web.StreamResponse:
 
 
 async def make_link(call: Call, name: str) -> web.StreamResponse:
-    """Answer with a URL that signs a user in once, within LINK_S seconds, without the password. The secret follows the
-    `#`, because browsers do not send that part to a server."""
+    """Answer with a URL that signs a user in once, within LINK_S seconds, without the password. A second factor is
+    still asked for. The secret follows the `#`, because browsers do not send that part to a server."""
     call.only()
     call.audit("user.link", name)
     Fields(await read_json(call), "the body").end()
@@ -168,7 +168,7 @@ def page_of(call: Call) -> tuple[bytes, int]:
 
 
 def next_of(start: bytes | None) -> str | None:
-    """The field `next` of a page; None at the end."""
+    """The field `next` of a page: the next page's cursor `start` in hex; None at the end."""
     return None if start is None else start.hex()
 
 

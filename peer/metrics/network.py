@@ -79,6 +79,7 @@ def of_peer_port(stats: Stats) -> Families:
 
 
 def _datagrams(told: dict[str, int]) -> Families:
+    """The families about gossip over UDP. `told`: `Membership.stats()`."""
     for unit in ("packets", "bytes"):
         yield counters(
             f"atoll_gossip_datagram_{unit}", f"Gossip over UDP, {unit}.", ["direction"],

@@ -59,7 +59,8 @@ class Metrics:
         return encode(self._registry), content_type
 
     def collect(self) -> Families:
-        """All families of this peer. The registry calls this for each page."""
+        """This peer's families, without polling other peers. The registry calls this for each page, and adds those
+        about Python."""
         sources, view = self._sources, self._view
         replica, running = sources.replica, sources.running
         yield from _identity(sources, view)

@@ -72,8 +72,8 @@ def _stuck(cluster: Cluster) -> list[str]:
 
 
 def _spare(cluster: Cluster) -> int:
-    """How many more peers may fail while all writes still succeed; below 0 if some writes fail now. A write needs a majority
-    of its owners. The worst case is assumed, in which all peers that take no writes own the same partition."""
+    """How many more peers may fail while all writes still succeed; below 0 if some writes may fail now. A write needs a
+    majority of its owners. The worst case is assumed: all peers that are down or take no writes own one partition."""
     return int((cluster["replicas"] - 1) // 2 - len({*_stuck(cluster), *_down(cluster)}))
 
 
@@ -118,7 +118,7 @@ def _answer(question: str, answer: str, because: str, look: str) -> dict[str, st
 
 
 def _work(cluster: Cluster) -> dict[str, str]:
-    """The answer about work: whether reads and writes succeed."""
+    """The answer to "Can people work?", from the partitions without a majority and the peers that take no writes."""
     question, total, out = (
         "Can people work?",
         cluster["partitions"]["total"],
@@ -135,8 +135,8 @@ def _work(cluster: Cluster) -> dict[str, str]:
 
 
 def _lost(cluster: Cluster) -> dict[str, str]:
-    """The answer about losses: "Perhaps" with the reason `chunks_missing`. "Not known" if a partition has no majority,
-    because a write may have reached only the missing owners. Else "No", even if peers are down."""
+    """The answer about losses: "Perhaps" if the cluster has the reason `chunks_missing`. "Not known" if a partition has
+    no majority, because a write may have reached only the missing owners. Else "No", even if peers are down."""
     question, redundancy = "Is anything lost?", cluster["redundancy"]
     if any(reason["code"] == "chunks_missing" for reason in cluster["reasons"]):
         return _answer(question, "Perhaps", "some data is on no peer that answers", ACT)

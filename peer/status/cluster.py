@@ -58,11 +58,11 @@ class ClusterView:
         return view.state if view is not None else "unknown"
 
     def lives(self, member: str) -> bool:
-        """Whether gossip believes a member alive, or only suspects it."""
+        """Whether a member's state in gossip is "alive" or "suspect"."""
         return self.state(member) in LIVING
 
     async def refresh(self) -> None:
-        """Ask the other peers for their state, unless that was done a moment ago. Raises Unavailable before this peer
+        """Ask the living peers for their state, unless that was done a moment ago. Raises Unavailable before this peer
         has a ring."""
         await self._infos.refresh()
 
@@ -164,7 +164,7 @@ class ClusterView:
         return self._count(self.snapshot(), (self.find(name).id,))["unavailable"] == 0
 
     def _count(self, snapshot: Snapshot, gone: tuple[str, ...] = ()) -> dict[str, int]:
-        """The partitions by their copies (`health.count`). Members in `gone` count as dead."""
+        """The result of `health.count` for this snapshot. Members in `gone` count as dead."""
         return count(snapshot, self._partitions.grouped(snapshot.epoch), gone)
 
     # --- views
@@ -218,13 +218,13 @@ class ClusterView:
         return self._ring.to_map(snapshot)
 
     async def views(self) -> dict[str, Any]:
-        """The answer of /v1/cluster/views: which peer believes which others alive."""
+        """The answer of /v1/cluster/views: for each peer, the members that it does not believe alive."""
         await self._infos.refresh()
         return self.views_of(self.snapshot())
 
     def views_of(self, snapshot: Snapshot) -> dict[str, Any]:
-        """{"members", "views"}. `believes` names the members that a peer does not believe alive; it is null for a peer that
-        did not answer just now, or whose older version does not say."""
+        """The answer of /v1/cluster/views, from a snapshot. In each view, `believes` names the members that a peer does
+        not believe alive; it is null for a peer that did not answer just now, or whose older version does not say."""
         members = in_order(snapshot.epoch.members)
         answering = {member.id for member in snapshot.answering}
         views = []
@@ -320,6 +320,6 @@ class ClusterView:
 
 
 def ring_state(member: Member, needed: bool) -> str:
-    """A member's state in the ring: active, draining, drained or leaving. A draining member is drained as soon as nothing on
-    it is `needed` any more."""
+    """A member's state in the ring: active, draining, drained or leaving. `needed`: whether its data may still be
+    needed; if not, "draining" becomes "drained"."""
     return member.state if member.state != DRAINING or needed else "drained"

@@ -74,7 +74,8 @@ class Subscription:
         self._over = False
 
     def queue(self, kind: str, event: bytes) -> None:
-        """Queue an event if the client follows this type."""
+        """Queue an event if the client follows this type. A state replaces the queued one of its type. Beyond
+        QUEUED_MOST other events, the oldest is dropped."""
         if kind not in self.types:
             return
         if kind in STATES:
@@ -161,7 +162,7 @@ class Events:
         return encoded(HELLO, told)
 
     def leave(self, one: Subscription) -> None:
-        """Stop following. After the last client has left, the cluster is not looked at any more."""
+        """Remove a subscription. The last one to leave cancels the task that polls the cluster."""
         self._clients.discard(one)
         if not self._clients and self._watching is not None:
             self._watching.cancel()
@@ -254,7 +255,7 @@ class Events:
             self._send(kind, event)
 
     def _send_happening(self, kind: str, what: Any) -> None:
-        """Send a happening, if there are clients."""
+        """Encode an event of a type in HAPPENINGS, and queue it for the clients that follow this type."""
         if self._clients:
             self._send(kind, encoded(kind, what))
 
@@ -270,7 +271,7 @@ def _part_of_log(entry: Mapping[str, Any]) -> str:
 
 
 def encoded(kind: str, what: Any) -> bytes:
-    """One event in the format in which it is sent. JSON as it is made here has no line breaks."""
+    """One server-sent event of the type `kind`, with `what` as a single line of JSON."""
     return f"event: {kind}\ndata: {json.dumps(what, separators=(',', ':'))}\n\n".encode()
 
 

@@ -48,8 +48,8 @@ class Partitions:
 def count(
     snapshot: Snapshot, partitions: Iterable[tuple[Owners, int]], gone: Collection[str] = ()
 ) -> dict[str, int]:
-    """Count the partitions: `total`, `full` (no owner may lack a copy, and the owners are not changing), `degraded`
-    (not full, but a majority votes) and `unavailable`. `partitions` is the result of `Partitions.grouped`.
+    """Count the partitions: `total`, `full` (no owner is in `Snapshot.lacking`, and the owners are not changing),
+    `degraded` (not full, but a majority votes) and `unavailable`. `partitions` is the result of `Partitions.grouped`.
 
     `tolerates` is how many more peers may fail while every partition keeps a majority of owners that lack nothing; at
     least 0. Members in `gone` count as dead.
@@ -167,7 +167,7 @@ def moves(snapshot: Snapshot) -> list[Sentence]:
 
 
 def _clocks(snapshot: Snapshot) -> list[Sentence]:
-    """Warnings about clocks that differ from the others by more than SKEW_S."""
+    """Warnings about clocks that differ from the median by more than SKEW_S."""
     names = {member.id: member.name for member in snapshot.epoch.members}
     found = []
     for member, skew_s in snapshot.skews.items():

@@ -61,7 +61,7 @@ class HealthJournal:
         self._clocks(snapshot)
 
     def _verdict(self, told: Mapping[str, Any]) -> None:
-        """Write the verdict if it has changed."""
+        """Write an entry if the verdict's word, such as "degraded", has changed. Other reasons alone make no entry."""
         before, self._word = self._word, told["verdict"]
         if self._word == before:
             return

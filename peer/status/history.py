@@ -77,8 +77,8 @@ class Hour:
 
     def add(self, slot: int, infos: Mapping[str, Info]) -> None:
         """Take a sample of what the peers have counted since the last one. `infos` has what each peer reported just
-        now. A peer without an earlier answer is included from the next sample on, or at once if it started less than
-        two slots ago. If no peer can be included, no sample is added."""
+        now. A peer that was missing in the previous call, or has restarted since, is included from the next sample on,
+        or at once if it started less than two slots ago. If no peer can be included, no sample is added."""
         before, self._before = self._before, {member: counters_of(info) for member, info in infos.items()}
         rates, took, peers = [0.0] * 4, [0] * (2 * CLASSES), 0
         for member, now in self._before.items():
@@ -123,7 +123,7 @@ class History:
     # --- keeping
 
     async def watch(self) -> NoReturn:
-        """Take a sample at the end of each slot."""
+        """Run `check` at the end of each slot, until cancelled."""
         while True:
             past_s = self._replica.env.wall_us() / 1e6 % EVERY_S
             await asyncio.sleep(EVERY_S - past_s + AFTER_S)
@@ -135,7 +135,8 @@ class History:
                 caught("a sample of the last hour failed", error)
 
     async def check(self) -> None:
-        """Take a sample of the slot that has just ended, if this peer is a keeper."""
+        """Take a sample of the slot that has just ended, if this peer is a keeper (HIST-2). Otherwise call
+        `Hour.pause`."""
         slot = self._slot(0) - 1
         if self._replica.me not in self._keepers():
             self._hour.pause()

@@ -107,8 +107,8 @@ class ClusterJournal:
     """
 
     def __init__(self, replica: Replica, journal: Journal, lives: Callable[[str], bool]) -> None:
-        """`journal` is this peer's own. `lives(member)` returns whether gossip believes a member alive or only suspects
-        it."""
+        """`journal` is this peer's own. `lives(member)` returns whether a member's state in gossip is "alive" or
+        "suspect"."""
         self._replica = replica
         self._lives = lives
         self._journal = journal
@@ -118,10 +118,11 @@ class ClusterJournal:
         replica.serve(messages.Log, self._on_log, votes=False)
 
     async def listed(self, limit: int) -> dict[str, Any]:
-        """{"events": the newest `limit` entries of all peers, oldest first; "failed": the peers that did not answer}.
+        """{"events": the newest `limit` entries of all peers together, oldest first; "failed": the members that are not
+        living or gave no usable answer}.
 
-        Each peer is asked for a share first. Only a peer that may have more entries among the newest is asked for all of
-        them, so with 300 peers the newest thousand are not sent 300 times.
+        Each peer is first asked for a part of `limit`. Only those that may have more of the newest entries are asked
+        again, so with 300 peers a thousand entries are not sent 300 times.
         """
         members = {member.id: member for member in in_order(self._replica.epoch.members)}
         share = min(limit, max(AT_LEAST, 2 * limit // max(1, len(members))))
@@ -149,10 +150,12 @@ class ClusterJournal:
         self.recent.clear()
 
     async def news(self, infos: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
-        """The entries written since the last call, oldest first; at the first call the newest FIRST of all peers.
-        `infos` has what each peer reports about itself. It shows which peers have new entries, and only these are
-        asked. The entries are also appended to `recent`. One call returns at most the newest FIRST of a peer and KEPT
-        in all; older ones are skipped for good."""
+        """The entries written since the last call, oldest first. They are also appended to `recent`.
+
+        `infos` has what each peer reports about itself; only peers whose report shows new entries are asked. One call
+        returns at most FIRST entries of a peer, and KEPT in all; the first call FIRST in all. Older ones are skipped
+        for good.
+        """
         marks = {one: _mark(info["journal"]) for one, info in infos.items() if "journal" in info}
         behind = {
             one: self._seen.get(one, START)

@@ -114,13 +114,14 @@ class LoopLag:
     # --- in the thread
 
     def _watch(self) -> None:
+        """Runs in the thread: calls `check` every BEAT_S, until `stop`."""
         while not self._ending.wait(BEAT_S):
             self.check()
 
     def check(self) -> bool:
         """Log the loop's stack if a beat is LATE_S overdue, once for each standstill, unless the whole process was
-        stopped. Returns whether it has logged. Called in the thread every BEAT_S, whose own delay it notes for
-        `beat`."""
+        stopped. Returns whether it has logged. The watching thread calls this every BEAT_S. It also records that
+        thread's delay, for `beat`."""
         now = self._now()
         self._slept_s = max(self._slept_s, now - self._looked_s - BEAT_S)
         self._looked_s = now

@@ -59,7 +59,7 @@ class Snapshot:
         return view.state if view is not None else "unknown"
 
     def lives(self, member: str) -> bool:
-        """Whether gossip believes the member alive, or only suspects it."""
+        """Whether the member's state in gossip is "alive" or "suspect"."""
         return self.state(member) in LIVING
 
     def reads(self, member: str) -> int:
@@ -109,7 +109,7 @@ class Snapshot:
 
     @cached_property
     def living(self) -> tuple[Member, ...]:
-        """The members of the ring that gossip believes alive, or only suspects."""
+        """The members of the ring whose state in gossip is "alive" or "suspect"."""
         return tuple(member for member in self.epoch.members if self.lives(member.id))
 
     @cached_property
@@ -136,8 +136,8 @@ class Snapshot:
     @cached_property
     def non_voting(self) -> frozenset[str]:
         """Members that do not vote: dead ones, suspects that did not answer when asked last, and those that still merge
-        the data of the survivors after `atoll recover epoch`. Such suspects count because with few peers left it takes
-        half a minute until a suspect is declared dead."""
+        the data of the survivors after `atoll recover epoch`. Such suspects are included because with few peers left it
+        takes half a minute until a suspect is declared dead."""
         recovering = {m.id for m in self.epoch.members if self.number(m.id, "recovering")}
         dying = {member for member in self.silent if self.state(member) == "suspect"}
         return self.dead | recovering | dying
@@ -156,12 +156,13 @@ class Snapshot:
 
     @cached_property
     def read_only(self) -> frozenset[str]:
-        """Members whose disk takes no writes, so that they get no copy of new data."""
+        """Members whose last report says that their disk is read-only. A full disk does not count."""
         return frozenset(m.id for m in self.epoch.members if reasons.read_only(self.info(m.id)))
 
     @cached_property
     def lacking(self) -> frozenset[str]:
-        """Members whose copies do not count, because some may be missing."""
+        """Members that may lack copies: those that do not vote, are behind, damaged or read-only, or have missed
+        changes."""
         return self.non_voting | self.behind | self.damaged | self.lacking_changes | self.read_only
 
     @cached_property
@@ -181,7 +182,8 @@ class Snapshot:
 
     @cached_property
     def skews(self) -> dict[str, float]:
-        """Member -> seconds by which its clock is ahead of the median, for members whose last answer had the time.
+        """Member -> seconds by which its clock is ahead of the median, for this peer and the `answering` members whose
+        last answer had a usable time.
 
         The median shows which clock is wrong, even if it is this peer's own. With two clocks that cannot be known, and
         the faster one is reported as ahead.

@@ -29,14 +29,16 @@ class Rates:
         self._counted: dict[str, tuple[float, dict[str, int]]] = {}  # member -> its uptime, its counters
 
     def clear(self) -> None:
+        """Forget all counters, so that the next rates are 0."""
         self._counted.clear()
 
     def event(
         self, nodes: Iterable[Mapping[str, Any]], infos: Mapping[str, Mapping[str, Any]]
     ) -> dict[str, Any]:
         """The event `requests` without its time. `nodes` is the list in the overview. `infos` has the reports of the
-        peers that answered just now. Rates of the other peers are null, and so are the bytes of a peer whose version
-        does not count them. Rates cover the time since the previous call, whose counters this call replaces."""
+        peers that answered just now. Rates of peers that are not in `infos` are null, and so are the bytes of a peer
+        whose version does not count them. Rates cover the time since the previous call, whose counters this call
+        replaces."""
         shown = [self._of(node, infos.get(node["id"])) for node in nodes]
         for gone in self._counted.keys() - {node["id"] for node in shown}:
             del self._counted[gone]
@@ -71,4 +73,5 @@ def _backlog(info: Mapping[str, Any]) -> int:
 
 
 def _sum(rates: Iterable[float | None]) -> float:
+    """The sum of the rates that are not None, rounded to one decimal."""
     return round(sum(rate for rate in rates if rate is not None), 1)

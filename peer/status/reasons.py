@@ -26,7 +26,7 @@ operator has to act."""
 
 
 def reasons_of(reports: Iterable[Report]) -> list[Sentence]:
-    """The faults of these peers that make the cluster degraded."""
+    """Reasons for peers that are recovering, or have a damaged database, or a full or read-only disk."""
     found = []
     for name, info, flags in reports:
         if info.get("healing", {}).get("recovering"):
@@ -140,13 +140,14 @@ def _certificate(told: Mapping[str, Any]) -> str:
 
 
 def read_only(info: Mapping[str, Any], flags: Iterable[str] = ()) -> str:
-    """Why a peer's disk takes no writes; "" if it takes them."""
+    """Why a peer's disk is read-only, by its report `info` or its gossip `flags`; "" if neither says so. A full disk
+    does not count."""
     return info.get("condition", {}).get("read_only") or _gossip("read-only", flags)
 
 
 def _gossip(flag: str, flags: Iterable[str]) -> str:
-    """The explanation for a fault that is known only from a flag in gossip; "" without the flag. The peer's own report,
-    which would explain the fault, may be a second older."""
+    """Return "reported in gossip" if `flag` is in `flags`, else "". It stands in for the cause of a fault while the
+    peer's own report, which may be a second older, does not have it."""
     return "reported in gossip" if flag in flags else ""
 
 

@@ -33,8 +33,8 @@ class Redundancy:
         silent: Collection[str] = (),
     ) -> None:  # fmt: skip
         """Members are given by id. `behind`: living members that may lack data. `silent`: living members that did not
-        answer just now. `infos`: what each living member last reported. `unhealed`: whether any other fault needs
-        repair."""
+        answer just now. `infos`: what each living member last reported. `unhealed`: whether `health.unhealed` finds a
+        reason."""
         self._epoch = epoch
         self._dead = frozenset(dead)
         self._behind = frozenset(behind)
@@ -47,8 +47,9 @@ class Redundancy:
         self.objects = round(self._per_partition * self._partitions)
 
     def to_map(self) -> dict[str, Any]:
-        """`whole`: whether all copies are there. `lacking`, `left_s` and `message`: as from `_judge`, but the message
-        is never empty. `objects`: the estimated number of all objects."""
+        """The field `redundancy` of the overview. `whole`: whether all copies are there. `objects`: the estimated
+        number of all objects. `lacking`, `left_s` and `message` are the results of `_judge`; an empty message is
+        replaced by one that says that all copies are there."""
         lacking, left_s, message = self._judge()
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
         return {
@@ -78,7 +79,7 @@ class Redundancy:
     # --- reasons why copies are missing, the worst first; results as of `_judge`, or None
 
     def _of_the_dead(self) -> tuple[int, float | None, str] | None:
-        """Copies that are missing because their owners are dead."""
+        """The result of `_judge` for copies whose owners are dead; None if there are none."""
         before = self._epoch.previous
         # A member that only the new ring has is still taking over its first partitions: no copy is missing with it.
         dead = self._dead if before is None else self._dead.intersection(before.member_ids)
@@ -98,7 +99,8 @@ class Redundancy:
         return lacking, None, message
 
     def _of_moves(self) -> tuple[int, float | None, str] | None:
-        """Copies that new owners still have to get."""
+        """The result of `_judge` for copies that new owners still have to get; None if no data moves and the ring is
+        not being changed."""
         merging, fetching = self._sum("merging"), self._sum("fetching")
         if not (merging or fetching or self._epoch.kind == "joint"):
             return None
@@ -107,7 +109,8 @@ class Redundancy:
         return lacking, left_s, f"{what}{self._time_left(left_s, self._epoch_members())}."
 
     def _of_those_behind(self) -> tuple[int, float | None, str] | None:
-        """Copies that living members may lack, because they were away or do not answer."""
+        """The result of `_judge` for living members that are behind or silent, or for which hints wait; None if there
+        are none."""
         waiting = {target: count for target, count in self._waiting().items() if count}
         if not (self._behind or waiting):
             return None
@@ -130,7 +133,8 @@ class Redundancy:
         )
 
     def _of_damage(self) -> tuple[int, float | None, str] | None:
-        """Copies that are damaged or lost on living members."""
+        """The result of `_judge` for damaged or lost copies, or for any other fault that needs repair; None unless
+        `unhealed` was given."""
         if not self._unhealed:
             return None
         chunks, rows = self._sum("missing") + self._sum("damaged"), self._sum("damaged_rows")
@@ -147,7 +151,7 @@ class Redundancy:
         )
 
     def _of_few_peers(self) -> tuple[int, float | None, str] | None:
-        """Copies that do not exist, because there are fewer peers than replicas."""
+        """The result of `_judge` if there are fewer peers than replicas; else None."""
         epoch = self._epoch
         if epoch.table.width >= epoch.replicas:
             return None
@@ -166,7 +170,8 @@ class Redundancy:
         return sum(told.get(what, 0) for told in self._told.values())
 
     def _owners(self, partition: int) -> tuple[str, ...]:
-        """The owners of a partition, with the former ones while the ring is being changed."""
+        """The owners of a partition, with the former ones while the ring is being changed. An owner in both rings
+        appears twice."""
         epoch = self._epoch
         before = () if epoch.previous is None else epoch.previous.owners(partition)
         return (*epoch.table.owners(partition), *before)
@@ -216,7 +221,7 @@ class Redundancy:
     def _lacking(
         self, lacking: int, left_s: float | None, members: Collection[str]
     ) -> tuple[int, float | None, str]:
-        """The result for objects that lack a copy until these members have fetched it."""
+        """The result of `_judge` for `lacking` objects that lack a copy until these members have fetched it."""
         return lacking, left_s, f"{self._subject(lacking)} lack a copy{self._time_left(left_s, members)}."
 
     def _subject(self, lacking: int) -> str:
@@ -255,6 +260,7 @@ class Redundancy:
         return [member.id for member in self._epoch.members if member.id in self._infos]
 
     def _names(self, ids: Collection[str]) -> str:
+        """The sorted names of these members as a phrase: "a, b and c"."""
         return listed(sorted(member.name for member in self._epoch.everybody if member.id in ids))
 
 

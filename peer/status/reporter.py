@@ -105,7 +105,8 @@ class Reporter:
             await asyncio.sleep(LOOK_S)
 
     def check(self, info: Info) -> None:
-        """Write what has changed since the last look. `info` is what this peer reports about itself now (`about`)."""
+        """Write entries about failing workers, standstills, damage, missing chunks, the certificate and evictions since
+        the last call. `info` is what this peer reports about itself now (`about`)."""
         before, self._last = self._last, info
         for worker in info["healing"]["workers"]:
             self._worker(worker)
@@ -183,7 +184,8 @@ class Reporter:
 
 
 def changes(before: Epoch, after: Epoch) -> list[str]:
-    """The differences between two epochs in members, number of replicas and generation, as sorted phrases."""
+    """The differences between two epochs, as sorted phrases: members that join or leave, their state, capacity and
+    zone, the number of replicas, and the generation."""
     told = []
     old = {member.id: member for member in before.members}
     new = {member.id: member for member in after.members}
@@ -202,11 +204,12 @@ def changes(before: Epoch, after: Epoch) -> list[str]:
 
 
 def _code(flag: str) -> str:
+    """The journal's code for a flag of the disk, such as "disk_read_only"."""
     return f"disk_{flag.replace('-', '_')}"
 
 
 def _growth(before: Info, now: Info, *names: str) -> int:
-    """By how much these counters together have grown since the last look; 0 at the first look."""
+    """By how much the counters `names` together have grown from `before` to `now`. One that `before` lacks adds 0."""
     return sum(now.get(name, 0) - before.get(name, now.get(name, 0)) for name in names)
 
 

@@ -120,7 +120,7 @@ class Vitals:
         )
 
     def _read_only(self) -> str:
-        """Why a disk takes no writes; "" while all disks take them."""
+        """Why disks are read-only, joined by "; "; "" if none is. A full disk does not count."""
         monitors = [disk.monitor for disk in self._disks if disk.monitor.read_only]
         return "; ".join(f"{one.place}: {one.read_only}" if one.place else one.read_only for one in monitors)
 
@@ -138,7 +138,7 @@ class Vitals:
 
     def info(self) -> dict[str, Any]:
         """The condition in detail, for `about`: the slowest operation of a `slow` disk, why a disk is `read_only` (""
-        if none is), the last standstill of the event loop (`blocked`), and the time that a sync takes on the slowest
+        if none is), a recent standstill of the event loop (`blocked`), and the time that a sync takes on the slowest
         disk (`sync_s`)."""
         synced = [took_s for disk in self._disks if (took_s := disk.monitor.sync_s()) is not None]
         return {
