@@ -396,6 +396,28 @@ def test_the_key_of_a_deleted_bucket_is_gone(monkeypatch: pytest.MonkeyPatch) ->
     simulate(scenario)
 
 
+def test_many_settings_do_not_hide_a_leftover_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: upkeep deletes the key of a deleted bucket, although each peer has more settings than a pass examines."""
+
+    async def scenario(it: Encrypted) -> None:
+        await it.a.keys.set_policy(False)
+        for number in range(40):
+            await it.a.buckets.create(f"bucket-{number}", 1)
+            await it.a.settings.set(f"bucket-{number}", "policy", b"x")
+        it.b.buckets._keys = None  # as if the peer died after the bucket's deletion was decided
+        await it.b.buckets.delete("other")
+        deleted = 0
+        for one, objects in zip(it.stores, it.all, strict=True):
+            worker = Upkeep(one.peer.replica, one.peer.rows, objects)
+            await complete(worker)
+            deleted += worker.detail["strays"]
+        assert deleted == 1
+
+    monkeypatch.setattr(upkeep, "KEY_AGE_S", 0.0)
+    monkeypatch.setattr(upkeep, "STRAYS_MOST", 6)
+    simulate(scenario)
+
+
 # --- the master key
 
 

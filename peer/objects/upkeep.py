@@ -82,8 +82,9 @@ PARTITIONS_A_STEP: Final = 64
 AT_ONCE: Final = 8
 KEY_AGE_S: Final = 3600.0
 """From this age on, a key without a bucket was left behind. A younger one may belong to a bucket that is being created."""
-STRAYS_MOST: Final = 10_000
-"""How many rows of possibly deleted buckets are examined in one pass. At most half of them are settings and keys."""
+STRAYS_MOST: Final = 15_000
+"""How many rows of possibly deleted buckets are examined in one pass. Settings, keys and rows behind closed gates
+each have room for at least a third of them."""
 _WALK = b"upkeep/walk"
 _BEHIND = (HISTORY, UPLOAD, PART)
 """The tables that can have several rows for one key."""
@@ -376,8 +377,8 @@ class Upkeep(PassWorker):
         partitions = range(self._partition, self._partition + PARTITIONS_A_STEP)
         self._partition = partitions.stop
         if not partitions.start:
-            self._note(self._settings(), STRAYS_MOST // 2)
-            self._note(self._keys(), STRAYS_MOST // 2)
+            self._note(self._settings(), STRAYS_MOST // 3)
+            self._note(self._keys(), 2 * STRAYS_MOST // 3)
         for partition in partitions:
             place = bytes((GATE,)) + partition.to_bytes(2, "big")
             if partition < 1 << self._replica.epoch.partition_power and self._own.is_mine(place):
