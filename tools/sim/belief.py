@@ -38,8 +38,8 @@ class Belief:
             await asyncio.sleep(LOOK_EVERY_S)
 
     def look(self) -> None:
-        """Update what each peer believes of the others, and report the changes to `on_news`. Peers with an older epoch
-        begin to fetch the newest one."""
+        """Update what each peer believes of the others, and report the changes to `on_news`. Then spread the newest
+        epoch (`_spread`)."""
         peers = self._cluster.peers
         up = [peer for peer in peers if peer.env is not None and not peer.env.paused and self._listens(peer)]
         quiet = not self._cluster.network.cut and not self._silent and len(up) == len(peers)
@@ -53,7 +53,8 @@ class Belief:
         self._spread(up)
 
     def _spread(self, up: list[SimPeer]) -> None:
-        """Gossip's records contain the newest epoch that a member knows: let each peer with an older one fetch it."""
+        """Let each peer in `up` with an older epoch begin to fetch the newest one. One peer that has it is the source;
+        peers that cannot reach that one are skipped."""
         known = [peer for peer in up if peer.replica is not None and peer.replica.epochs.current is not None]
         if not known:
             return
@@ -64,8 +65,8 @@ class Belief:
                 peer.env.spawn(peer.replica.epochs.catch_up(_tag(ahead), ahead.id), "catch up")
 
     def _look(self, up: list[SimPeer]) -> None:
-        """Update for each pair whether one believes the other dead, given the peers that are `up`. Changes are reported
-        to `on_news`."""
+        """Update which peers each one in `up` believes dead: those it has not reached for some seconds. Changes are
+        reported to `on_news`."""
         now, given_up = self._cluster.loop.time(), self._cluster.network.given_up
         for one in up:
             for other in self._cluster.peers:
@@ -95,6 +96,7 @@ class Belief:
                 self._on_news(new, other, "alive")
 
     def _listens(self, peer: SimPeer) -> bool:
+        """Whether the peer's process is attached to the network."""
         return peer.id in self._cluster.network.nodes
 
     def _reaches(self, one: SimPeer, other: SimPeer, up: list[SimPeer]) -> bool:

@@ -178,7 +178,8 @@ class ChunkWorld:
         self.story.bytes(name)
 
     async def _read(self) -> None:
-        """Read a random acknowledged chunk, which may be deleted at the same time."""
+        """Read a random acknowledged chunk while other clients may delete it. Adds a problem if its bytes are
+        overwritten or removed during the read."""
         name = self.rng.choice(sorted(self.acknowledged))
         payload, row = self.acknowledged[name], self.rows.get("chunks", name)
         if row is None:

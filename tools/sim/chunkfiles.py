@@ -78,7 +78,7 @@ class SimChunkFiles:
         self.pump()
 
     def read(self, extent: Extent, name: bytes) -> bytes:
-        """The payload of a record. Raises NotFound if the extent may not be pinned, Corrupt if it does not hold that
+        """The payload of a record. Raises NotFound if the extent cannot be pinned, Corrupt if it does not hold that
         chunk."""
         if not self.machine.pin(extent):
             raise NotFound(f"{extent} is gone")
@@ -97,8 +97,7 @@ class SimChunkFiles:
         return payload
 
     def scan(self, segment: int) -> list[tuple[bytes, Extent]]:
-        """The name and extent of every complete record of a segment, found without the rows, in the order of the
-        file."""
+        """The name and extent of every intact record of a segment, found without the rows, in the order of the file."""
         name, found, offset = file_name(segment), [], 0
         length = self.files.length(name)
         while offset < length:
@@ -125,7 +124,8 @@ class SimChunkFiles:
     # --- appending ---
 
     def _write(self, extent: Extent, payload: bytes, done: Named) -> None:
-        """Write the record, and continue when the write has returned. Negative controls deviate from that order."""
+        """Begin to write and then sync the record; `done` gets the extent afterwards. Negative controls sync too early
+        or not at all."""
         name = blake3(payload).digest()
         record = pack_header(name, len(payload)) + payload
         record += bytes(extent.record_bytes - len(record))
@@ -153,7 +153,8 @@ class SimChunkFiles:
         self._sync(extent.segment)
 
     def _pretend_synced(self, extent: Extent, done: Named) -> None:
-        """For negative controls: report a sync to the machine that did not cover the write, and call `done`."""
+        """For negative controls: tell the state machine that the extent is synced, although no sync covered it, and
+        call `done`."""
         self.machine.written(extent)
         sync = self.machine.begin_sync(extent.segment)
         assert sync is not None
@@ -199,7 +200,8 @@ class SimChunkFiles:
                 self._steps([partial(self.files.remove, name)], lambda: self.machine.removed(segment))
 
     def _steps(self, steps: list[Callable[..., None]], end: Callable[[], None]) -> None:
-        """Run the steps one after the other, then call `end`."""
+        """Run the steps of one operation in order; each takes a callback. Then decrement `running`, call `end` and
+        `pump`."""
 
         def next_step(error: Exception | None) -> None:
             assert error is None

@@ -132,8 +132,8 @@ class SimPeer:
             self.hints.missed(member_id, row_key, ballot)
 
     async def _live(self, env: SimEnv, replica: Replica, founding: Epoch | None) -> None:
-        """Join or rejoin the ring, have the identity confirmed, then serve. Ends the process if the ring no longer contains
-        it, or if its disk is an old copy."""
+        """Join or rejoin the ring, have the identity confirmed, then serve. Ends the process if its disk is an old
+        copy, or if `was_removed` says so. That is asked only if eviction is on or the peer was leaving."""
         cluster = self.cluster
         while True:
             try:
@@ -167,7 +167,9 @@ class SimPeer:
         return None
 
     def _heal(self, env: SimEnv, replica: Replica) -> None:
-        """Start the background workers, as a real peer does."""
+        """Start the transition worker, anti-entropy if the cluster is `sweeping`, and eviction if it has
+        `evict_after_s`. Replaces `on_epoch` with a listener that wakes the first two and watches for this peer's
+        removal."""
         assert self.rows is not None
         workers = Workers(env, self.rows, replica.throttle)
         transition = Transition(replica, self.rows, lambda gone: 0, self.cluster.unsafe)
@@ -214,6 +216,7 @@ class SimPeer:
             await env.sleep(0.2 + 0.2 * self.rng.random())
 
     def _removed(self, why: Removed) -> None:
+        """Mark the peer as removed from the ring, and `stop` it."""
         self.removed = True
         self.stop("removed from the ring")
 
@@ -279,7 +282,7 @@ class SimPeer:
             timer.cancel()
 
     def _watched(self, replica: Replica) -> Callable[[str, list[Any], Callable[[Any], None]], None]:
-        """The replica's message handler. It also counts the safeguards that its answers show."""
+        """The replica's message handler, wrapped to count refusals and delayed reads as safeguards in the story."""
         story, safeguards = self.cluster.story, self.cluster.story.safeguards
         names = self.cluster.names
 
@@ -392,7 +395,7 @@ class Cluster:
         peer.stop(str(error))
 
     def task_failed(self, peer: SimPeer, name: str, error: BaseException) -> None:
-        """A task ended with an error. An AtollError is some request's answer; any other error is a failure of the run."""
+        """Record a task's error as a failure of the run. An AtollError is ignored: it is the answer to some request."""
         if not isinstance(error, AtollError):
             self.failures.append(f"{peer.name}: task {name} ended with {error!r}")
 

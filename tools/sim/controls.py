@@ -145,5 +145,5 @@ def hunt(
 
 
 def sound(control: Control, seed: int) -> Result:
-    """Run the same seed with the safeguard in place."""
+    """Run `seed` with the control's options, but with the safeguard in place."""
     return run_seed(seed, control.options(unsafe=False))

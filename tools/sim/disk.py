@@ -70,6 +70,7 @@ class OrderedRows(dict[Any, bytes]):
         return iter(self._order)
 
     def keys(self) -> list[Key]:  # type: ignore[override]
+        """The keys in order. This is the table's own list, not a copy."""
         return self._order
 
     def values(self) -> list[bytes]:  # type: ignore[override]
@@ -103,7 +104,7 @@ class SimDisk:
     newest_segment: int = 0
 
     def copy(self) -> SimDisk:
-        """A backup taken now, as `cp -a` of a stopped peer's directory would."""
+        """An independent copy of the rows and chunk bytes. Faults such as `full` and `lying` are not copied."""
         tables = {name: OrderedRows(table) for name, table in self.tables.items()}
         return SimDisk(
             tables, self.sequence, self.format, extents=dict(self.extents), newest_segment=self.newest_segment
@@ -140,7 +141,7 @@ class SimDisk:
         return lost
 
     def kept(self, key: bytes) -> bytes | None:
-        """The value that the peer durably keeps about itself under this key; None if there is none. Raises Corrupt."""
+        """The value under this key in the peer's meta table; None if there is none. Raises Corrupt."""
         stored = self.tables[meta.TABLE].get(key)
         return None if stored is None else meta.value_of(key, stored)
 
@@ -191,6 +192,7 @@ class SimRows:
 
     @property
     def congested(self) -> bool:
+        """Whether more than `queue_soft` batches are queued."""
         return len(self._queue) > self.traits.queue_soft
 
     def uncommitted(self, table: str) -> list[Key]:
@@ -200,6 +202,8 @@ class SimRows:
 
     @property
     def saturated(self) -> bool:
+        """Whether new commits are refused: `queue_hard` batches are queued, or earlier refusals are still to be
+        reported."""
         return len(self._queue) >= self.traits.queue_hard or bool(self._refused)
 
     def get(self, table: str, key: Key) -> bytes | None:
@@ -231,7 +235,8 @@ class SimRows:
             self.env.loop.call_later(self.traits.wake_s, self._next)
 
     def close(self) -> None:
-        """Commit what is queued and call the callbacks. Later commits are ignored, as after a crash."""
+        """Commit the running and queued batches at once, even on a full disk, and call their callbacks. Later commits
+        are ignored, as after a crash."""
         if not self._gone:
             group, self._writing, self._queue = [*self._writing, *self._queue], [], []
             self._gone = True

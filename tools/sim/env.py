@@ -83,8 +83,8 @@ class SimEnv:
         return Awaited(loop=self.loop)
 
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str = "") -> asyncio.Task[Any]:
-        """Start a task that ends with the peer. An error of the task is reported to `on_task_failure`, as no other code may
-        await it."""
+        """Start a task that ends with the peer. An error of the task is reported to `on_task_failure`, because the task
+        might never be awaited."""
         task = self.loop.create_task(coro, name=f"{self.name}/{name}")
         self._tasks[task] = None
         task.add_done_callback(self._ended)

@@ -33,8 +33,8 @@ def rules() -> Lifecycle:
 
 
 def rules_of_versions() -> Lifecycle:
-    """Rules that remove old versions after a day, except the newest old one of each key, and delete markers that hide no
-    version."""
+    """Rules that remove old versions after a day, but keep the newest old one of each key. They also remove delete
+    markers that hide no version."""
     return Lifecycle.parse({"rules": [{"expire_old": {"days": 1, "keep": 1}, "expire_markers": True}]})
 
 

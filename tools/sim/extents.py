@@ -36,6 +36,7 @@ class SimExtents:
         self._dying: set[Extent] = set()
 
     def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None:
+        """Call `done` later with the BLAKE3 hash of the first `length` bytes of the buffer's payload."""
         self._later(NAME_S, lambda: done(blake3(buffer.payload(length)).digest()))
 
     def append(
@@ -98,8 +99,8 @@ class SimExtents:
         self, segment: int, buffer: Buffer, named: Callable[[bytes, Extent], bool],
         done: Callable[[int | AtollError], None],
     ) -> None:  # fmt: skip
-        """Free the segment's stray extents, except those for which `named(chunk name, extent)` is true. `done` gets
-        their number."""
+        """Free the segment's stray extents, except those for which `named(chunk name, extent)` is true. `done` gets the
+        number freed."""
 
         def act() -> None:
             found = [e for e in self._strays() if e.segment == segment]
@@ -115,7 +116,8 @@ class SimExtents:
         return sorted({extent.segment for extent in self._disk.extents if extent.segment < self._segment})
 
     def scan(self, segment: int, buffer: Buffer) -> Iterator[tuple[bytes, Extent]]:
-        """The records of a segment that no row names, each under the hash of its bytes."""
+        """(hash of the bytes, extent) for each record of the segment that no row names. Empty for this process's own
+        segment."""
         for extent in [extent for extent in self._strays() if extent.segment == segment]:
             yield blake3(self._disk.extents[extent]).digest(), extent
 

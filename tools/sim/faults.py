@@ -119,8 +119,8 @@ class Nemesis(Striking):
         self._mend()
 
     def _mend(self) -> None:
-        """Repair the network, let full disks take writes again, resume paused peers and start stopped ones, except
-        `wrong_disk`."""
+        """Repair the network, let full disks take writes again, resume paused peers and start stopped ones, except the
+        machine that `wrong_disk` names."""
         self.cluster.network.heal()
         for peer in self.cluster.peers:
             peer.disk.full = False
@@ -144,7 +144,8 @@ class Nemesis(Striking):
         await self._weather("bad weather", weather)
 
     async def stragglers(self) -> None:
-        """Every third message is up to two seconds late, so that it may arrive after a crash and a restart."""
+        """For a while about a third of the messages are up to two seconds late, so that they may arrive after a crash
+        and a restart."""
         await self._weather("stragglers", Weather(straggle=0.35, straggle_s=2.0))
 
     async def _weather(self, fault: str, mine: Weather) -> None:
@@ -157,7 +158,7 @@ class Nemesis(Striking):
             network.weather = Weather()
 
     async def partition(self) -> None:
-        """Split the peers into two groups that cannot reach each other."""
+        """Split the peers into two groups that cannot reach each other, for a random time."""
         peers = self.cluster.peers[:]
         self.rng.shuffle(peers)
         split = self.rng.randint(1, len(peers) - 1)
@@ -213,7 +214,7 @@ class Nemesis(Striking):
         await asyncio.gather(*(self._start_after(peer, self.short_s(2)) for peer in up))
 
     async def _start_after(self, peer: SimPeer, delay_s: float) -> None:
-        """Start the peer after this delay, unless it runs, was removed or has a wrong disk."""
+        """Start the peer after this delay, unless it runs, was removed or is the machine that `wrong_disk` names."""
         await asyncio.sleep(delay_s)
         if not peer.running and self.wrong_disk != peer.name and not peer.removed:
             peer.start()
@@ -269,7 +270,8 @@ class Nemesis(Striking):
         disk.full = False
 
     async def short_queue(self) -> None:
-        """Writes come faster than the disk takes them: only a few may wait, perhaps none."""
+        """For a while limit a random peer's commit queue to a few batches, perhaps to none, so that it refuses
+        writes."""
         peer = self.peer()
         soft = self.rng.choice([0, 1, 2, 4])
         hard = soft + self.rng.choice([0, 1, 2, 8])
@@ -325,8 +327,8 @@ class Nemesis(Striking):
         return boot > 0 and all(other.remembers(peer.id) >= boot for other in others)
 
     async def rotten_row(self) -> None:
-        """Flip a bit of one register on one machine. This happens only once in a run, as a second damaged copy could be the
-        last good one."""
+        """Flip a bit of one register on a random machine, if `may_lose`. That stays false for the rest of the run, as a
+        second damaged copy could be the last good one."""
         peer = self.peer()
         if not self.may_lose():
             return
@@ -363,7 +365,8 @@ class Nemesis(Striking):
             await self._start_after(peer, self.short_s(2))
 
     async def gates_raised(self) -> None:
-        """The bucket's configuration changes while requests with the old one are under way."""
+        """Call `raise_gates`, if it is set, to simulate a change of the bucket's configuration while requests are under
+        way."""
         if self.raise_gates is not None:
             self.note("gates raised", None, "to the next generation")
             await self.raise_gates()

@@ -70,7 +70,8 @@ class SimFiles:
         self._when_alive(act)
 
     def write(self, name: str, offset: int, data: bytes, done: Done) -> None:
-        """Write whole blocks at a block boundary. A crash before `done` may leave some of them on the disk."""
+        """Write whole blocks at a block boundary. They are readable once `done` runs. Until a sync covers them, a crash
+        may keep any of them or none (BLOCK-1)."""
         assert offset % BLOCK_BYTES == 0 == len(data) % BLOCK_BYTES, "O_DIRECT wants whole blocks"
         file = self._open(name)
         first = offset // BLOCK_BYTES
@@ -114,7 +115,7 @@ class SimFiles:
         self._when_alive(act)
 
     def sync_directory(self, done: Done) -> None:
-        """Make the creations and removals durable that returned before this call (BLOCK-3)."""
+        """Make durable the creations and removals that returned before this call (BLOCK-3)."""
         present = [name for name, file in self._files.items() if not file.removed]
         gone = [name for name, file in self._files.items() if file.removed]
 

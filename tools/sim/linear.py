@@ -102,7 +102,8 @@ ILLEGAL = object()
 
 
 def _next_state(op: Op, state: State) -> object:
-    """State after `op` answered as it did in `state`, or ILLEGAL. Outcome UNKNOWN means: took effect."""
+    """The register's value after `op` runs on `state`; ILLEGAL if its recorded answer is impossible there. An UNKNOWN
+    write is treated as successful."""
     kind, done = op.kind, op.outcome in (OK, UNKNOWN)
     if kind == GET:
         return state if state == (op.output if op.outcome == OK else None) else ILLEGAL
@@ -181,8 +182,8 @@ class _Search:
         self.best: tuple[tuple[Op, ...], State, tuple[Op, ...]] = ((), None, ())
 
     def candidates(self, placed: int) -> tuple[list[int], float]:
-        """The indexes of the unplaced known operations that no other unplaced one precedes, and the earliest end among
-        them, before which the next operation must start."""
+        """(indexes, bound): the unplaced known operations that no other unplaced one precedes, and their earliest end.
+        The operation placed next must not start after `bound`."""
         index = (~placed & (placed + 1)).bit_length() - 1  # first zero bit
         known, found, bound = self.known, [], math.inf
         while index < len(known):
@@ -209,8 +210,8 @@ class _Search:
                 return placed, ready, bound
 
     def seen_failing(self, placed: int, used: int, state: State) -> bool:
-        """Whether the configuration is known to fail (LINEAR-2, LINEAR-4). If not, remember it as failing: the search either
-        succeeds from here or proves that."""
+        """Whether the configuration is known to fail (LINEAR-2, LINEAR-4). If not, it is recorded as failing now; that
+        is safe, as a success ends the search."""
         masks = self.failed.setdefault((placed, state), [])
         if any(mask & used == mask for mask in masks):
             return True
@@ -219,7 +220,8 @@ class _Search:
         return False
 
     def lost(self, value: State, placed: int, used: int) -> bool:
-        """LINEAR-5: whether `value`, gone now, is still needed and will never come back."""
+        """LINEAR-5: whether an unplaced operation must still find `value`, while no remaining operation can write it
+        again."""
         return bool(
             value is not None
             and self.finders.get(value, 0) & ~placed

@@ -34,7 +34,7 @@ class PageSeen:
     entries: tuple[tuple[str, str | None], ...]
 
     def covers(self, key: str) -> bool:
-        """Whether the page says something about this key."""
+        """Whether the key is in the page's range, listed or not."""
         return (
             key >= self.first
             and (self.bound is None or key <= self.bound)

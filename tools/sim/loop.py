@@ -153,7 +153,8 @@ class VirtualLoop(EventLoop):
             sys.set_asyncgen_hooks(*before)
 
     def _close_generator(self, generator: AsyncGenerator[Any, Any]) -> None:
-        """Python calls this for an asynchronous generator that was dropped before its end."""
+        """Schedule `aclose` for an asynchronous generator that was dropped before its end, unless the loop is
+        closed."""
         if not self._closed:
             self.call_soon(self.create_task, generator.aclose())
 
@@ -229,8 +230,9 @@ class VirtualLoop(EventLoop):
         return timers
 
     def _pass_time(self, timeout: float | None) -> None:
-        """Advance the clock by `timeout` seconds, or to an earlier event of the agenda. None means that there is no
-        timer; without an agenda that raises Deadlock. Raises Stuck beyond `limit_s`."""
+        """Advance the clock by `timeout` seconds, and run the agenda's events on the way. Stops early at one that gives
+        the loop work. A `timeout` of None means that there is no timer; without an agenda that raises Deadlock. Raises
+        Stuck beyond `limit_s`."""
         if timeout is None:
             if self.agenda is None:
                 raise Deadlock(f"nothing is scheduled after {self.now:.6f} s of virtual time")
@@ -242,6 +244,7 @@ class VirtualLoop(EventLoop):
                 raise Stuck(f"still running after {self.limit_s} s of virtual time")
 
     def run_in_executor(self, *args: Any) -> NoReturn:  # type: ignore[override]
+        """Raises RuntimeError: the simulator has no threads."""
         raise RuntimeError("a thread in the simulator: whatever needs one stands behind an interface")
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:

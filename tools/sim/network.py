@@ -32,7 +32,7 @@ _packer = msgpack.Packer()
 
 
 def _pack(message: Any) -> bytes:
-    """The message as it is sent. One that is too large for a peer is a bug in the sender."""
+    """The message as msgpack. Asserts that it fits MAX_MESSAGE_BYTES: a larger one is a bug in the sender."""
     data: bytes = _packer.pack(message)
     assert len(data) <= MAX_MESSAGE_BYTES, f"a message of {len(data)} bytes"
     return data
@@ -91,8 +91,9 @@ class SimNetwork:
     def call(
         self, sender: str, env: SimEnv, target: str, message: Any, deadline_s: float, done: Done
     ) -> None:
-        """Like `peer.rpc.Peers.call`. `done` never runs before this returns, and not at all once `env` is dead.
-        `deadline_s` counts from now."""
+        """Send a request from `sender`, which runs in `env`, to `target`. `done` gets the reply or an AtollError;
+        Unavailable if no reply comes within `deadline_s` seconds. It never runs before this returns, and not at all
+        once `env` is dead."""
         if env.dead:
             return
         call = _Call((sender, target), env, done)
@@ -132,7 +133,8 @@ class SimNetwork:
     # Transport of one message
 
     def _carry(self, sender: str, target: str, data: bytes, arrive: Callable[[bytes], None]) -> None:
-        """Send `data`. `arrive` is called later: never, once or twice."""
+        """Send `data` with the weather's delay. `arrive` is called once for each copy that gets through: none, one or
+        two."""
         rng, weather, story = self.rng, self.weather, self.story
         if sender == target:
             self._later(0.0, arrive, data)
@@ -199,6 +201,7 @@ class SimNetwork:
         self._end(call, Unavailable("no answer in time"))
 
     def _end(self, call: _Call, result: list[Any] | AtollError) -> None:
+        """Run `_finish` in the calling process: now, after its pause, or never if it is dead."""
         call.env.post(partial(self._finish, call, result))
 
     def _finish(self, call: _Call, result: list[Any] | AtollError) -> None:

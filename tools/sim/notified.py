@@ -35,7 +35,8 @@ class Receiver(Targets):
         return self._target
 
     async def send(self, target: Target, id: str, body: bytes) -> str:
-        """Receive an event. Return "", or the problem if the event was refused."""
+        """Record an event after a short delay and return "". The share REFUSED is refused at random instead, with an
+        error text as the result."""
         await asyncio.sleep(0.05 * self._rng.random())
         if self._rng.random() < REFUSED:
             return "it answered 500"
@@ -44,7 +45,8 @@ class Receiver(Targets):
         return ""
 
     def judge(self, history: Iterable[Op]) -> list[str]:
-        """What is wrong with the events, given the answers to clients."""
+        """A message for each acknowledged put whose event is missing or arrived out of order. Deletes are not
+        checked."""
         keys = {op.value: op.key for op in history if op.kind.startswith("put") and op.outcome == linear.OK}
         wrong = [
             f"EVENT-1 broken at {key}: no event for {value}"

@@ -64,4 +64,5 @@ EXPECTED_SAFEGUARDS = {
 
 
 def object_totals() -> Totals:
+    """Empty totals that expect the faults and safeguards of object runs."""
     return Totals(expected_faults=EXPECTED_FAULTS, expected_safeguards=EXPECTED_SAFEGUARDS)

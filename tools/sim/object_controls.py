@@ -45,8 +45,9 @@ async def slow_put(world: ObjectWorld) -> None:
 
 
 async def late_accept(world: ObjectWorld) -> None:
-    """The accepts of a put are delayed; its coordinator crashes and restarts. The attempt is over and no head names it, but
-    an accept may still arrive and name it. Only an identity change prevents that, or finds the accept."""
+    """The accepts of a put are delayed; its coordinator crashes and restarts. The attempt is over and no head names it,
+    but an accept may still arrive and name it. Garbage collection must therefore accept the head anew, unchanged: that
+    either finds the late accept or shuts it out."""
     a, b, c = world.cluster.peers
     network = world.cluster.network
     network.noticed = 0.0
@@ -67,15 +68,15 @@ async def late_accept(world: ObjectWorld) -> None:
 
 
 def _accepts_head(peer: SimPeer) -> bool:
-    """Whether the peer is storing its own accept of an object's head."""
+    """Whether the peer has an uncommitted write of an object's head."""
     return peer.rows is not None and any(
         isinstance(key, bytes) and key[0] == OBJECT for key in peer.rows.uncommitted("rows")
     )
 
 
 async def put_beside_removal(world: ObjectWorld) -> None:
-    """Chunks are released and wait for the end of the grace period. Shortly before it, puts of equal bytes refer to them
-    again."""
+    """Chunks are released and wait for the end of the grace period. Shortly before that end, puts of equal bytes refer
+    to them again."""
     peer = world.cluster.peers[0]
     await world.operate("c1", peer, linear.PUT, "k0", chunks=30)
     await asyncio.sleep(1.0)
@@ -122,7 +123,8 @@ async def _pause_when(world: ObjectWorld, peer: SimPeer, done: Callable[[Replica
 
 
 async def _three_versions(world: ObjectWorld) -> tuple[SimPeer, SimPeer, str, str]:
-    """Write three versions of the key "v0". Returns two peers, and the ids of the second and the third version."""
+    """Write three versions of the key "v0" through the cluster's first peer. Returns (first peer, second peer, id of
+    the second version, id of the third)."""
     a, b, _ = world.cluster.peers
     versions = world.versions
     assert versions is not None
@@ -135,8 +137,8 @@ async def _three_versions(world: ObjectWorld) -> tuple[SimPeer, SimPeer, str, st
 async def _remove_halfway(
     world: ObjectWorld, peer: SimPeer, version: str, done: Callable[[Replica], int], more: int
 ) -> Callable[[], Awaitable[None]]:
-    """Begin to remove a version through a peer, and pause the peer when `done` has grown by `more`. Returns a function that
-    completes the removal."""
+    """Begin to remove a version of "v0" through a peer, and pause the peer when the counter `done` has grown by `more`.
+    Returns a function that resumes the peer and awaits the removal."""
     assert world.versions is not None
     removal = world.loop.create_task(world.versions.remove(f"client of {peer.name}", peer, "v0", version))
     await _pause_when(world, peer, done, more)

@@ -34,7 +34,7 @@ class Ending:
     """Compares the disks of a world's machines with what their heads and histories say, and with each other."""
 
     def __init__(self, cluster: Cluster, stores: Mapping[str, Store]) -> None:
-        """`stores`: name of a machine -> the process that runs on it."""
+        """`stores` maps a machine's name to the Store of its latest process."""
         self._cluster, self._stores = cluster, stores
 
     async def differences(self) -> list[str]:
@@ -70,7 +70,8 @@ class Ending:
     # --- objects and their versions
 
     def _payloads(self) -> dict[bytes, bytes]:
-        """Row key -> payload, for the rows of heads, histories and parts. Correct once all owners hold the same."""
+        """Row key -> payload, for the rows of heads, histories and parts. Tombstones are left out. Reads the members'
+        disks, so the result is valid only once the owners agree."""
         found = {}
         for peer in self._members():
             for key, row in peer.disk.tables["rows"].items():
@@ -82,8 +83,7 @@ class Ending:
         return found
 
     def _heads(self) -> dict[bytes, Head]:
-        """Row key -> head, for the rows of heads, histories and parts. Parts of uploads appear as the objects that they
-        could be."""
+        """Row key -> head, for the rows of heads, histories and parts. For a part, a head is built from its record."""
         return {key: _head_in(key, payload) for key, payload in self._payloads().items()}
 
     def _unfinished(self) -> list[str]:
@@ -170,7 +170,8 @@ class Ending:
         return wrong
 
     def _digests(self, members: list[SimPeer]) -> list[str]:
-        """Partitions of which a peer would report a digest that does not match what it holds."""
+        """A message for each partition digest of a member that does not match its disk. Digests that are not computed
+        yet are skipped."""
         wrong = []
         for peer in members:
             assert peer.replica is not None
@@ -190,7 +191,8 @@ class Ending:
         return wrong
 
     def _sums(self, members: list[SimPeer]) -> list[str]:
-        """Partitions of which a peer has counted other sums than its rows have (SUM-1)."""
+        """A message for each member that has not finished counting its usage, and for each partition whose count
+        differs from the member's rows (SUM-1)."""
         wrong = []
         for peer in members:
             sums = self._stores[peer.name].counting.sums
@@ -207,8 +209,8 @@ class Ending:
         return wrong
 
     async def _usage(self, store: Store) -> list[str]:
-        """Compare the usage that all peers report together with the versions, each counted once. Returns one message if
-        it differs, is incomplete or cannot be read; otherwise none."""
+        """Compare the buckets' usage, as `store` reports it, with the sum of the versions and parts on the disks.
+        Returns one message if it differs, is incomplete or cannot be read; otherwise none."""
         expected: dict[bytes, dict[tuple[bytes, bytes], tuple[int, int]]] = {}
         for row, head in self._heads().items():
             key = row[PREFIX_BYTES:] if row[0] == OBJECT else unescaped(row[PREFIX_BYTES:])[0]

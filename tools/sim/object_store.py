@@ -104,7 +104,8 @@ class Store:
         self.healing.ring_changed(self.peer.replica.epoch)
 
     def _removed(self, why: Removed) -> None:
-        """The ring no longer contains this peer, so it ends. If it held the only copy of a chunk, that is a failure."""
+        """Stop the peer, which the ring no longer contains. Records a failure if it is still in `cluster.peers` and has
+        the only good copy of a chunk that a head names."""
         if (
             alone := Survival(self.peer.cluster).last_copies(self.peer)
         ) and self.peer in self.peer.cluster.peers:
@@ -115,7 +116,8 @@ class Store:
         self.peer.stop(str(why))
 
     def counts(self) -> dict[str, int]:
-        """The counters of this process that are not zero, keyed by name."""
+        """The non-zero counters of this process's chunk layer and of its workers, keyed by name. Those of transition
+        and eviction are left to `Cluster.collect`."""
         healing, found = self.healing, dict[str, int]()
         for group in (
             *(worker.detail for worker in healing.workers.statuses() if worker.name == "adoption"),
@@ -158,7 +160,7 @@ class Body:
         self._data, self._rng, self._stall_s = data, rng, stall_s
 
     def holds_buffer(self, yes: bool) -> None:
-        """Ignored: simulated clients are never hurried."""
+        """Does nothing in the simulation."""
 
     async def read(self, *, few: bool = False) -> bytes:
         if len(self._data) < 300 and self._stall_s:

@@ -33,7 +33,7 @@ class SimUploads:
     def __init__(
         self, bucket: str, cluster: Cluster, stores: Mapping[str, Store], rng: random.Random
     ) -> None:
-        """`stores`: name of a machine -> the process that runs on it."""
+        """`stores` maps a machine's name to the Store of its latest process."""
         self._bucket = bucket
         self._cluster = cluster
         self._stores = stores
@@ -127,8 +127,8 @@ class SimUploads:
         return await peer.request(lambda: work(store.objects), PATIENCE_S)
 
     async def end(self) -> None:
-        """After all faults, remove what dead peers have left of the uploads. `upkeep` would do that after some time.
-        Uploads that were abandoned on purpose stay."""
+        """Abort and clean up the run's uploads, retrying until that succeeds; `upkeep` would take longer. Uploads that
+        were abandoned on purpose stay. Call this after the faults have ended."""
         for key, upload in self._begun:
             while True:
                 try:

@@ -152,7 +152,7 @@ class VersionClients:
     async def _ask(
         self, client: str, peer: SimPeer, key: str, work: Callable[[Store], Awaitable[T]]
     ) -> _Answer[T]:
-        """Run a request on a peer. The answer includes the time, and the attempts that the peer issued for it."""
+        """Run a request on a peer. The answer includes the start time, and the attempts that the peer issued for it."""
         answer = _Answer[T](client, key, self._world.loop.time())
 
         async def noted(store: Store) -> T:
@@ -209,7 +209,7 @@ class VersionClients:
             self._perhaps(answer, Write(Version("", value), create))
 
     async def put_in_parts(self, client: str, peer: SimPeer, key: str) -> None:
-        """Upload an object in parts, through any peers."""
+        """Upload an object in parts, through random peers. `peer` is not used."""
         value = self._world.new_value()
         answer = _Answer[Head](client, key, self._world.loop.time())
         put = partial(self.uploads.put, key.encode(), self._world.bytes_of(value), value, None, answer.issued)
@@ -227,7 +227,7 @@ class VersionClients:
         await self.put(client, peer, key, create=True)
 
     async def copy(self, client: str, peer: SimPeer, key: str) -> None:
-        """Copy a version, and make the copy the current one of another key or of the same one."""
+        """Copy a random version of `key` to a random key, which may be the same one."""
         name = self._name(key) if self._rng.random() < 0.7 else None
         target, source = self._rng.choice(self._keys), list[Version]()
 
@@ -284,7 +284,8 @@ class VersionClients:
             self._perhaps(answer, Write(MARKER))
 
     async def remove(self, client: str, peer: SimPeer, key: str, name: str = "") -> None:
-        """Remove a version for good: `name`, or by default a random one, or the oldest if more than MANY are known."""
+        """Remove the version `name` for good. Without a name: the oldest known one if more than MANY are known,
+        otherwise a random one."""
         known = self.known[key]
         name = name or (known[0] if len(known) > MANY else self._name(key))
         answer = await self._ask(
@@ -358,7 +359,7 @@ class VersionClients:
             )
 
     def _seen(self, key: str, head: Head) -> Version:
-        """Note the name of a version that a client has read, and return the version as the checker compares it."""
+        """Add the head's version id to `known` (`_meet`), and return the head as a `versioned.Version`."""
         self._meet(key, head.version)
         return judged(head)
 
@@ -370,7 +371,8 @@ class VersionClients:
     # --- the judgement
 
     async def read_all(self, standing: dict[str, list[Head]]) -> None:
-        """Read every version at the end. `standing`: the versions of each key that the disks hold, oldest first."""
+        """Record `standing` in the histories as the final state, then read each version through a random peer.
+        `standing`: the versions of each key that the disks hold, oldest first."""
         for key in self._keys:
             now_s = self._world.loop.time()
             versions = standing.get(key, [])
@@ -399,8 +401,8 @@ class VersionClients:
 
     def _resolved(self, history: list[Op]) -> Iterator[Op]:
         """The history, with the `null` flag of each version in `_guessed` taken from the reads that saw it. An
-        unanswered write that no read saw is dropped if versioning is never switched. Otherwise it can only have been a
-        null version, as others remain until they are removed by their ids."""
+        unanswered write that no read saw is dropped if versioning is never switched. If it is switched, the write
+        counts as a null version, as others remain visible until they are removed by their ids."""
         seen = {version.id: version for op in history for version in found_by(op.act)}
         for op in history:
             if isinstance(op.act, Write) and op.act.version.id in self._guessed:
@@ -436,7 +438,7 @@ def _answers(history: list[Op], listings: list[_Listing]) -> Iterator[Op]:
 
 
 def judged(head: Head) -> Version:
-    """A version in the form of the judge, where a null version has an id as well."""
+    """The head as a `versioned.Version`. Its id comes from its place, also for a null version."""
     content = "" if head.is_marker else head.content_type
     return Version(version_at(head.place), content, _text_of(head.tags), head.is_marker, head.is_null)
 

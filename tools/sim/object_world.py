@@ -125,7 +125,7 @@ class ObjectWorld:
         self.stores[peer.name] = Store(peer, self.options, self.expiry, self.receiver)
 
     def _on_news(self, peer: SimPeer, other: SimPeer, state: str) -> None:
-        """Gossip has news of `other` for `peer`."""
+        """Tell the healing service of `peer` that `other` is "alive" or "dead". Does nothing if `peer` is down."""
         store = self.stores.get(peer.name)
         if store is not None and peer.env is not None:
             peer.env.post(lambda: store.healing.heard(other.id, state, other.starts))
@@ -206,8 +206,8 @@ class ObjectWorld:
                 peer.start()
 
     async def _work_under_faults(self) -> None:
-        """Run the clients while faults happen, until both the time is over and enough operations were done. Then end
-        all clients."""
+        """Run clients and faults for at least `faulty_s`, and until `operations` requests have ended, failed ones
+        included. Then stop the clients. Faults under way go on."""
         clients = [self.loop.create_task(self._client(f"c{n}")) for n in range(self.options.clients)]
         nemesis = self.loop.create_task(self.nemesis.run())
         until_s = self.loop.time() + self.options.faulty_s
@@ -288,9 +288,9 @@ class ObjectWorld:
             await self.operate(name, peer, kind, self.keys[self.rng.randrange(len(self.keys))])
 
     def new_value(self, count: int | None = None) -> str:
-        """Add a value that was never written before to `values`, and return its name. It has `count` shared chunks,
-        followed by bytes of its own. By default `count` is random, and now and then so high that manifests list the
-        chunks."""
+        """Add a value that was never written before to `values`, and return its name. It has `count` chunks drawn from
+        `contents`, which all values share, followed by bytes of its own. By default `count` is random, and now and then
+        so high that manifests list the chunks."""
         value = f"v{len(self.values) + 1}"
         if count is None:
             count = self.rng.choice([0, 0, 1, 2, 3, 5]) if self.rng.random() < 0.97 else 65
@@ -359,7 +359,8 @@ class ObjectWorld:
         return outcome, result, error
 
     def _meaning(self, client: str, through: str, where: str, error: AtollError) -> str:
-        """The outcome that an error stands for. Errors that must not happen are added to `problems`."""
+        """The outcome that an error stands for. Adds a problem for Corrupt, for ObjectReplaced, and for a FAILED
+        request of the client "final", unless the error is a Conflict."""
         if isinstance(error, UnknownOutcome | Gone):
             return linear.UNKNOWN
         if isinstance(error, NotFound):
@@ -449,6 +450,6 @@ def _drawn(what: str) -> float:
 
 
 def run_object_seed(seed: int, options: ObjectOptions | None = None, story: bool = False) -> Result:
-    """Run one seed. Errors of the simulated code are not raised, but returned in `problems`. With `story` the result
+    """Run one seed. Crashed, Deadlock, Stuck and failed assertions are returned in `problems`. With `story` the result
     has the events as `lines`."""
     return ObjectWorld(seed, options or ObjectOptions(), story).run()

@@ -54,7 +54,8 @@ class RingFaults:
             await self._n.until(lambda: peer.serving, PATIENCE_S)
 
     async def drains(self) -> None:
-        """A peer gives its partitions to others. Then it takes some again, or leaves."""
+        """Drain a random peer. It is then undrained, or leaves the ring; it stays drained if its removal would not be
+        safe."""
         peer = self._n.peer()
         if not self._may_spare(peer) or self._busy:
             return
@@ -76,7 +77,8 @@ class RingFaults:
         self._busy = False
 
     async def is_removed(self) -> None:
-        """A machine is lost for good and its peer is removed. In some cases the machine comes back after all."""
+        """Crash a random peer and remove it from the ring. In some cases its machine then runs for a short time under
+        the old id, or joins again under a new one."""
         peer = self._n.peer()
         if not self._n.may_lose() or not self._may_spare(peer) or self._busy or not self._n.survives(peer):
             return
@@ -105,8 +107,7 @@ class RingFaults:
         self._busy = False
 
     async def stays_away(self) -> None:
-        """A machine is off for so long that its peer may be removed. Then it comes back, as the same member or as a removed
-        one."""
+        """Crash a random peer. Start it again once the ring has removed it, or after `evict_after_s` plus AWAY_S."""
         peer = self._n.peer()
         if not peer.running or not self._may_spare(peer):
             return
@@ -136,14 +137,15 @@ class RingFaults:
             await self._change(lambda base: aborted(base) if base == epoch else base)
 
     async def _leaves(self, peer: SimPeer) -> None:
-        """A peer is asked to leave: it gives its partitions to others, is removed once others have its chunks, and ends."""
+        """Request that the peer drains and leaves the ring. If that is decided, wait up to 3 * PATIENCE_S until it is
+        removed."""
         self._n.note("peer leaves", peer, "is asked to give its partitions away and go")
         if await self._change(lambda base: drained(base, peer.id, leave=True)):
             await self._n.until(lambda: peer.removed, 3 * PATIENCE_S)
 
     async def _joins_again(self, gone: SimPeer) -> None:
         """The machine of a removed peer joins again: under a new id, without rows, but with the chunks in its segments.
-        Does nothing if the cluster has its greatest size."""
+        Does nothing if the cluster has already grown by MACHINES_MORE."""
         if len(self._cluster.peers) < self._most:
             again = self._cluster.readmit(gone)
             self._n.note("peer returns", again, f"is the machine of {gone.name}, whose chunks it still has")

@@ -157,9 +157,9 @@ async def ballots_of_former_times(world: World) -> None:
 
 
 async def restart_with_one_behind(world: World) -> None:
-    """One member misses some puts. All restart except that one; a new member joins, and another member does not learn of the
-    new epoch. Clients work through all that run. Then the first one comes back, the ring becomes final, and the member that
-    was behind dies."""
+    """A misses some puts. All three members crash, and B and C restart. D joins, and B misses the announcement of the
+    new epoch. Clients work through B, C and D. Then A comes back, the ring becomes final, and every key is read while B
+    is down."""
     cluster, work, network = world.cluster, world.workload, world.cluster.network
     down, behind, up = world.rng.sample(cluster.peers, 3)
     network.rule = lambda *what: LOST if what[1:] == (down.id, ACCEPT) else None
@@ -195,8 +195,8 @@ async def restart_with_one_behind(world: World) -> None:
 
 
 async def there_and_back(world: World) -> None:
-    """Partitions move from one member to a new one and back, and each time one of the two learns of it late. So they
-    disagree about what each owns. Clients work through both, and both discard what they do not own."""
+    """An old member and a new one are drained and undrained in turn. Each time one of the two learns of it late, so
+    they disagree about what each owns. Clients work through both, and both discard what they do not own."""
     cluster, work = world.cluster, world.workload
     leaver, through, _ = world.rng.sample(cluster.peers, 3)
     cluster.sweeping = True
@@ -272,8 +272,8 @@ async def accepted_on_two(world: World) -> None:
 
 
 async def dies_over_a_join(world: World) -> None:
-    """A machine joins a ring of three. Meanwhile it, or one of the three, dies for good. The ring must become final without
-    it."""
+    """A machine joins a ring of three. Meanwhile it, or one of the three, dies for good. The ring must become final
+    without the dead one."""
     cluster, work = world.cluster, world.workload
     for key in work.keys:
         await work.operate("c1", world.rng.choice(cluster.peers), linear.PUT, key)
@@ -323,8 +323,8 @@ async def back_from_a_cut(world: World) -> None:
 
 
 def _deafen(world: World, deaf: SimPeer) -> None:
-    """Keep this peer from learning of any new epoch, whether others announce it or the peer asks. Replaces the
-    network's `rule`."""
+    """Drop announcements of decided epochs to this peer, and its own requests for the epoch. Replaces the network's
+    `rule`."""
     world.cluster.network.rule = lambda *what: (
         LOST
         if what[1:] == (deaf.id, EPOCH_DECIDED) or (what[0] == deaf.id and what[2] == EPOCH_GET)

@@ -34,7 +34,7 @@ def _direct(world: World, rules: Rules) -> None:
 
 
 def _prefer(world: World, who: SimPeer, over: SimPeer) -> None:
-    """Make `who` ask `over` last, because `who` believes `over` dead."""
+    """Make `who` believe `over` dead, so that it asks `over` last."""
     world.cluster.network.doubted.add((who.id, over.id))
 
 

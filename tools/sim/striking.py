@@ -27,7 +27,8 @@ class Striking:
         """Whether a majority remains without one machine."""
 
     def may_lose(self) -> bool:
-        """Whether another machine may lose data that it has acknowledged."""
+        """Whether a fault may now destroy acknowledged data on one machine. False if the cluster began with fewer than
+        three peers, if `rotten` or `wrong_disk` is set, or if a peer is `doubtful`."""
         doubtful = any(peer.doubtful for peer in self.cluster.peers)
         return self.spare and not self.rotten and self.wrong_disk is None and not doubtful
 

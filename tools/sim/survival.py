@@ -36,8 +36,8 @@ class Survival:
         named."""
 
     def without(self, peer: SimPeer) -> bool:
-        """Whether everything would remain if this machine's disk were lost: another disk must have a good copy of each
-        referenced chunk and each reference on it, and no register may be damaged on another disk."""
+        """Whether the cluster would survive the loss of this machine's disk. Each of its references and referenced
+        chunks needs a good copy on another member. No other member may have a damaged register."""
         others = self._others(peer)
         if any(damaged_rows(other.disk) for other in others):
             return False
@@ -109,8 +109,8 @@ class Survival:
         return table == "rows" or any(key in _good_chunks(other.disk) for other in others)
 
     def _others(self, peer: SimPeer) -> list[SimPeer]:
-        """The machines of all other members, running or not. Disks of machines that are not members may never be read
-        again."""
+        """The machines of the other members, running or not; empty if no running peer has an epoch. Non-members are
+        left out, as their disks might never be read again."""
         newest = self._cluster.newest()
         return [
             other
@@ -135,7 +135,7 @@ class Survival:
 
 
 def _names_in(key: bytes, row: bytes) -> list[tuple[bytes, int]]:
-    """Like `named_in`, for a row; empty for a tombstone or a damaged row."""
+    """The chunks that the head in this row names, in the form of `named_in`; empty for a tombstone or a damaged row."""
     try:
         payload = payload_of(decode_row(key, row).value)
         return [] if payload is None else named_in(Head.decode(payload))

@@ -226,7 +226,8 @@ class VersionWorld:
         return self.write(call, self.rng.random() < 0.35, self.rng.random() < self.null)
 
     def write(self, call: Call, marker: bool = False, null: bool = False) -> Steps[None]:
-        """Write a version, or with `marker` a delete marker; with `null` in place of the null version."""
+        """Write a version, or with `marker` a delete marker; with `null` it is a null version, and replaces the former
+        one."""
         mine = yield from call.coordinator.write(marker=marker, null=null)
         self.known.append(mine)
         self._answer(call, Write(judged(mine)))
@@ -299,7 +300,8 @@ class VersionWorld:
         return problems
 
     def _ops(self, call: Call) -> Iterator[Op]:
-        """The operations that a call stands for, as the judge needs them."""
+        """The checker's operations for a call. A listing becomes one read of the current version and one of each
+        version that is known or listed. Any other call gives at most one operation."""
         if call.listed is not None:
             first = judged(call.listed[0]) if call.listed and not call.listed[0].marker else None
             yield Op(Read(None, first), call.start, call.end, call.client)
@@ -316,17 +318,18 @@ class VersionWorld:
 
 
 def judged(version: Version) -> Judged:
-    """A version in the form of the judge."""
+    """The model's version as a `versioned.Version`."""
     tags = f"tag {version.tag}" if version.tag else ""
     return Judged(f"{version.place:09}", "", tags, version.marker, version.null)
 
 
 def name_of(row: int) -> str:
+    """The version id that the checker uses for a row of history."""
     return NULL_NAME if row == NULL else f"{row:09}"
 
 
 def _shows(act: Act, name: str) -> bool:
-    """Whether the operation has read the version of this name."""
+    """Whether the operation is a `Read` that found the version with this id."""
     found = act.found if isinstance(act, Read) else None
     return found is not None and found.id == name
 
@@ -336,4 +339,5 @@ def run_version_seed(seed: int, options: VersionOptions | None = None, story: bo
 
 
 def version_totals() -> Totals:
+    """Empty totals that expect the faults and safeguards of this model."""
     return Totals(expected_faults=EXPECTED_FAULTS, expected_safeguards=EXPECTED_SAFEGUARDS)

@@ -41,6 +41,7 @@ class Version(NamedTuple):
         return " ".join(word for word in words if word)
 
     def is_named(self, name: str) -> bool:
+        """Whether `name` is this version's id, or "null" for a null version."""
         return self.id == name or (self.null and name == NULL_NAME)
 
 
@@ -62,7 +63,7 @@ class Write(NamedTuple):
     if_absent: bool = False
 
     def after(self, state: State) -> State | None:
-        """The state after this operation; None if it cannot happen in `state`. The same holds for every Act."""
+        """The state after this operation; None if it cannot happen in `state`. Every Act's `after` has this meaning."""
         if self.if_absent and find(state, None) is not None:
             return None
         if self.version.null:
@@ -279,7 +280,7 @@ class _Search:
 
 
 def _reads(act: Act) -> bool:
-    """Whether the operation changes nothing, whenever it happens."""
+    """Whether the operation is a read, a refused write, or a retag that found nothing. These never change the state."""
     return isinstance(act, READS) or (isinstance(act, Retag) and act.found is False)
 
 

@@ -102,8 +102,8 @@ class Register:
         self.held = [NOTHING for _ in OWNERS]
 
     def accept(self, owner: int, held: Held) -> bool:
-        """Store a value on one owner, unless this has promised a higher ballot or holds the same or a newer value. Returns
-        whether it was stored."""
+        """Store a value on one owner, unless that owner has promised a higher ballot, or has accepted this ballot or a
+        higher one. Returns whether it was stored."""
         if held.ballot < self.promised[owner] or held.ballot <= self.held[owner].ballot:
             return False
         self.promised[owner] = held.ballot
@@ -121,7 +121,7 @@ class Reading(NamedTuple):
 
     @property
     def age(self) -> int:
-        """The ballot of the value, or of the tombstone in its place, which may have been purged."""
+        """The ballot of the value. Without a value, the higher of the tombstone's ballot and the purge floor."""
         return max(self.ballot, self.floor) if self.value is None else self.ballot
 
 
@@ -171,8 +171,8 @@ class Key:
                 self.story.fault("late accept", "network", f"{register.name}, {held.value}")
 
     def purge(self) -> None:
-        """The owners promise a ballot above all others. If they hold the same values then, that ballot becomes the purge
-        floor, and tombstones are removed."""
+        """The owners promise a ballot above all others. If the owners of every register have accepted equal ballots,
+        that ballot becomes the purge floor, and tombstones are removed."""
         registers = [self.head, *self.history.values()]
         floor = max(max(register.promised) for register in registers) | 0xFF
         for register in registers:
@@ -214,8 +214,8 @@ class Coordinator:
 
     def change(self, register: Register, judge: Judge, above: int = 0) -> Steps[tuple[Answer, Reading]]:
         """Prepare, judge, accept, with a ballot higher than `above`; repeat if other coordinators interfere. Returns
-        the judge's answer, and the reading it judged, which was chosen, or was replaced by the Put. Raises Lost if the
-        outcome cannot be learned any more."""
+        (the judge's answer, the reading it judged). By then the Put is chosen, or, for any other answer, the value
+        read. Raises Lost if a purge may have hidden the outcome of a Put."""
         key, me = self.key, next(self.key.changes)
         sent: tuple[Answer, Reading] | None = None
         first = last = 0  # the ballots under which a Put was sent
@@ -258,8 +258,8 @@ class Coordinator:
         return taken >= 2
 
     def read(self, register: Register) -> Steps[Reading]:
-        """The chosen value. If a majority agrees, it is read without a promise, and `under` is the value's ballot.
-        Otherwise a full round of `change` has it chosen first."""
+        """The chosen value. If two random owners agree, it is read without a promise, and `under` is the value's
+        ballot. Otherwise a full round of `change` has it chosen first."""
         yield
         one, other = self.key.rng.choice(MAJORITIES)
         best, chosen = _newer(register.held[one], register.held[other])
@@ -432,7 +432,8 @@ class Coordinator:
         return answer != OTHER
 
     def settle(self) -> Steps[None]:
-        """If the head is unsettled, finish the removal and make the newest remaining version current."""
+        """If the head is unsettled, finish the removal and make the newest remaining version current. If that is a
+        delete marker, or none remains, the head becomes empty."""
         above = 0
         while True:
             head = yield from self.look(above)
@@ -498,8 +499,8 @@ class Coordinator:
                 return versions
 
     def is_dead(self, version: Version) -> Steps[bool]:
-        """Garbage collection asks, after the writer has ended: is this version gone for good? The head is accepted
-        anew, so that no late accept changes it afterwards. False while the head is unsettled."""
+        """For garbage collection: whether a version whose writer has ended is gone for good. The head is accepted anew,
+        so that no late accept changes it afterwards. False while the head is unsettled."""
         anew = self.change(self.key.head, lambda head: Put(head.value))
         (_, head), rows = yield from self.head_first(anew, self.rows((version.place, NULL)))
         if isinstance(head.value, Unsettled):
@@ -533,8 +534,9 @@ class Coordinator:
         return found
 
     def is_absent(self, name: int, head: Reading) -> Steps[bool]:
-        """Whether a version is gone, after neither this reading of the head nor history had it. For a null version the head
-        is read again: a new one may have come into it since, and the row of the former one been removed."""
+        """Confirm that a version is gone which neither the reading `head` nor history had. Always True, except for
+        NULL: then the head is read again, and False means that it has changed, so the caller must retry. A new null
+        version may have entered the head, and the former one's row been removed."""
         if name != NULL:
             return True
         self.key.story.safeguards["absence confirmed"] += 1

@@ -49,7 +49,8 @@ class Habits:
 
 
 def side_of(value: str) -> bytes:
-    """The inline bytes that are stored with a value. They follow from the value, so that a mixture is noticed."""
+    """The inline bytes that are stored with a value. They follow from the value, so that a read with the bytes of
+    another value is noticed."""
     return value.encode() * 40
 
 
@@ -208,7 +209,7 @@ class Workload:
 
     def _found(self, key: str, current: Current, with_side: bool) -> str | None:
         """The value that a read returned; None if the key is absent. With `with_side`, side bytes that do not belong to
-        the value are recorded as an error."""
+        the value are recorded in `torn`."""
         if current.payload is None:
             return None
         value = current.payload.decode()

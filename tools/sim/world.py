@@ -126,8 +126,9 @@ class World:
         return sum(1 for count in self.story.faults.values() if count)
 
     async def _read_everything(self) -> None:
-        """Wait up to HEAL_S until the peers serve, then read every key and one page through each member, for the
-        history. If anti-entropy runs, wait until the replicas converge. Failures are added to `problems`."""
+        """Wait up to HEAL_S until the peers serve and the ring is final, then read every key and one page through each
+        member, for the history. If anti-entropy runs, wait until the replicas converge. Failures are added to
+        `problems`."""
         until = self.loop.time() + HEAL_S
         while True:
             expected = [peer for peer in self.cluster.peers if not (peer.doubtful and peer.refused)]
@@ -163,8 +164,8 @@ class World:
             self.problems.append(f"P7 not healed {CONVERGE_S:.0f} s after the last fault: {apart}")
 
     def _apart(self) -> str:
-        """The first difference from the final state; "" if there is none. Ignores partitions with a damaged row, and
-        `doubtful` peers that do not serve."""
+        """Why the replicas have not converged; "" if each member serves in the newest epoch, owners hold the same rows,
+        and other members hold none. Ignores partitions with a damaged row, and `doubtful` peers that do not serve."""
         newest = self.cluster.newest()
         assert newest is not None
         rows: dict[int, dict[str, list[tuple[bytes, bytes]]]] = {}
@@ -216,8 +217,9 @@ class World:
 
 
 def _evict_after_s(seed: int, options: Options) -> float:
-    """Seconds after which dead members are removed automatically; 0: never. Unless the options give a time or a
-    schedule, half of the seeds use it, with a time that some machines exceed and others do not."""
+    """Seconds after which dead members are removed automatically; 0: never. A time in the options is used as it is.
+    Otherwise it is 0 with a schedule; without one, half of the seeds get 1, 2 or 4 s, which only some outages
+    exceed."""
     if options.evict_after_s is not None or options.schedule is not None:
         return options.evict_after_s or 0.0
     rng = random.Random(f"eviction {seed}")
@@ -225,6 +227,6 @@ def _evict_after_s(seed: int, options: Options) -> float:
 
 
 def run_seed(seed: int, options: Options | None = None, story: bool = False, details: bool = False) -> Result:
-    """Run one seed. Errors of the simulated code are not raised, but returned in `problems`. With `story` the result
+    """Run one seed. Crashed, Deadlock, Stuck and failed assertions are returned in `problems`. With `story` the result
     has the events as `lines`; with `details` also the messages between peers."""
     return World(seed, options or Options(), story, details).run()
