@@ -104,8 +104,8 @@ class Faults:
                 task.add_done_callback(self._tasks.discard)
 
     async def calm(self) -> None:
-        """Begin no more faults, cut short those that allow it, and wait until all have ended. That includes pending
-        changes of the ring, and the return of every machine that is not lost for good."""
+        """Begin no more faults, cut short those that allow it, and wait until all have ended. That includes the
+        operators' pending requests, and the return of every machine that is not lost for good."""
         self.running = False
         self._calmed.set()
         while self._tasks:
@@ -143,8 +143,8 @@ class Faults:
         await self._wait(length_s + 2.0)
 
     async def away_for_long(self) -> None:
-        """A machine is off for long enough to be removed from the ring, and comes back. Does nothing while another
-        machine is being lost, or if too few are up."""
+        """A machine is off for longer than `evict_after_s`, and comes back. Does nothing while another `away_for_long`
+        or `dies` runs, or if too few machines are up."""
         machine = self._any_machine()
         if self._dying is not None or self._too_few():
             return
@@ -156,7 +156,7 @@ class Faults:
 
     async def dies(self) -> None:
         """A machine is lost for good: the others must notice and remove it. Returns when they have. Does nothing while
-        another machine is being lost, or if too few are up."""
+        another `dies` or `away_for_long` runs, or if too few machines are up."""
         machine = self._any_machine()
         if self._dying is not None or self._too_few():
             return
@@ -211,8 +211,8 @@ class Faults:
             self.fleet.back(self.fleet.machines[index], reason)
 
     async def storm(self) -> None:
-        """For a while the network loses a tenth or a fifth of gossip's packets. Calls between peers lose a tenth of
-        that share."""
+        """For a while the network loses a tenth or a fifth of gossip's packets. Calls between peers lose 1 or 2 % of
+        their messages."""
         loss, length_s = self.rng.choice((0.1, 0.2)), self._random_s(20.0, 120.0)
         self._fault("storm", None, f"{loss:.0%} of all packets are lost for {length_s:.0f} s")
         self.fleet.air.loss, self.fleet.network.weather.loss = loss, loss / 10
@@ -239,7 +239,7 @@ class Faults:
         await self._change(lambda base: drained(base, machine.id, leave=True))
 
     async def drains(self) -> None:
-        """A machine gives its data to the others, and later gets its share again."""
+        """Drain a random machine, and undrain it 10 to 300 s after that was decided."""
         machine = self._any_machine()
         self._fault("drains", machine, "is to give everything away")
         if await self._change(lambda base: drained(base, machine.id)):
@@ -254,7 +254,8 @@ class Faults:
         await self._change(lambda base: revised(base, machine.id, capacity=weight))
 
     async def two_at_once(self) -> None:
-        """Two operators change different things at the same time, through different peers."""
+        """Request a change of capacity and a change of zone at the same time, each once and through a random peer. The
+        answers are counted in the story."""
         one, other = self._any_machine(), self._any_machine()
         self._fault(
             "two operators at once", None, f"{one.name} is weighed anew, {other.name} gets another rack"
@@ -268,7 +269,8 @@ class Faults:
             self.fleet.story.safeguards[f"of two at once: {answer}"] += 1
 
     async def gives_up(self) -> None:
-        """If a change of the ring has not ended after GIVE_UP_S, an operator aborts it in half of the cases."""
+        """Wait for GIVE_UP_S, or until `calm`. If the same joint epoch was the newest throughout, request its abort in
+        half of the cases."""
         joint = self.fleet.newest()
         await self._wait(GIVE_UP_S)
         if joint.kind == "joint" and self.fleet.newest() == joint and self.rng.random() < 0.5:

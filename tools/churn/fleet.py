@@ -30,7 +30,8 @@ class FleetAir(Air):
         self.fleet = fleet
 
     def stir(self) -> None:
-        """Hand control back to the event loop after this event, and set the loop's clock to the time of gossip."""
+        """Have control return to the event loop after the current gossip event, and set the loop's clock to that
+        event's time."""
         super().stir()
         self.fleet.loop.now = self.now
 
@@ -173,8 +174,8 @@ class Fleet(Surroundings):
         return any(reasons.keys() - {"gone"} for reasons in self._away.values())
 
     def away_s(self, machine: Machine, lately_s: float) -> float:
-        """The length in seconds of the machine's longest absence. Only absences count that still last, or that ended
-        within the last `lately_s`. 0 if there is none."""
+        """The seconds of the machine's longest absence among the current one and those that ended within the last
+        `lately_s`; 0 if there is none."""
         now = self.loop.now
         lengths = [to - since for since, to in self.absences.get(machine.index, ()) if to >= now - lately_s]
         reasons = self._away.get(machine.index)
@@ -207,8 +208,8 @@ class Fleet(Surroundings):
             self.story.safeguards["suspected"] += 1
 
     def installed(self, machine: Machine, epoch: Epoch) -> None:
-        """A process begins to use an epoch. Adds a failure if another epoch with the same number was used before. If
-        the epoch is the newest so far, appends it to `epochs` and calls `on_decided`."""
+        """A process begins to use an epoch. Adds a failure if another epoch with the same generation and number was
+        used before. If the epoch is the newest so far, appends it to `epochs` and calls `on_decided`."""
         known = self.decided.setdefault(epoch.order, epoch)
         if known is not epoch and known != epoch:
             self.failures.append(f"{machine.name} uses another epoch {epoch.order} than was decided first")

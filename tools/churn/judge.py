@@ -95,7 +95,8 @@ class Judge:
 
     @staticmethod
     def _differs(process: Process, newest: Epoch, running: dict[str, tuple[int, tuple[int, int]]]) -> str:
-        """How this process disagrees with the rest; "" if it does not. `running`: member id -> (boot, epoch) of all."""
+        """How this process differs from a settled one, in its epoch, its merging or its view of gossip; "" if it does
+        not. `running` maps each running member's id to its expected (boot, epoch order)."""
         current = process.replica.epochs.current
         if current is None or (current is not newest and current != newest):
             return "has another epoch"

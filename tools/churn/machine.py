@@ -67,7 +67,7 @@ class Surroundings:
         raise NotImplementedError
 
     def installed(self, machine: Machine, epoch: Epoch) -> None:
-        """A process begins to use an epoch. Only one epoch may exist with a given number."""
+        """A process begins to use an epoch. Only one epoch may exist with a given generation and number."""
         raise NotImplementedError
 
 
@@ -249,6 +249,7 @@ class Process:
             self._ring_changed(epoch)
 
     def _ring_changed(self, epoch: Epoch) -> None:
+        """Wake the transition worker, and pass the epoch to `departure`."""
         self.transition.wake()
         self.departure.ring_changed(epoch)
 
@@ -275,7 +276,7 @@ class Process:
         return known is None or known.belief[2] <= SUSPECT
 
     def sees_alive(self) -> dict[str, tuple[int, tuple[int, int]]]:
-        """The members that this process believes alive: member id -> (boot, newest epoch)."""
+        """The other members that this process believes alive, not suspect: member id -> (boot, epoch order)."""
         assert self.node is not None
         known = self.node.swim.members.known
         return {k: (m.belief[0], m.record.epoch) for k, m in known.items() if m.belief[2] == ALIVE}
@@ -324,4 +325,5 @@ class Process:
             self._failed(f"its task {name} ended with {error!r}")
 
     def _failed(self, what: str) -> None:
+        """Record a failure of the run. The process goes on."""
         self.fleet.failures.append(f"{self.machine.name}: {what}")

@@ -151,6 +151,6 @@ class Run:
 
 
 def run_seed(seed: int, options: Options | None = None, story: bool = False) -> Result:
-    """Run one seed. Errors of the simulated code are not raised, but returned in `problems`. With `story` the result
+    """Run one seed. Crashed, Deadlock, Stuck and failed assertions are returned in `problems`. With `story` the result
     has the events as `lines`."""
     return Run(seed, options or Options(), story).run()
