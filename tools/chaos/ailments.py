@@ -64,8 +64,8 @@ def _cgroup_of(pid: int, controller: str) -> str:
 
 
 def make_read_only(directory: Path) -> None:
-    """Refuse every change in this data directory, except in the database's index. Raises NoAilment; nothing is changed
-    then."""
+    """Make the kernel refuse changes in this data directory, except in the database's `-shm` file. If that fails,
+    undoes it and raises NoAilment."""
     try:
         _chattr("+i", directory)
     except NoAilment:
@@ -80,7 +80,8 @@ def make_writable(directory: Path) -> None:
 
 
 def _chattr(flag: str, directory: Path) -> None:
-    """Change a flag of the directory and everything in it, except the database's index. Raises NoAilment."""
+    """Apply a `chattr` flag, such as "+i", to the directory and everything in it, except the database's `-shm` file.
+    Raises NoAilment."""
     inside = [path for path in sorted(directory.rglob("*")) if not path.name.endswith(INDEX_SUFFIX)]
     names = [str(path) for path in (directory, *inside) if path.is_file() or path.is_dir()]
     try:

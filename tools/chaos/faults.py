@@ -48,6 +48,7 @@ def _thaw(machines: Machines, peer: int) -> None:
 
 
 def _drop(machines: Machines, peer: int, chance: random.Random) -> None:
+    """Drop all packets from and to the peer, until `_restore`."""
     assert machines.network is not None
     machines.network.drop(peer)
 
@@ -83,6 +84,7 @@ def _unfill(machines: Machines, peer: int) -> None:
 
 
 def _slow(machines: Machines, peer: int, chance: random.Random) -> None:
+    """Limit the peer to one write a second on its small disk. Raises NoAilment."""
     machines.slowed[peer] = SlowDisk(machines.pid(peer), machines.small[peer])
 
 

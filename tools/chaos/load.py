@@ -73,7 +73,7 @@ def recording(operations: list[Operation], kind: str) -> Iterator[None]:
 
 @contextmanager
 def reporting_crash(wrong: list[str]) -> Iterator[None]:
-    """Wrap all that the thread of a load does. An error that ends it is added to `wrong`, so that the run fails."""
+    """Suppress an exception of the block, print its traceback and add it to `wrong`, so that the run fails."""
     try:
         yield
     except Exception as error:  # noqa: BLE001 - reported as a problem of the run
@@ -190,8 +190,8 @@ class Load:
         return [text for worker in self.workers for text in worker.wrong]
 
     def verify(self, *peers: int) -> int:
-        """Read every key through these peers, or through all if none is given. Unexpected content is added to `wrong`.
-        Returns the number of keys read. Raises the client's errors."""
+        """Read every key once, with a client for `peers` (see `Machines.client`). Unexpected content is added to
+        `wrong`. Returns the number of keys read. Raises the client's errors."""
         count = 0
         with self._machines.client(*peers, patience_s=30.0) as client:
             for worker in self.workers:

@@ -56,6 +56,7 @@ class Machines:
         return range(self.layout.peers)
 
     def place(self, peer: int) -> Place:
+        """The peer's name, ports and log file. For its data directory use `directory`."""
         return self.layout.places[peer]
 
     def directory(self, peer: int) -> Path:
@@ -170,7 +171,7 @@ class Machines:
         self._processes[peer].send_signal(signal.SIGCONT)
 
     def close(self) -> None:
-        """Kill every process and undo the faults of their disks."""
+        """Kill every process, and undo slow and read-only disks."""
         for slow in self.slowed.values():
             slow.end()
         for mounted in self.small.values():

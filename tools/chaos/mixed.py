@@ -31,7 +31,7 @@ _BLOCK = memoryview(blake3(b"mixed load").digest(8 << 20))
 
 
 def body(key: str, version: int) -> memoryview:
-    """The content of a version: a slice of the block whose size and place depend on key and version."""
+    """The content of a version: a slice of `_BLOCK`. Its size and offset depend on key and version."""
     drawn = int.from_bytes(blake3(f"{key} {version}".encode()).digest(8), "big")
     size = SIZES[drawn % len(SIZES)]
     start = (drawn >> 8) % (len(_BLOCK) - size)
@@ -85,6 +85,7 @@ class MixedLoad:
             self._ready.set()
 
     async def _write_all(self, client: AsyncClient, number: int) -> None:
+        """Put each key of client `number` once."""
         for key in self._states[number]:
             await self._timed("put", client, number, key)
 
@@ -96,7 +97,7 @@ class MixedLoad:
             await self._timed(chance.choice(KINDS), client, number, chance.choice(keys))
 
     async def _timed(self, kind: str, client: AsyncClient, number: int, key: str) -> None:
-        """Run one operation and record it."""
+        """Run one operation of client `number` and add it to `operations`. An AtollError is recorded, not raised."""
         with recording(self.operations, kind):
             await getattr(self, f"_{kind}")(client, key, self._states[number][key])
 
@@ -168,6 +169,6 @@ class Filling:
 
 
 def _unlike(prefix: str, number: int, size: int) -> bytes:
-    """A body that no other object has: its prefix and number, followed by the beginning of the block."""
+    """A unique body: prefix and number, padded to `size` bytes from `_BLOCK`."""
     own = f"{prefix}{number:012d}".encode()
     return own + _BLOCK[: max(0, size - len(own))].tobytes()

@@ -67,8 +67,8 @@ class Rebuild:
 def measure(
     directory: Path, objects: int, object_bytes: int, clients: int, port: int, say: Say, *, loaded: bool
 ) -> Rebuild:
-    """Fill a cluster, kill and remove one peer, and measure until all copies are restored; with `loaded` under a mixed load.
-    Raises DevError if the cluster does not start."""
+    """Fill a cluster, kill and remove one peer, and measure until all copies are restored or REBUILT_S has passed. With
+    `loaded`, `clients` clients run a mixed load meanwhile. Raises DevError if the cluster does not start."""
     machines = Machines(directory, PEERS, port, None, {}, CHUNK_BYTES)
     found = Rebuild(loaded)
     try:
@@ -155,7 +155,8 @@ def _follow(machines: Machines, found: Rebuild, removed_s: float, left: list[int
 
 
 def _backlog(answer: dict[str, Any]) -> int:
-    """The partitions that are still to be merged and those whose chunks are still to be fetched, of all peers together."""
+    """From the answer of `Client.workers`: the partitions still to be merged plus those whose chunks are still to be
+    fetched, summed over the peers."""
     workers = answer.get("workers", ())
     merging = sum(int(one["queue"]) for one in workers if one["worker"] == "transition")
     fetching = sum(int(one["detail"]["fetching"]) for one in workers if one["worker"] == "anti-entropy")

@@ -88,7 +88,8 @@ class Run:
         self.outcome = Outcome()
 
     def run(self) -> Outcome:
-        """Run everything. Raises DevError if a peer does not start, at first or after a fault."""
+        """Start a cluster, run the faults under load, verify the objects and stop the cluster. Raises DevError if a
+        peer does not start, at first or after a fault."""
         with self._machines() as machines:
             machines.start_all()
             self._say(f"{len(machines.peers)} peers serve")
@@ -110,7 +111,8 @@ class Run:
 
     @contextmanager
     def _machines(self) -> Iterator[Machines]:
-        """The peers, with the network and the small disk that the planned faults need. Faults that lack one are skipped."""
+        """Yield the peers, not yet started, and kill them at the end. Sets up the network and the small disk if planned
+        faults need them; where that fails, those faults are skipped."""
         plan = self._plan
         with ExitStack() as stack:
             network, small = None, {}
@@ -139,8 +141,8 @@ class Run:
     # --- faults
 
     def _strike_all(self, machines: Machines, load: Load) -> None:
-        """Begin each fault once, then random ones until the planned time is over. A fault that this machine does not
-        allow is recorded as skipped."""
+        """Run each planned fault once, then random ones until the planned time is over. A fault that this machine does
+        not allow is recorded as skipped."""
         time.sleep(CALM_S)
         skipped = self.outcome.skipped
         faults = [FAULTS[name] for name in self._plan.faults if name not in skipped]
@@ -155,7 +157,7 @@ class Run:
                 faults.remove(fault)
 
     def _strike(self, machines: Machines, load: Load, fault: Fault) -> None:
-        """Begin one fault, hold it, end it, wait until the cluster has healed, and record the result."""
+        """Begin one fault, hold it, end it, wait up to HEAL_S until the cluster has healed, and record the result."""
         peer = next(iter(machines.small)) if fault.small else self._chance.choice(machines.peers)
         name = machines.place(peer).name
         began_s = time.monotonic()

@@ -67,12 +67,13 @@ def whole(machines: Machines) -> bool:
 
 
 def await_whole(machines: Machines, most_s: float) -> float | None:
-    """Seconds until the cluster is `whole`; None if that takes longer than `most_s`."""
+    """Wait until the cluster is `whole`. Returns the seconds waited; None after `most_s`."""
     return seconds_until(lambda: whole(machines), most_s)
 
 
 def seconds_until(holds: Callable[[], bool], most_s: float) -> float | None:
-    """Seconds until `holds` returns True; None if that takes longer than `most_s`. Errors of the cluster count as False."""
+    """Poll `holds` until it returns True. Returns the seconds waited; None after `most_s`. An AtollError counts as
+    False."""
     began_s = time.monotonic()
     while time.monotonic() - began_s <= most_s:
         with suppress(AtollError):
