@@ -20,10 +20,10 @@ OF_VERSIONS = frozenset(
 
 async def check_access(call: S3Call, operation: Operation) -> None:
     """Check that the sender may use the operation, set `call.where`, and let the request act for the bucket's tenant.
-    Raises S3Error (AccessDenied), Denied, NotFound, Unavailable.
+    Raises S3Error or Denied if it may not, and NotFound if the bucket is missing.
 
     ListBuckets and CreateBucket need a signature, and leave `call.where` None. For an operation without an action
-    (PostObject, DeleteObjects), this only sets `call.where`: the handler must check the rights.
+    (PostObject, DeleteObjects), this only looks up the bucket (`find_where`): the handler must check the rights.
     """
     principal, action = call.principal, operation.action
     signed = call.signed.access_key is not None

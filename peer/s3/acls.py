@@ -49,13 +49,13 @@ def canned(call: S3Call) -> str:
 
 
 def _rights(call: S3Call) -> Mapping[str, str]:
-    """The rights that are set in the bucket; {} while it is being created."""
+    """The bucket's access settings (`Where.rights`), such as policy and ACL; {} during CreateBucket."""
     return {} if call.where is None else call.where.rights
 
 
 def _allowed(call: S3Call, acl: str) -> str:
-    """Return the ACL; "" for a private one. Raises S3Error if the bucket does not accept ACLs that allow others
-    something."""
+    """Return "" for `private`, otherwise `acl`. Raises S3Error if it is not private and the bucket has
+    BucketOwnerEnforced or BlockPublicAcls."""
     if acl == "private":
         return ""
     if _rights(call).get(OWNERSHIP) == ENFORCED:
@@ -105,7 +105,7 @@ def _grant(grant: Node) -> tuple[str | None, str | None]:
 
 
 def _group(acl: str) -> str:
-    """The group to which an ACL gives its permissions."""
+    """The URI of the group to which a canned ACL gives its permissions."""
     return SIGNED if acl == SIGNED_ONLY else EVERYBODY
 
 
@@ -122,6 +122,7 @@ async def _acl_answer(call: S3Call, acl: str) -> web.Response:
 
 
 def _granted(kind: str, grantee: Xml, permission: str) -> Xml:
+    """A Grant element. `kind`: the type of the grantee, Group or CanonicalUser."""
     attributes = {"xmlns:xsi": _INSTANCE, "xsi:type": kind}
     return element(
         "Grant", element("Grantee", grantee, attributes=attributes), element("Permission", permission)

@@ -29,7 +29,7 @@ time_of = iso_millisecond
 
 
 def owner(call: S3Call, name: str = "Owner") -> Xml:
-    """The element with the canonical id of the tenant that owns the bucket."""
+    """An element `name` with the canonical id `call.owner`."""
     return element(name, element("ID", call.owner))
 
 

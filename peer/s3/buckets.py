@@ -70,7 +70,8 @@ async def _buckets(call: S3Call, after: str, prefix: str, most: int) -> list[Buc
 
 
 def _before(prefix: str) -> str:
-    """A name after which the first bucket with this prefix follows. `~` sorts after all characters of a name."""
+    """Return the position after which to list the buckets with this prefix: it sorts just before their names. `~` sorts
+    after all characters of a bucket name."""
     if not " " < prefix[-1:] < "~":  # it is empty, or no name has it
         return prefix
     return f"{prefix[:-1]}{chr(ord(prefix[-1]) - 1)}~"

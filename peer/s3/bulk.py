@@ -63,8 +63,8 @@ async def _may_delete(call: S3Call, where: Where, unwanted: Deletion) -> bool:
 
 
 def _unwanted(entry: Node) -> Deletion:
-    """Return one entry of the request: a key to delete, perhaps one version of it, under a condition. Raises Invalid,
-    S3Error."""
+    """Parse an Object element: the key to delete, with an optional version and an optional ETag that it must have.
+    Raises Invalid or S3Error if it is malformed."""
     entry.only("Key", "VersionId", "ETag")
     version, etag = entry.get("VersionId"), entry.get("ETag")
     return Deletion(

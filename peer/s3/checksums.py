@@ -35,6 +35,7 @@ class Crc:
     """A CRC of bytes that arrive piece by piece."""
 
     def __init__(self, add: Callable[[bytes | memoryview, int], int], size: int) -> None:
+        """`add(data, crc)` returns the CRC continued over `data`. `size`: the bytes of a digest."""
         self._add = add
         self._size = size
         self._value = 0
@@ -81,10 +82,12 @@ class Algorithm(NamedTuple):
 
     @property
     def header(self) -> str:
+        """The name of the header with such a checksum, such as `x-amz-checksum-crc32`."""
         return HEADER_PREFIX + self.name
 
     @property
     def element(self) -> str:
+        """The name of the XML element with such a checksum, such as `ChecksumCRC32`."""
         return f"Checksum{self.label}"
 
     def type_of(self, asked: str | None) -> str:

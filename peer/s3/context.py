@@ -71,7 +71,7 @@ class S3Call(context.Call[S3Context]):
 
     @property
     def owner(self) -> str:
-        """The canonical id of the tenant that owns the bucket. For a request without a bucket, that of the sender's
+        """The canonical id of the tenant that owns the bucket. For ListBuckets and CreateBucket, that of the sender's
         tenant."""
         tenant = self.principal.caller.tenant if self.where is None else self.where.bucket.tenant
         return owner_of(self.context.replica.epoch.cluster_id, tenant)
@@ -112,8 +112,8 @@ class S3Call(context.Call[S3Context]):
             body.done()
 
     def flag(self, name: str) -> bool:
-        """The value, true or false, of a query parameter or header; False if it is missing. Raises S3Error for any
-        other value."""
+        """Return a query parameter or header as a boolean; False if it is missing or empty. Raises S3Error unless it is
+        `true` or `false`, ignoring case."""
         value = self.query.get(name) or self.headers.get(name) or "false"
         if value.lower() not in ("true", "false"):
             raise S3Error("InvalidArgument", f"{name} is true or false", ArgumentName=name)

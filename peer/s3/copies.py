@@ -52,7 +52,7 @@ class Source(NamedTuple):
 
 
 def source_of(call: S3Call) -> Source:
-    """Return the source that a request names. Raises S3Error."""
+    """Parse the header `x-amz-copy-source`, which must be present. Raises S3Error if it is malformed."""
     path, _, version = call.headers[SOURCE].partition("?versionId=")
     try:
         bucket, _, key = path.removeprefix("/").partition("/")
@@ -142,7 +142,8 @@ async def source_version(call: S3Call, named: Source, found: Found) -> dict[str,
 
 
 def _changes(call: S3Call) -> Changes:
-    """What the copy gets from the request instead of the source. Raises S3Error."""
+    """Return what the copy gets from the request instead of the source: always ACL and lock; content type, metadata and
+    tags if their directive is REPLACE. Raises S3Error or Invalid for a header that is malformed or not allowed."""
     content_type = metadata = tags = None
     if _replaces(call, "metadata"):
         content_type, given = described(call.headers)
@@ -153,7 +154,8 @@ def _changes(call: S3Call) -> Changes:
 
 
 def _replaces(call: S3Call, what: str) -> bool:
-    """Whether the copy gets its metadata, or its tags, from the request instead of the source. Raises S3Error."""
+    """Whether the request's directive for `what`, "metadata" or "tagging", is REPLACE. The default is COPY. Raises
+    S3Error for any other value."""
     name = f"x-amz-{what}-directive"
     directive = call.headers.get(name) or "COPY"
     if directive not in ("COPY", "REPLACE"):

@@ -52,6 +52,7 @@ class Rule(NamedTuple):
 
 
 def _matches(patterns: list[str], text: str) -> bool:
+    """Whether any of these wildcard patterns matches the whole text, ignoring case."""
     return any(Pattern(pattern, re.IGNORECASE).matches(text) for pattern in patterns)
 
 
@@ -104,6 +105,7 @@ async def preflight(context: S3Context, bucket: str, headers: Headers) -> web.Re
 
 @lru_cache(1000)
 def _rules(text: str) -> tuple[Rule, ...]:
+    """Parse a bucket's stored rules from JSON."""
     return tuple(Rule(*fields) for fields in json.loads(text))
 
 

@@ -61,6 +61,7 @@ def header_for(source: Head | Bucket) -> dict[str, str]:
 
 
 async def _bucket(call: S3Call) -> Bucket:
+    """Read the request's bucket, bypassing the cache."""
     return await call.context.objects.buckets.find(call.bucket, fresh=True)
 
 

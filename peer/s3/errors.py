@@ -174,11 +174,11 @@ class S3Error(AtollError):
 
 
 def translated(error: AtollError) -> S3Error:
-    """Return the same error with a code of S3.
+    """Return an error as an S3Error, whose status is that of its S3 code. An S3Error is returned unchanged.
 
-    Unavailable and Refused become 503 SlowDown, because all clients retry that. A code that S3 lacks becomes
-    InvalidRequest, or InternalError for a status from 500. NotFound, Conflict and any 409 get S3's message, because
-    scripts look for it. Other errors keep their own, which says more.
+    Unavailable and Refused become 503 SlowDown, because all clients retry that. A code that is in neither TRANSLATIONS
+    nor CODES becomes InvalidRequest, or InternalError for a status from 500. NotFound, Conflict and S3's 409 codes get
+    S3's message, because scripts look for it. Other errors keep their own, which says more.
     """
     if isinstance(error, S3Error):
         return error

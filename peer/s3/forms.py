@@ -64,7 +64,8 @@ class Sizes(NamedTuple):
 
 
 async def post(call: S3Call) -> web.StreamResponse:
-    """PostObject: store the file of a form. Raises S3Error, Invalid; then nothing is stored."""
+    """PostObject: store the file of an HTML form. This handler checks the form's signature and the sender's rights
+    itself. Raises S3Error or Invalid for a malformed form; then nothing is stored."""
     if not call.request.headers.get("Content-Type", "").lower().startswith("multipart/form-data"):
         raise S3Error("PreconditionFailed", "Bucket POST must be of the enclosure-type multipart/form-data")
     body = Body(call.request, call.context.transfers)
@@ -107,9 +108,9 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
 
 
 async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename: str) -> web.StreamResponse:
-    """Check a form's signature and policy, if it has a policy, and the sender's rights; store its file, and answer as
-    the form asks. Sets the sender, the key and the headers of `call` from the fields. Raises S3Error, Denied, and as
-    `store`."""
+    """Check the sender's rights, store the form's file, and answer as the form asks. If the form has a policy, first
+    check it and its signature; otherwise the upload is anonymous. Sets the sender, the key and the headers of `call`
+    from the fields."""
     if not fields.get("key"):
         raise S3Error(
             "InvalidArgument",
@@ -158,7 +159,8 @@ def _headers(fields: Mapping[str, str]) -> CIMultiDict[str]:
 
 
 def _answer(call: S3Call, fields: Mapping[str, str], stored: web.Response) -> web.Response:
-    """The answer that the form asks for: a redirect, or a status."""
+    """The answer that the form asks for: a redirect (303), or the status 200 or 201; by default 204. `stored`: the
+    answer of PutObject."""
     etag = stored.headers["ETag"]
     target = fields.get(REDIRECT) or fields.get(OLD_REDIRECT)
     if target and target.isprintable() and target.startswith(("http://", "https://")):
@@ -193,6 +195,7 @@ class _File:
         self._due = least
 
     async def read(self, *, few: bool = False) -> bytes:
+        """Return the next bytes, b"" at the end. Raises S3Error at the end if the file had fewer than `least` bytes."""
         piece = await self._part.read(few=few)
         self._due -= len(piece)
         if not piece and self._due > 0:

@@ -54,7 +54,8 @@ def is_argument(parameter: str, presigned: bool) -> bool:
 
 def check_headers(headers: Headers, taken: Iterable[str]) -> None:
     """Raise S3Error (NotImplemented) for an `x-amz-` header that is not in `taken`, the lower-case names that the
-    operation accepts. The headers in ANYWHERE, PREFIXES and HARMLESS are accepted, too."""
+    operation accepts. The headers in ANYWHERE and PREFIXES are accepted, too; those in HARMLESS only with the values
+    listed there."""
     if _FREQUENT.issuperset(map(str.lower, headers)):
         return
     for name, value in headers.items():
@@ -115,7 +116,7 @@ def sum_type(value: str) -> str:
 
 
 def sum_elements(head: Head) -> list[Xml]:
-    """The checksums of an object as elements of an answer."""
+    """The XML elements with an object's checksums and their type; [] if it has none."""
     found = [element(f"Checksum{name.upper()}", value) for name, value in sums_of(head).items()]
     kinds = [element("ChecksumType", sum_type(value)) for value in sums_of(head).values()]
     return found + kinds[:1]

@@ -64,6 +64,7 @@ def expiration(call: S3Call, head: Head) -> dict[str, str]:
 
 @lru_cache(1000)
 def _rules(text: str) -> Lifecycle:
+    """Parse the JSON copy of the lifecycle rules in a bucket's rights."""
     return Lifecycle.parse(json.loads(text))
 
 

@@ -76,6 +76,7 @@ def limit_of(call: S3Call, name: str = "max-keys") -> int:
 
 
 async def _page(call: S3Call, after: bytes, limit: int) -> Listing:
+    """List up to `limit` objects and common prefixes after the key `after`, with the request's prefix and delimiter."""
     return await list_objects(
         call.context.objects,
         call.context.replica,
@@ -88,6 +89,7 @@ async def _page(call: S3Call, after: bytes, limit: int) -> Listing:
 
 
 def _entries(call: S3Call, names: NameEncoder, page: Listing, *, with_owner: bool) -> list[Xml]:
+    """The Contents and CommonPrefixes elements of a page."""
     owned = owner(call) if with_owner else ""
     keys = names.as_xml([key for key, _ in page.objects])
     found = [
@@ -157,6 +159,7 @@ async def list_versions(call: S3Call) -> web.StreamResponse:
 
 
 def _version(call: S3Call, names: NameEncoder, listed: Listed) -> Xml:
+    """The Version or DeleteMarker element of one entry."""
     head = listed.head
     what = (
         element("Key", names(listed.key)),

@@ -87,7 +87,7 @@ def _default(rule: Node) -> Default:
 
 
 def is_wanted(call: S3Call) -> bool:
-    """Whether the new bucket shall have object lock. Raises S3Error."""
+    """Whether a CreateBucket request asks for object lock. Raises S3Error if its header is neither true nor false."""
     given = call.headers.get(ENABLED, "false").lower()
     if given not in ("true", "false"):
         raise S3Error("InvalidArgument", ArgumentName=ENABLED, ArgumentValue=given[:80])
@@ -145,8 +145,8 @@ async def put_hold(call: S3Call) -> web.StreamResponse:
 
 
 async def may_bypass(call: S3Call, key: bytes, version: str | None) -> bool:
-    """Whether the request may end a retention in governance mode: it asks for that, and the sender has the right for
-    this version of `key` (None: the current one). Raises S3Error."""
+    """Whether the request may override a retention in governance mode. It must have the BYPASS header, and the sender
+    needs BypassGovernanceRetention for this version of `key` (None: the current one)."""
     if call.headers.get(BYPASS, "").lower() != "true" or call.where is None:
         return False
     return await may(call, call.where, "BypassGovernanceRetention", key, version=version)
@@ -191,6 +191,7 @@ async def _found(call: S3Call) -> Lock:
 
 
 def _retention(lock: Lock) -> list[Xml]:
+    """The Mode and RetainUntilDate elements of a lock, which must have a retention."""
     return [element("Mode", _NAMES[lock.mode]), element("RetainUntilDate", time_of(lock.until_us))]
 
 

@@ -262,7 +262,7 @@ async def list_uploads(call: S3Call) -> web.StreamResponse:
 
 
 async def complete(call: S3Call) -> web.StreamResponse:
-    """CompleteMultipartUpload: make the object. A retry gets the same answer."""
+    """CompleteMultipartUpload: make the object. A retry succeeds as long as the object of this upload can be found."""
     asked = await call.read_xml("CompleteMultipartUpload", checked=False)
     asked.only("Part")
     wanted = [_wanted(part) for part in asked.all("Part")]
@@ -309,8 +309,8 @@ def _wanted(part: Node) -> RequestedPart:
 
 
 def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
-    """Return a function that computes the object's checksum from those of its parts. Without `checksum`, it takes an
-    algorithm that all parts have. It raises S3Error if the checksum or the size differs from what the client said."""
+    """Return a function that computes the object's checksum from those of its parts (`_sums_of_object`). That function
+    raises S3Error if the request's headers give another size, another checksum, or one that it did not compute."""
     size = call.number(SIZE, -1, 0, 2**63 - 1)
     given = {one.name: call.headers[one.header] for one in named_by(call.headers)}
 
@@ -335,7 +335,8 @@ def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
 
 def _sums_of_object(parts: Sequence[Part], checksum: Checksum | None) -> dict[str, str]:
     """Return {algorithm: checksum} for an object in parts; {} unless all parts have a checksum of that algorithm.
-    Without `checksum`, take an algorithm that all parts have, preferably USUAL, and FULL_OBJECT if it allows that."""
+    Without `checksum`, take an algorithm that all parts have, preferably USUAL. The type is then FULL_OBJECT for a CRC,
+    and COMPOSITE otherwise."""
     common = set(ALGORITHMS).intersection(*(part.sums or {} for part in parts))
     if checksum is None:
         usual = next((name for name in (USUAL, *sorted(common)) if name in common), None)

@@ -89,6 +89,7 @@ def _filter(node: Node | None) -> tuple[str, str]:
 
 
 def _written(rule: Rule) -> Xml:
+    """The XML of a rule."""
     name, called = next(
         (name, called) for name, (called, service) in KINDS.items() if service == rule.service
     )

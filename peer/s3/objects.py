@@ -184,8 +184,8 @@ def _deleted(call: S3Call, marker: DeleteMarker) -> web.StreamResponse:
 
 
 def _span(call: S3Call, size: int, etag: str) -> Span:
-    """Return the requested range of an object; all of it if Range is missing or malformed (as in S3), or if If-Range
-    differs from the quoted `etag`. Raises RangeNotSatisfiable."""
+    """Return the requested range of an object. Return all of it if Range is missing, malformed or has several ranges,
+    or if If-Range differs from the quoted `etag`. Raises RangeNotSatisfiable."""
     header = header_of(call.headers, "Range")
     if header is None or call.headers.get("If-Range", etag) != etag:
         return Span(0, size, False)

@@ -8,7 +8,7 @@ A client sends a body as it is, or in chunks (`aws-chunked`). Chunks may be sign
     x-amz-trailer-signature:<64 hex digits>\\r\\n\\r\\n
 
 A body that differs from the checksums in its headers or its trailer never becomes an object. `read` compares them before it
-returns the last bytes. If the upload's buffers are hashed instead (`hash_in_buffers`), `seal` compares them.
+reports the end. If the upload's buffers are hashed instead (`hash_in_buffers`), `seal` compares them.
 """
 
 from __future__ import annotations
@@ -199,6 +199,7 @@ class _Digests:
             self._running = asyncio.get_running_loop().run_in_executor(_threads, self._hash, self._take())
 
     def _take(self) -> list[bytes | memoryview | str]:
+        """Empty the queue, and return its items."""
         queue, self._queue, self._queued_bytes = self._queue, [], 0
         return queue
 
@@ -258,6 +259,7 @@ class _BufferDigests:
         return asyncio.create_task(self._in_turn(view), name="digest")
 
     async def _in_turn(self, view: memoryview) -> None:
+        """Hash `view` in a thread, after the buffers that were added before it."""
         async with self._turn:
             await asyncio.get_running_loop().run_in_executor(_threads, self._hash, view)
 
@@ -340,14 +342,16 @@ class S3Body:
             self._digests.flush()
 
     def done(self) -> None:
+        """Tell the source that the body is complete or given up. Checks nothing."""
         self._raw.done()
 
     async def read(self, *, few: bool = False) -> bytes:
         """Return the next bytes of payload, b"" at the end; with `few`, at most 4 KiB (except from a form).
 
-        Raises S3Error if the body is not what the client said, before it returns the last bytes; after
-        `hash_in_buffers`, `seal` compares the checksums. Raises S3Error (EntityTooLarge) beyond `most` bytes, and
-        Invalid if the client disconnected or stalled.
+        Raises S3Error for a wrong length, signature or checksum. If `size` is known, that happens before the last bytes
+        are returned; otherwise at the latest in place of the final b"". After `hash_in_buffers`, only `seal` compares
+        the checksums. Raises S3Error (EntityTooLarge) beyond `most` bytes, and Invalid if the client disconnected or
+        stalled.
         """
         while not self._ended:
             piece = await self._raw.read(few=few)
@@ -473,8 +477,8 @@ def _md5_of(header: str | None) -> bytes:
 
 def _checksum_of(headers: Headers, trailer: bool) -> tuple[Algorithm | None, str | None]:
     """Return the algorithm and the value of the client's checksum; (None, None) if it sends none. The value is None if
-    it follows the body; `trailer` says whether it may. Raises S3Error for several checksums, a malformed or unknown
-    one, or an `x-amz-trailer` that names anything else."""
+    it comes in the trailer. `trailer`: whether the body can have one. Raises S3Error for several checksums, a malformed
+    or unknown one, or an `x-amz-trailer` that names a header other than a checksum."""
     names = list(headers)
     announced = header_of(headers, "x-amz-trailer")
     if announced is not None:

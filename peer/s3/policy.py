@@ -126,10 +126,12 @@ def _unix_time(text: str) -> float:
 
 
 def _within(found: str, network: str) -> bool:
+    """Whether the IP address `found` is in the CIDR `network`. Raises ValueError if either is malformed."""
     return ipaddress.ip_address(found) in ipaddress.ip_network(network, strict=False)
 
 
 def _truth(text: str) -> bool:
+    """Parse `true` or `false`, ignoring case. Raises KeyError for any other text."""
     return {"true": True, "false": False}[text.lower()]
 
 
@@ -207,8 +209,8 @@ class Condition(NamedTuple):
         return Condition(base, operator in NEGATED, name != operator, kept, wanted)
 
     def holds(self, facts: Facts) -> bool:
-        """Whether the condition holds for a request. If the request has no value for the key, negated and IfExists
-        conditions hold, and Null tests for just that. A malformed value in the request matches nothing."""
+        """Whether the condition holds for a request. Null tests whether the request lacks a value for the key. If it
+        lacks one, any other condition holds only if it is negated or IfExists. A malformed value matches nothing."""
         found = facts(self.key)
         if self.operator == NULL:
             return any(_truth(value) == (found is None) for value in self.wanted)
@@ -256,7 +258,7 @@ class Statement:
     conditions: tuple[Condition, ...]
 
     def covers(self, asked: RequestedAction) -> bool:
-        """Whether the statement applies to this action."""
+        """Whether the statement applies: its principals, actions, resources and all its conditions match."""
         named = EVERYBODY in self.who or not self.who.isdisjoint(asked.sender)
         return (
             named != self.others
@@ -267,7 +269,8 @@ class Statement:
 
     @property
     def is_public(self) -> bool:
-        """Whether the statement allows something to everybody, from any network."""
+        """Whether the statement allows something to everybody, and has no condition that `narrows` it. Other conditions
+        are ignored."""
         opens = self.effect == ALLOW and EVERYBODY in self.who
         return opens and not any(one.narrows for one in self.conditions)
 
@@ -286,8 +289,8 @@ class Policy:
 
     @staticmethod
     def parse(text: str, bucket: str, principals: Mapping[str, str]) -> Policy:
-        """Read the policy of this bucket. `principals`: each principal in it except `*` -> its id in
-        `RequestedAction.sender` (`names_in` lists them). Raises S3Error."""
+        """Parse the policy of this bucket. `principals` maps each name from `names_in` to its id in
+        `RequestedAction.sender`. Raises S3Error if the policy is malformed or uses a feature that Atoll lacks."""
         found = _document(text)
         return Policy(tuple(_statement(one, bucket, principals) for one in _statements(found)))
 
@@ -307,6 +310,7 @@ def malformed(why: str) -> S3Error:
 
 
 def _unknown(what: str) -> S3Error:
+    """The error (NotImplemented) for a feature of policies that Atoll lacks."""
     return S3Error("NotImplemented", f"Atoll does not implement {what} in policies.")
 
 
@@ -333,8 +337,8 @@ def _only(found: Mapping[str, Any], *names: str) -> None:
 
 
 def check_actions(text: str) -> None:
-    """Raise S3Error if a valid policy names an action that does not exist and would never apply. It is only called for
-    new policies, so older ones keep working."""
+    """Raise S3Error if an action or action pattern in a policy matches none of ACTIONS. `text` must have passed
+    `Policy.parse`. Only new policies are checked, so that older ones keep working."""
     for one in _statements(json.loads(text)):
         for action in _field_or_negation(one, "Action")[0]:
             if action.lower() not in ACTIONS and not any(map(Pattern(action.lower()).matches, ACTIONS)):
@@ -388,8 +392,8 @@ def _bucket_of(resource: str) -> str:
 
 
 def _principals(one: dict[str, Any]) -> tuple[tuple[str, ...], bool]:
-    """Return the principals of a statement, and whether it is about everybody except these (NotPrincipal). They are
-    `*`, ARNs, account numbers or canonical ids. Raises S3Error if they are missing, malformed or of an unknown kind."""
+    """Return the principals of a statement as they are written, and whether it is about everybody except these
+    (NotPrincipal). Raises S3Error if they are missing, malformed, or of a kind other than AWS and CanonicalUser."""
     others = "NotPrincipal" in one
     if others == ("Principal" in one):
         raise malformed("Missing required field Principal")

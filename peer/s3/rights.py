@@ -93,8 +93,8 @@ async def enter(call: S3Call, *actions: str) -> None:
 
 def enter_own(call: S3Call) -> bool:
     """The fast path of `enter`: set `call.where`, record the rights in JUDGED, and return True. It applies if the
-    bucket is cached, is the sender's own and has no policy, and the access key has no grants. Otherwise return False
-    and change nothing."""
+    bucket is cached, is the sender's own and has no policy, and the access key is not restricted by grants. Otherwise
+    return False and change nothing."""
     known = call.context.objects.rights.known(call.bucket)
     if known is None or call.principal.grants is not None:
         return False
@@ -124,6 +124,7 @@ async def find_where(call: S3Call, name: str, *, fresh: bool) -> Where:
 
 
 def _where(call: S3Call, bucket: Bucket, rights: Mapping[str, str]) -> Where:
+    """Combine a bucket and its rights with whether its own tenant signed the request."""
     own = call.signed.access_key is not None and bucket.tenant == call.principal.caller.tenant
     return Where(bucket, rights, own)
 
@@ -149,13 +150,16 @@ async def may(
     name: bytes | None = None,
     version: str | None = None,
 ) -> bool:
-    """Whether the sender's tenant, the policy and the ACLs allow `action` (without `s3:`) on `key`; b"" stands for the
-    bucket. The grants of the access key are not checked.
+    """Whether the sender may do `action` (without `s3:`) on `key`; b"" stands for the bucket. The grants of the access
+    key are not checked.
 
-    `part_of`: the operation to which the action belongs; an ACL that allows it is enough. `name`: the value for
-    `s3:prefix`, to ask whether the sender could list that key. May read the object's head, for its tags or its ACL.
-    `version`: the version of the key that the action is about; None for the current one.
-    Raises Unavailable, and S3Error as `_facts`.
+    The policy decides first. If no statement applies, the bucket's tenant is allowed, and others need an ACL. There are
+    two exceptions: the tenant may always do OF_POLICY, and RestrictPublicBuckets with a public policy refuses all
+    others.
+
+    `part_of`: the operation to which the action belongs; the ACLs are checked for it instead. `name`: the value for
+    `s3:prefix`, to ask whether the sender could list that key. `version`: None for the current one. May read the
+    object's head, for its tags or its ACL. Raises S3Error as `_facts`.
     """
     bucket, rights, own = where.bucket, where.rights, where.own
     if own and action in OF_POLICY:
@@ -204,7 +208,8 @@ def senders(call: S3Call) -> frozenset[str]:
 
 @lru_cache(1000)
 def read_policy(text: str, bucket: str, principals: str) -> Policy:
-    """Return the policy in these texts of a bucket's rights. Raises S3Error."""
+    """Parse the policy `text` of a bucket. `principals`: the mapping for `Policy.parse`, as JSON. Raises S3Error if the
+    policy is invalid."""
     return Policy.parse(text, bucket, json.loads(principals))
 
 
@@ -220,8 +225,9 @@ async def _head(call: S3Call, where: Where, key: bytes, version: str | None) -> 
 
 
 async def _by_acl(call: S3Call, where: Where, action: str, key: bytes, version: str | None) -> bool:
-    """Whether the ACL of the bucket, or that of an object, allows others to do this. If the object is missing, senders
-    that may list it are allowed to ask, so that they learn that it is missing."""
+    """Whether an ACL allows `action` to a sender outside the bucket's tenant. The object's ACL decides on
+    BY_OBJECT_ACL, the bucket's on other actions. Reading a missing object is allowed if the sender may list its key, so
+    that the answer is 404."""
     rights = where.rights
     if action in BY_OBJECT_ACL:
         head = await _head(call, where, key, version)

@@ -66,7 +66,7 @@ def _on(method: str, needs: str, action: str, counted: str, handler: Handler, ta
 
 
 def _table(*operations: Operation) -> tuple[Operation, ...]:
-    """Sort operations, so that the first one that fits is the one that needs most."""
+    """Sort operations by the number of their `needs`, most first, so that the most specific one matches first."""
     return tuple(sorted(operations, key=lambda operation: -len(operation.needs)))
 
 

@@ -79,6 +79,8 @@ class Seed(NamedTuple):
         return self._of("TRAILER", f"{previous}\n{sha256}")
 
     def _of(self, kind: str, rest: str) -> str:
+        """Sign a chunk or trailer. `kind`: PAYLOAD or TRAILER. `rest`: the lines after the scope in the string to
+        sign."""
         return _signature(self.key, f"{V4}-{kind}\n{self.date}\n{self.scope}\n{rest}")
 
 
@@ -477,6 +479,7 @@ def _subresources(arguments: Arguments) -> str:
 
 
 def _old_signature(secret: str, text: str) -> str:
+    """The signature of version 2: HMAC-SHA1 in base64."""
     return base64.b64encode(hmac.digest(_bytes(secret), _bytes(text), "sha1")).decode()
 
 
@@ -568,11 +571,13 @@ def _unquoted(text: str) -> str:
 
 
 def _quoted(text: str) -> str:
+    """Percent-encode a name or value for the canonical query, slashes included."""
     return text if text.isalnum() and text.isascii() else quote(text, safe="", errors="surrogateescape")
 
 
 def _canonical_value(lines: Sequence[str]) -> str:
-    """A header's value as it is signed: lines joined by commas, and each run of spaces replaced by one."""
+    """A header's value as it is signed: its lines trimmed and joined by commas, with one space for each run of spaces
+    and tabs."""
     return _SPACES.sub(" ", ",".join([line.strip(" \t") for line in lines]))
 
 
@@ -613,6 +618,7 @@ def _iso(seconds: float) -> str:
 
 
 def _expired(since: float, now: float) -> S3Error:
+    """The error for a presigned URL that expired at `since`. Both times are seconds since 1970."""
     return S3Error("AccessDenied", "Request has expired", Expires=_iso(since), ServerTime=_iso(now))
 
 

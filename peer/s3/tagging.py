@@ -86,8 +86,8 @@ def tags_of(headers: Headers) -> dict[str, str] | None:
 
 
 def tags_in(tagging: Node, most: int) -> dict[str, str] | None:
-    """Return the tags in the XML of a request; None if the list is empty. Raises Invalid for unexpected elements;
-    S3Error for a missing TagSet, for more than `most` tags, and for tags that S3 does not allow."""
+    """Return the tags in a Tagging element; None if the list is empty. Raises Invalid or S3Error if it is malformed,
+    and S3Error for more than `most` tags or for tags that `_checked` refuses."""
     tagging.only("TagSet")
     listed = tagging.one("TagSet")
     if listed is None:

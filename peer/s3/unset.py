@@ -39,8 +39,8 @@ def _empty(name: str, *content: Xml) -> Handler:
 
 
 def _kind(result: str) -> Handler:
-    """Return a handler for settings that have ids, because a bucket may have several. It answers with an empty list, or
-    that the requested id does not exist."""
+    """Return a GET handler for a setting of which a bucket may have several, each with an id. It answers
+    NoSuchConfiguration if the request names an id, and otherwise an empty list whose root is named `result`."""
 
     async def handler(call: S3Call) -> web.StreamResponse:
         await _need_bucket(call)
@@ -57,7 +57,8 @@ async def _need_bucket(call: S3Call) -> None:
 
 
 async def remove(call: S3Call) -> web.StreamResponse:
-    """Answer 204, because nothing is set. Raises NotFound if the bucket does not exist."""
+    """Answer the DELETE of a setting in REMOVABLE with 204, and change nothing. Raises NotFound if the bucket does not
+    exist."""
     await _need_bucket(call)
     return web.Response(status=NO_CONTENT)
 

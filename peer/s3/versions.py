@@ -53,13 +53,12 @@ def checked(version: str) -> str:
 
 
 async def version_header(call: S3Call, version: str, name: str = "") -> dict[str, str]:
-    """The header with the version that was read or written, in the bucket `name`, by default that of the request. See
-    `version_in`."""
+    """Return `version_in` for the bucket `name`, by default that of the request."""
     return version_in(await call.context.objects.buckets.find(name or call.bucket), version)
 
 
 def version_in(bucket: Bucket, version: str) -> dict[str, str]:
-    """The header with a version of an object in this bucket. A bucket that never kept versions has none."""
+    """The header `x-amz-version-id` with this version; {} if the bucket never kept versions."""
     return {VERSION_ID: version} if bucket.versioning != NEVER else {}
 
 

@@ -69,6 +69,7 @@ def element(name: str, *content: str | int | bool | None, attributes: Mapping[st
 
 
 def _text(one: str | int | bool) -> str:
+    """A value as XML content. Text is escaped unless it is `Xml`; a boolean becomes `true` or `false`."""
     if isinstance(one, Xml):
         return one
     if isinstance(one, str):
@@ -127,7 +128,7 @@ class Node:
 
     @property
     def text(self) -> str:
-        """The text of an element that contains no others."""
+        """The element's text, not trimmed. Raises Invalid if the element has children."""
         if len(self._element):
             raise malformed(f"{self.name[:80]} must have only text")
         return self._element.text or ""
@@ -150,12 +151,13 @@ class Node:
         return found[0] if found else None
 
     def get(self, name: str) -> str | None:
-        """The text of the only child with this name; None if there is none."""
+        """The text of the child with this name; None if there is none. Raises Invalid if there are several, or if it
+        has children."""
         found = self.one(name)
         return None if found is None else found.text
 
     def need(self, name: str) -> str:
-        """The text of the only child with this name, which must exist."""
+        """Like `get`, but also raises Invalid if the child is missing."""
         found = self.get(name)
         if found is None:
             raise malformed(f"{self.name[:80]} lacks {name}")
@@ -163,4 +165,5 @@ class Node:
 
 
 def _local(found: ElementTree.Element) -> str:
+    """The name of an element without its namespace."""
     return found.tag.rpartition("}")[2]
