@@ -45,6 +45,8 @@ class Requests:
     """
 
     def __init__(self, api: str, kinds: Mapping[str, str]) -> None:
+        """`api`: the port's label in the metrics. `kinds`: name of an operation -> its kind in `summary`; "" for
+        none."""
         self.api = api
         self.operations = {name: Operation() for name in kinds}
         self.begun = 0

@@ -44,12 +44,12 @@ class Transfers:
         self._limits = limits
 
     def cut_idle(self) -> None:
-        """Abort the connections whose body has made no progress for `idle_body_s`.
+        """Abort the connections whose client has kept the peer waiting for more than `idle_body_s`.
 
-        While requests wait for buffers, a client that stalls loses the buffer that it keeps. If the chunk can be fetched
-        again, the buffer is returned at once. Otherwise the connection is aborted after `pressed_body_s`, or after a fifth
-        of that once an upload has waited in the queue for `pressed_body_s`. The shorter limit frees the buffers of many
-        stalled clients before the requests that wait for them time out.
+        While requests wait for buffers, a client that stalls loses the buffer that it keeps. A download that is sent in
+        copies returns its buffer at once. A connection that uses the buffer itself is aborted if it `stalls` for
+        `pressed_body_s`. That limit drops to a fifth once an upload has been queued for `pressed_body_s`, so that many
+        stalled clients lose theirs before the waiting requests time out.
         """
         limits = self._limits
         starved_s = self._objects.uploads.starved_s if self.moving else None
@@ -97,7 +97,8 @@ class Transfer:
         return time.monotonic() - self.since_s
 
     def give_back(self) -> None:
-        """Return the kept buffer to the pool if its chunk can be fetched again; otherwise do nothing."""
+        """Return the buffer in `lease` to the pool, if there is one. Only downloads that are sent in copies have a
+        lease."""
         release, self.lease = self.lease, None
         if release is not None:
             release()
@@ -140,6 +141,7 @@ class Body(Transfer):
             self._check()
 
     def _check(self) -> None:
+        """Raise Invalid (BadDigest) if the bytes read do not have the hashes given to `expect`."""
         for digest in self._digests:
             digest.check()
 

@@ -16,9 +16,11 @@ _ETAG = re.compile(r'\s*(?:(W/)?"([^"]*)"|([^",/*\s]+))\s*(?:,|$)')
 
 
 def parse_etags(header: str | None, name: str, *, weak: bool = False) -> frozenset[str]:
-    """Return the ETags in a header without their quotes, or {"*"}; an empty set if there is no header. Raises Invalid.
+    """Return the ETags in the value `header` without their quotes, or {"*"}; an empty set for None. Raises Invalid,
+    with the header's `name`, if it is empty or malformed.
 
-    With `weak`, W/"x" counts as "x", as RFC 9110 requires for If-None-Match. Otherwise it matches no object (If-Match).
+    With `weak`, W/"x" becomes `x`, as RFC 9110 requires for If-None-Match. Otherwise it becomes `W/x`, which matches no
+    object (If-Match).
     """
     if header is None:
         return frozenset()

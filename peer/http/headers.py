@@ -106,12 +106,13 @@ def http_time(us: int) -> str:
 
 @lru_cache(4096)
 def _http_second(second: int) -> str:
-    """Cached, because objects that are read together were often stored within the same few seconds."""
+    """Format seconds since 1970, capped at LAST_SECOND, as an HTTP date. Cached, because objects that are read together
+    were often stored within the same few seconds."""
     return email.utils.formatdate(min(second, LAST_SECOND), usegmt=True)
 
 
 def sendable(value: str) -> str:
-    """Return the value with its control characters replaced by spaces, as no header may have them."""
+    """Return the value with spaces for the characters that no header may have: ASCII control characters except tab."""
     return value if value.isprintable() else _CONTROL.sub(" ", value)
 
 

@@ -32,7 +32,8 @@ TOO_LARGE = 431, "RequestHeaderFieldsTooLarge"
 
 
 def encoded(response: web.Response) -> bytes:
-    """Encode a whole answer, after which the connection is closed. It is for bytes that never become a request."""
+    """Return a response as HTTP/1.1 bytes with `Connection: close`, for refusals that are written directly to the
+    socket."""
     body = response.body or b""
     assert isinstance(body, bytes), "refusals are short"
     headers = "".join(f"{name}: {value}\r\n" for name, value in response.headers.items())
@@ -73,6 +74,7 @@ class HttpServer(web.Server):
         return web.BaseRequest(message, content, connection, writer, task, self._loop)
 
     def connection_made(self, handler: RequestHandler, transport: Any) -> None:
+        """Count the connection, and set ADDRESS to the client's address."""
         address = transport.get_extra_info("peername")
         ADDRESS.set(str(address[0]) if address else "")  # for the task of this connection, which is made next
         super().connection_made(handler, transport)
@@ -137,7 +139,8 @@ class Connection(RequestHandler):
                 self._end_head()
 
     def _end_head(self) -> None:
-        """Refuse a request whose line and headers are too long together, and close the connection."""
+        """Close the connection of a request whose line and headers are too long together. First send a refusal, unless
+        an earlier request is still being answered."""
         if self.transport is None or self.transport.is_closing():
             return
         if self.owed is None:  # otherwise the refusal would end up within the answer to the previous request

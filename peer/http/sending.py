@@ -148,7 +148,7 @@ class _Sender:
     async def begin(
         self, start: int, status: int, headers: dict[str, str], view: memoryview, release: Callable[[], None]
     ) -> None:
-        """Send the status, the headers and the first piece, `view`, as `_lend` does. `start` is its offset in the
+        """Send the status and the headers, then pass the first piece, `view`, to `_lend`. `start` is its offset in the
         object. `release` gives its buffer back, also if sending fails."""
         self._at = start
         self._response = web.StreamResponse(

@@ -117,7 +117,7 @@ class Server(ABC, Generic[ContextT]):
         await self._runner.cleanup()
 
     async def _sweep(self) -> None:
-        """Look for clients that stall every SWEEP_S, and cut them off."""
+        """Every SWEEP_S, cut off the clients that stall. Runs until it is cancelled."""
         while True:
             await asyncio.sleep(SWEEP_S)
             try:

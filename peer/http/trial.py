@@ -58,8 +58,8 @@ class _Wire(asyncio.Transport):
 
 
 async def serves_http() -> bool:
-    """Whether the server answers whole requests, requests that are cut short, and bytes that are no request as it
-    should. Raises TimeoutError if it does not close a connection within TRIAL_S."""
+    """Test `HttpServer` in memory, and return whether it gives all answers in EXPECTED. Raises TimeoutError if it does
+    not close a connection within TRIAL_S."""
     server = HttpServer(
         _answer, lambda status, code, message: web.Response(status=status, text="refused"), access_log=None
     )
