@@ -101,13 +101,13 @@ class TargetState:
     """By lane: when its events were last read."""
 
     def may_send(self, now_s: float) -> bool:
-        """Whether another event may be sent now: the back-off has ended, and fewer than AT_ONCE are under way; after a
-        refusal, none (NOTIFY-4)."""
+        """Whether another event may be sent now: the back-off has ended, and fewer than AT_ONCE are under way. After a
+        refusal the limit is one, until the target accepts an event (NOTIFY-4)."""
         return self.under_way < (1 if self.failures else AT_ONCE) and now_s >= self.next_s
 
     def wants(self, lane: int, now_s: float) -> bool:
-        """Whether it is time to read the target's events in a lane: if it `may_send`, when fewer than AT_ONCE chains
-        are ready; otherwise every REST_S."""
+        """Whether it is time to read the target's events in a lane. While `may_send` holds, they are read if fewer than
+        AT_ONCE chains are ready. Otherwise they are read every REST_S."""
         if self.may_send(now_s):
             return len(self.ready) < AT_ONCE
         return now_s >= self.read_s.get(lane, 0.0) + REST_S
@@ -116,8 +116,8 @@ class TargetState:
         self, lane: int, count: int, found: Sequence[Waiting], dropped: Sequence[Waiting]
     ) -> None:
         """Set `waiting[lane]` to the number of events left and the time of the oldest; remove it if none is left.
-        `count`: all events in the lane. `found`: the first of them. `dropped`: those in `found` that will not be
-        sent."""
+        `count`: the number of this target's events in the lane. `found`: their first page. `dropped`: those in `found`
+        that will not be sent."""
         gone = {one.row for one in dropped}
         if count > len(gone):
             oldest = next((one for one in found if one.row not in gone), found[-1])
@@ -205,9 +205,11 @@ class Sender(Worker):
         self.detail = dict.fromkeys(("sent", "refused", "dropped", "settled"), 0)
 
     def queue(self) -> int:
+        """The number of events that wait in the lanes that this peer serves, as last counted."""
         return sum(count for line in self._lines.values() for count, _ in line.waiting.values())
 
     def oldest_s(self) -> float | None:
+        """The age of the oldest waiting event in seconds; None if none waits."""
         since = [since_us for line in self._lines.values() for _, since_us in line.waiting.values()]
         return max(0.0, (self.env.wall_us() - min(since)) / 1e6) if since else None
 
@@ -290,7 +292,8 @@ class Sender(Worker):
         return False
 
     def _latest(self, prefix: bytes) -> bytes:
-        """Return the lowest key in the queue `prefix` at which a new row may still appear: that of LATE_S ago."""
+        """Return the key in the queue `prefix` for the time LATE_S ago. Cursors stop there, because new rows are still
+        expected after it."""
         late_us = max(0, self.env.wall_us() - int(LATE_S * 1e6))
         return prefix + late_us.to_bytes(8, "big")
 
@@ -307,8 +310,9 @@ class Sender(Worker):
         return count
 
     async def _count(self, prefix: bytes, known: int, least: int) -> int:
-        """Return how many events wait in a queue. `least`: how many were just read; if they do not fill a page, they
-        are all. Otherwise the rows are counted every WHOLE_S, and `known`, the last result, is used in between."""
+        """Estimate how many events wait in the queue `prefix`. `least`, the number just read, is the result if it is
+        below PAGE, and otherwise the minimum. For such a long queue, this peer's own rows are counted every WHOLE_S;
+        `known`, the last result, is used in between."""
         if least < PAGE:
             return least
         if self.env.now() < self._counted.get(prefix, 0.0) + WHOLE_S:
@@ -319,8 +323,8 @@ class Sender(Worker):
     # --- one lane
 
     async def _serve(self, lane: int, name: str, line: TargetState) -> None:
-        """Read the events that wait for the target `name` in a lane, up to PAGE, and update `line`. Settle or drop
-        those that need it, and start sending the rest."""
+        """Read up to PAGE events that wait for the target `name` in a lane, update `line`, and carry out `plan_for`.
+        Sending runs in the background, and starts only if `line.may_send`."""
         busy = frozenset(self._busy)
         queue = events_space(self._replica.epoch.partition_power).prefix(lane) + column_of(name)
         found = await self._read(lane, queue)
@@ -395,11 +399,11 @@ class Sender(Worker):
             self.env.spawn(self._send(line, line.ready.popleft()), "notification")
 
     async def _send(self, line: TargetState, chain: Chain) -> None:
-        """Send the events of a key one after the other, until the target refuses one (NOTIFY-2). An AtollError goes to
-        `last_error`, and pauses the target for RETRY_S.
+        """Send a chain's events in order, until the target refuses one (NOTIFY-2). An AtollError goes to `last_error`,
+        and pauses the target for RETRY_S.
 
-        Then release the chain, and start the next ready ones. If the target may get none now, they are discarded, to be
-        read again later. Wakes the worker if none is left.
+        Then release the chain, and start the next ones in `line.ready`. If `line.may_send` is False, empty `line.ready`
+        instead; the rows stay and are read again later. Wakes the worker if `line.ready` is empty.
         """
         try:
             for one in chain.events:
