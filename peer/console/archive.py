@@ -41,8 +41,8 @@ class Plan(NamedTuple):
 
 
 def plan(stored: Sequence[Member]) -> Plan:
-    """Plan the archive of these files. Names that some file system refuses, or that collide, are changed
-    (`disk_names`). Then a file that lists the changes is added as the first member."""
+    """Plan the archive of these files. `disk_names` changes names that some file system refuses, or that collide with
+    each other or with CHANGED. If any name changes, the first member is a file that lists the changes."""
     before = [one.name for one in stored]
     listed_as, *names = disk_names([CHANGED, *before])
     changed = _list_of_changed(before, names)
@@ -103,7 +103,8 @@ def _folders(names: Iterable[str]) -> set[str]:
 
 
 def _part(part: str) -> str:
-    """Return one part of a path, changed if necessary so that every disk accepts it."""
+    """Return one part of a path, changed if necessary so that the usual file systems accept it. `.`, `..` and "" are
+    changed, too."""
     part = _FORBIDDEN.sub("_", part)
     if len(part) * 4 > PART_BYTES and len(part.encode("utf-8", "replace")) > PART_BYTES:
         stem, dot, kind = part.rpartition(".")

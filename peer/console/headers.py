@@ -52,8 +52,9 @@ def by_https(origin: str | None, public_url: str) -> bool:
 
 
 def link_headers(style_hash: str) -> dict[str, str]:
-    """For the page that a share link opens, which contains the style sheet with this hash, and no script. Browsers have
-    to ask again each time, because the link may be revoked, and may not pass on its address, which is a secret."""
+    """The headers of the page that a share link opens. They allow the inline style sheet with this hash, and no script.
+    Browsers must revalidate the page, because the link may be revoked. They must not send its secret address to other
+    origins."""
     policy = (
         f"default-src 'none'; style-src 'sha256-{style_hash}'; img-src 'self'; media-src 'self'; frame-src 'self';"
         " form-action 'self'; base-uri 'none'; frame-ancestors 'none'"

@@ -102,7 +102,7 @@ def file_page(file: File) -> str:
 
 
 def folder_page(folder: Folder) -> str:
-    """The HTML page that lists a shared folder, with a button that downloads it as a zip file, unless it is empty."""
+    """The HTML page that lists a shared folder. If there are entries, it has a button that downloads a zip file."""
     rows = [] if folder.is_top else [f'<li><a href="../">{icon("back")}<span>Up</span></a></li>']
     rows += [_row(folder.here, one) for one in folder.entries]
     if folder.next is not None:

@@ -54,7 +54,7 @@ class Pages(NamedTuple):
 
 @cache
 def pages() -> Pages:
-    """Return the files of the page. They are read at the first call."""
+    """Return the static files of the web console. They are read at the first call."""
     found = dict(_walk(resources.files("peer.console").joinpath("web"), ""))
     index = found.pop(INDEX)
     sheets = found[SHEET].decode()
@@ -66,8 +66,8 @@ def pages() -> Pages:
 
 
 def _walk(folder: Traversable, path: str) -> Iterator[tuple[str, bytes]]:
-    """Every file of the page below a folder, as (path, bytes without comments). Tests are left out. `path` is put
-    before each name. Only files with an extension in TYPES count."""
+    """Yield (path, content) for the files below a folder that have an extension in TYPES, except tests. Each path
+    begins with `path`. The content has passed `_without_comments`."""
     for entry in folder.iterdir():
         if entry.is_dir():
             yield from _walk(entry, f"{path}{entry.name}/")
@@ -86,4 +86,5 @@ def _without_comments(text: str, kind: str) -> str:
 
 
 def _file(name: str, content: bytes) -> File:
+    """Return a File with the content, its gzip form, and the content type for the extension of `name`."""
     return File(content, gzip.compress(content, 9, mtime=0), TYPES[name.rpartition(".")[2]])
