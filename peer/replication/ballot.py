@@ -53,7 +53,7 @@ class BallotClock:
         self._last = 0
 
     def next(self, above: bytes = NONE) -> bytes:
-        """Issue a ballot that is greater than `above`, the highest one seen, and than all issued before."""
+        """Issue a ballot that is greater than `above` and than all that this clock has issued before."""
         counter = self._env.wall_us()
         floor = int.from_bytes(above[:8], "big")
         if counter <= floor:

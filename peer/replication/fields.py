@@ -217,7 +217,8 @@ class Decoder(Generic[R]):
         return record
 
     def _cut(self, fields: Sequence[Any]) -> Sequence[Any]:
-        """Remove unknown fields at the end. Raises ProtocolError if a field is missing or unknown ones are not allowed."""
+        """Return the fields without unknown ones at the end. Call it only if their number is wrong. Raises
+        ProtocolError if a field is missing or unknown ones are not allowed."""
         if len(fields) < self._least:
             raise ProtocolError(f"{self._name}: the field {self._names[len(fields)]!r} is missing")
         if not self._grows:

@@ -184,7 +184,8 @@ class Hints:
 
     @property
     def total(self) -> int:
-        """The number of hints for all targets: the durable ones, and those that wait for their commit to begin."""
+        """The number of hints for all targets, durable or waiting to be written. Left out are new hints whose commit is
+        running, and hints from before the start that `count_some` has not reached."""
         return sum(kept.keys for kept in self.kept.values()) + len(self._new)
 
     def owing(self) -> dict[str, int]:
@@ -194,8 +195,8 @@ class Hints:
         return dict(unwritten + Counter({member: kept.keys for member, kept in self.kept.items()}))
 
     def oldest_s(self) -> float | None:
-        """The longest time, in seconds, for which a target has had durable hints without a break, as seen by this
-        process; None if there are no durable hints."""
+        """The longest time, in seconds, for which a target has had durable hints without a break. Time before this
+        process started does not count. None if no durable hints are counted."""
         since = [kept.since_s for kept in self.kept.values()]
         return self._env.now() - min(since) if since else None
 
@@ -222,9 +223,8 @@ class Hints:
         return None
 
     def _queue(self, key: bytes, value: bytes | None) -> Callable[[AtollError | None], None]:
-        """Call this when a commit is queued that writes this hint, or deletes it (`value` None). Call the returned
-        function with the commit's result: then the change is counted, correctly also if several commits change the same
-        hint."""
+        """Note that a commit is being queued that writes this hint, or deletes it (`value` None). Return a function to
+        call with the commit's result: it updates the counts. Several queued commits may change the same hint."""
         old = self._size_of(key)
         new = None if value is None else size_in(key[TARGET_BYTES:], value)
         queued = self._queued.setdefault(key, _Queued(new))
@@ -243,7 +243,7 @@ class Hints:
         return ended
 
     def _commit(self, writes: Sequence[Write], done: Callable[[AtollError | None], None]) -> None:
-        """Commit these writes of hints, and count them."""
+        """Commit these writes of hints, and update the counts if that succeeds. `done` gets None or the error."""
         endings = [self._queue(key, value) for _, key, value in writes]
 
         def committed(error: AtollError | None) -> None:
@@ -254,8 +254,8 @@ class Hints:
         self._rows.commit(writes, committed)
 
     def _count(self, key: bytes, keys: int, size: int) -> None:
-        """Count the change that a commit made to one hint: `keys` is 1 if it is new, -1 if it was deleted, `size` the
-        change in bytes."""
+        """Count the change that a commit made to one hint: `keys` is 1 if it is new, -1 if it was deleted, else 0.
+        `size` is the change in bytes."""
         if keys:
             self.counts["kept" if keys > 0 else "delivered"] += 1
         if self._counted is None or key < self._counted:  # else `count_some` will count it
@@ -341,5 +341,5 @@ class Hints:
         return queued in (None, value) and self._rows.get("hints", key) == value
 
     def _named_by_another(self, item: bytes) -> bool:
-        """Whether the same chunk reference is also kept for another target."""
+        """Whether any target has a durable hint for this item. Call it after the delivered hint was deleted."""
         return any(self._rows.get("hints", bytes.fromhex(member) + item) is not None for member in self.kept)

@@ -42,7 +42,7 @@ class Space(NamedTuple):
     partition_power: int
 
     def shard_of(self, key: bytes) -> int:
-        """The shard of a key. It must never change, as all peers compute it."""
+        """The shard of a key. The formula must never change, as all peers must get the same result."""
         return int(mmh3.hash(key, 0x41746F6C, signed=False)) % self.shards
 
     def prefix(self, shard: int) -> bytes:
@@ -74,8 +74,8 @@ def escaped(key: bytes) -> bytes:
 
 
 def first_column(key: bytes) -> bytes:
-    """The escaped key without its end mark. In a table where a key has several rows, the rows of this key and all
-    greater ones begin there, after the shard's prefix."""
+    """The escaped key without its end mark. With the shard's prefix before it, this is where a scan from `key` starts
+    in a table in which a key has several rows."""
     return key.replace(b"\0", b"\0\2")
 
 

@@ -186,8 +186,8 @@ class Join(NamedTuple):
 
 
 class Merged(NamedTuple):
-    """Reply: OK, in a joint epoch how many partitions the replier still has to merge; in a final one, of how many it
-    still has to fetch chunks; `gone`: members that are not waited for"""
+    """Reply: OK, in a joint epoch how many partitions the replier still has to merge; in a final one, how much it
+    still has to fetch (`Healing.to_fetch`); `gone`: members that are not waited for"""
 
     tag: f.Tag
     gone: Annotated[tuple[str, ...], f.many(f.member_id)]

@@ -25,8 +25,8 @@ class OwnRows:
         self._rows = rows
 
     def is_mine(self, row: bytes) -> bool:
-        """Whether this peer comes first among those owners of a row (given by its key) that gossip does not believe
-        dead. Two peers may believe this of themselves at the same time."""
+        """Whether this peer is the first owner of the row with this key, not counting owners that gossip believes dead.
+        It may be True on two peers at the same time."""
         owners = self._replica.epoch.table.owners(partition_in(row))
         return next(filter(self._replica.may_be_alive, owners), "") == self._replica.me
 

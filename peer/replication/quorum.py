@@ -121,7 +121,7 @@ class Round(Answers):
         self._send(member, self._message, left_s, partial(self._got, member))
 
     def _got(self, member: str, reply: Any) -> None:
-        """Note a member's answer. End the round if it is decided; ask a spare if the member failed."""
+        """Note a member's answer. End the round if it is decided; ask a spare if the member failed or refused."""
         self._left -= 1
         self.sent.discard(member)
         if isinstance(reply, AtollError):
@@ -162,7 +162,7 @@ class Round(Answers):
         return len(self.oks) >= self._need
 
     def _hopeless(self) -> bool:
-        """Whether too few owners are left that may still say OK."""
+        """Whether the OKs and the outstanding requests together are too few. Spares not yet asked do not count."""
         return len(self.oks) + self._left < self._need
 
     def _finish(self, result: bool) -> None:
@@ -229,8 +229,8 @@ async def agreed_by_most(
 async def agreed_by_both(
     env: Env, send: Send, owners: Owners, message: tuple[Any, ...], deadline_s: float
 ) -> Any | None:
-    """Send a READ, and wait for answers from a majority of each set. If such majorities have the same ballot, return
-    one of these answers, else None."""
+    """Send a READ, and wait only until a majority of each set has answered OK. Among these answers, return one whose
+    ballot a majority of each set gave. None if there is none, or if too few owners answer."""
     one = ask_majority(env, send, message, owners, owners.everyone, deadline_s)
     return _one_ballot(one, owners) if await one.future else None
 
@@ -264,6 +264,8 @@ class AcceptRound(Round):
         self._told: set[str] | None = None
 
     def _got(self, member: str, reply: Any) -> None:
+        """Note an owner's answer, and end the round if it is decided. Once a majority has accepted, report the owners
+        that did not (`_tell`)."""
         super()._got(member, reply)
         self._settle()
         if (self.silent or self.refusals) and self._missed is not None and self._enough():
@@ -369,7 +371,8 @@ class ReadRound(Answers):
         self._hedge: Cancellable | None = None
 
     def start(self, order: Sequence[str]) -> asyncio.Future[bool]:
-        """Ask the first `need` owners of `order`, which has all owners, and return the future."""
+        """Ask the first owner for the value and the next `need` - 1 for their ballots, and return the future. `order`
+        has all owners; the rest are spares."""
         self._spares = list(order[self._need :])
         self._hedge = self._env.call_later(HEDGE_S, self._hedge_now)
         first = order[: self._need]

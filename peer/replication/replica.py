@@ -169,6 +169,7 @@ class Replica:
 
     @property
     def tag(self) -> int:
+        """The tag of the epoch in force (`tag_of`); -1 before this peer has joined."""
         return self.epochs.tag
 
     @property
@@ -180,7 +181,8 @@ class Replica:
 
     @property
     def is_member(self) -> bool:
-        """Whether this peer is a member of the ring that it knows. If not, it coordinates no changes."""
+        """Whether this peer is a member of the ring that it knows; in a joint epoch, an old or a new one. If not, it
+        coordinates no changes."""
         return self.me in self._everybody
 
     def owners_of_row(self, row_key: bytes) -> Owners:
@@ -190,7 +192,7 @@ class Replica:
         return self._owners[(row_key[1] << 8) | row_key[2]]
 
     def owners_of(self, partition: int) -> Owners:
-        """The owners of a partition's rows; two sets in a joint epoch."""
+        """The owners of a partition's rows; two sets in a joint epoch that changes them."""
         return self._owners[partition]
 
     def former_owners(self, partition: int) -> list[str]:
@@ -202,7 +204,8 @@ class Replica:
         return [m for m in dict.fromkeys((*before, *self.epochs.earlier.owners(partition))) if m in known]
 
     def places_of(self, name: bytes) -> list[str]:
-        """The members that may hold a chunk, in the order in which to ask them: its owners, then its former owners."""
+        """The owners of a chunk, then its former owners, each group in the order in which to ask them. Fallbacks are
+        not included."""
         partition = partition_of(name, self.epoch.partition_power)
         owners = self.epoch.table.owners(partition)
         return [*self.prefer(owners), *self.prefer(self.former_owners(partition))]
@@ -236,7 +239,7 @@ class Replica:
 
     def fallbacks(self, partition: int) -> tuple[str, ...]:
         """The members that keep chunks for owners out of reach: those that follow the owners on the ring's circle, at
-        most as many as there are owners. Empty if all members of the cluster are owners of every partition."""
+        most as many as there are owners. Members that own no partition are left out. May be empty."""
         known = self._fallbacks.get(partition)
         if known is None:
             epoch = self.epoch
@@ -252,12 +255,12 @@ class Replica:
         return known
 
     async def catch_up(self, tag: int) -> None:
-        """Fetch and install the epoch `tag` or a newer one, if this peer's own is older. Does not raise if there is
-        none (`Epochs.catch_up`)."""
+        """Try to fetch and install the epoch `tag` or a newer one, if this peer's own is older. A failure raises no
+        error (`Epochs.catch_up`)."""
         await self.epochs.catch_up(tag)
 
     async def lift_fence(self) -> None:
-        """Release members that an unfinished change of the ring left fenced (`Proposals.lift_fence`)."""
+        """Try to release members that an unfinished change of the ring left fenced (`Proposals.lift_fence`)."""
         await self.proposals.lift_fence()
 
     @property
@@ -320,7 +323,8 @@ class Replica:
             )
 
     def _handle(self, sender: str, message: Any, reply: Reply) -> None:
-        """Check a message (MSG-1 to MSG-3) and pass it to its handler. Raises what the handler raises."""
+        """Pass a message to its handler, or refuse it (MSG-1 to MSG-3). Kinds served with `votes=False` are not
+        checked. Raises what the handler raises."""
         kind = type(message)
         handler = self._row_handlers.get(kind)
         if handler is not None:
@@ -349,8 +353,8 @@ class Replica:
         return handler(message, reply)
 
     def _on_scan(self, message: messages.Scan, reply: Reply) -> None:
-        """Answer a part of a listing. Refuse with FENCED, or with NOT_OWNER unless this peer answers for all its
-        partitions."""
+        """Answer a part of a listing. Refuse with FENCED while this peer is fenced, and with NOT_OWNER if it does not
+        answer for one of the requested shards."""
         if self.epochs.fenced:
             return reply((FENCED,))
         if not all(self._owned[partition_in(prefix)] == _ANSWERS for prefix in message.prefixes):
@@ -359,6 +363,7 @@ class Replica:
         return None
 
     def _on_get(self, message: messages.EpochGet, reply: Reply) -> None:
+        """Answer with the current epoch; FAILED before this peer has joined."""
         if self.epochs.current is None:
             return reply((FAILED, "ServiceUnavailable", "this peer has not joined a cluster yet"))
         return self.epochs.on_get(message, reply)
@@ -389,8 +394,8 @@ class Replica:
     # --- epochs
 
     def _holds_rows(self) -> bool:
-        """Whether this peer holds rows or has purged some. Purged ones count because new owners must get the purge
-        floors (FLOOR-5)."""
+        """Whether this peer holds or is committing registers, or has a purge promise or floor. These count because new
+        owners must take them over (FLOOR-5)."""
         acceptor = self.acceptor
         return not acceptor.idle or acceptor.floors.any or bool(self._rows.scan("rows", b"", b"\xff" * 8, 1))
 

@@ -40,6 +40,8 @@ class Activity:
         self._busy = False
 
     def __call__(self) -> bool:
+        """Whether there were at least BUSY_PER_S requests a second between the last two samples. Takes a new sample if
+        the last is SAMPLE_S old."""
         now = self._env.now()
         since_s = now - self._seen_s
         if since_s >= SAMPLE_S:
@@ -82,7 +84,7 @@ class Throttle:
             await self._env.sleep(min(REST_MOST_S, took_s * (1.0 / SHARE - 1.0)))
 
     def lanes(self, most: int) -> int:
-        """How many things may run at once: `most`, or half as many while clients keep the peer busy."""
+        """How many things may run at once: `most`, or half as many (at least 1) while clients keep the peer busy."""
         return max(1, most // 2) if self.busy() else most
 
     async def each(

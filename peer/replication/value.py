@@ -60,7 +60,7 @@ def wrap(payload: bytes | None, previous: bytes, op_id: bytes) -> bytes:
 
 
 def is_tombstone(value: bytes) -> bool:
-    """Whether an accepted value is a tombstone: the key was deleted, or never written."""
+    """Whether a value is a tombstone, NEVER_WRITTEN included. False for b"", the value of a register without a row."""
     return bool(value) and bool(value[0] & _TOMBSTONE)
 
 
@@ -80,8 +80,8 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
     """Whether `op_id` is in the value's history; None if it may have been there and was dropped, as only OP_IDS_KEPT
     are kept.
 
-    `since` is an operation that was chosen before `op_id` was first proposed. If the history still has it, it also has
-    all later ones.
+    `since` is an operation that was chosen before `op_id` was first proposed. If the history still has `since`, it also
+    has all later operations, so the result is not None.
     """
     count = (value[0] & 0x1F) if value else 0
     ids = [value[1 + i * OP_ID_BYTES : 1 + (i + 1) * OP_ID_BYTES] for i in range(count)]

@@ -72,7 +72,7 @@ class Status:
     @property
     def left_s(self) -> float | None:
         """Estimated seconds until the pass ends or the queue is empty, at the present rate. None if that cannot be
-        estimated, for example while the worker is paused or idle."""
+        estimated, for example while the worker is paused."""
         if self.part:
             return self.pass_s * (1.0 / self.part - 1.0) if self.state != "paused" else None
         moves = self.state == "busy" and self.queue and self.rate > 0
@@ -135,8 +135,8 @@ class Worker(ABC):
         return ""
 
     def due_s(self) -> float | None:
-        """When something is due for which nothing calls `wake`, on the clock of `env.now()`; None if the worker does
-        not know."""
+        """The time of the next scheduled work, on the clock of `env.now()`; None if the worker does not know. Work that
+        `wake` announces does not count."""
         return None
 
     def rest_s(self) -> float:
@@ -148,8 +148,8 @@ class Worker(ABC):
         return min(max(due_s - self.env.now(), self.every_s), self.rest_most_s)
 
     def wake(self) -> None:
-        """End the pause, because there is something to do. If the worker is not resting, its next `rest` returns at
-        once."""
+        """End the worker's `rest`, because there is something to do. An operator's pause stays. If the worker is not
+        resting, its next `rest` returns at once."""
         self._woken = True
         if self._wake is not None and not self._wake.done():
             self._wake.set_result(None)
@@ -167,8 +167,8 @@ class Worker(ABC):
         self._rate += items / RATE_OVER_S
 
     def rate(self) -> float:
-        """Items a second over the last RATE_OVER_S, or since work began if that is shorter; 0 after RESTED_S without an
-        item."""
+        """Items a second since work began, as a moving average that decays with the time constant RATE_OVER_S; 0 after
+        RESTED_S without an item."""
         self._decay()
         return self._rate / (1.0 - math.exp((self._busy_since_s - self._rated_s - 0.001) / RATE_OVER_S))
 
@@ -287,8 +287,8 @@ class Workers:
         )  # fmt: skip
 
     async def pause(self, names: list[str]) -> None:
-        """Pause these workers, durably (WORK-3). A step in progress is completed. Raises Full or Unavailable; then
-        nothing changed."""
+        """Pause these workers, durably (WORK-3). A step in progress continues, and is not waited for. Raises Full or
+        Unavailable; then nothing changed."""
         await self._keep_paused(self._paused | set(names))
 
     async def resume(self, names: list[str]) -> None:
@@ -315,7 +315,7 @@ class Workers:
                 self._all[name].start()
 
     def wake(self) -> None:
-        """Have all workers try again at once, because what failed may succeed now."""
+        """Have all workers that are not paused try again at once, because what failed may succeed now."""
         for worker in self._all.values():
             worker.wake()
 

@@ -74,7 +74,8 @@ def store(
 
 
 def incompatibility(current: Epoch | None, epoch: Epoch) -> Refused | None:
-    """Why `epoch` cannot follow the current one (EPOCH-5); None if it can."""
+    """The error if `epoch` has another cluster, partition power or chunk size than `current`, or a format level that
+    this software cannot read (EPOCH-5); else None. The numbers of the epochs are not compared."""
     if epoch.format_level > levels.READS:
         return Refused(
             f"this ring has format level {epoch.format_level}, and this version of Atoll reads up to {levels.READS}: start"
@@ -112,7 +113,8 @@ class Epochs:
         raised: Callable[[], None] = lambda: None,
     ) -> None:
         """`holds_rows()` says whether this peer holds rows, or has purged some. `installed(epoch)` is called when
-        another epoch is in force, `raised()` when `level` has risen."""
+        another epoch is in force. `raised()` is called when the database has become ready for a higher format level
+        (`self.level`)."""
         self._env = env
         self._rows = rows
         self._me = me
@@ -152,8 +154,8 @@ class Epochs:
 
     def on_prepare(self, message: messages.EpochPrepare, reply: Reply) -> None:
         """Promise the ballot durably, and answer with the accepted epoch and whether this peer holds rows. If the
-        message asks for a fence and this peer holds no rows, fence it, too (EPOCH-1). CONFLICT if a ballot as high was
-        promised."""
+        message asks for a fence and this peer holds no rows, fence this peer, too (EPOCH-1). CONFLICT if a ballot as
+        high was promised."""
         ballot = message.ballot
         if ballot <= self._promised:
             return reply((CONFLICT, self._promised))
@@ -186,8 +188,8 @@ class Epochs:
         return None
 
     def _persist(self, durable: Callable[[], None], reply: Reply) -> None:
-        """Store this peer's vote, raise `level` to that of the accepted epoch (EPOCH-6), then call `durable`. If that
-        fails, answer with the status of the error."""
+        """Store this peer's vote, raise `self.level` to that of the accepted epoch (EPOCH-6), then call `durable`. If
+        the commit fails, answer with the status of the error."""
         state = (self.tag, self._promised, self._accepted, self._value, self._fenced)
         level = Epoch.decode(self._value).format_level if self._value else 0
 
@@ -202,7 +204,7 @@ class Epochs:
         self._rows.commit([write], done, levels.needs(level).database)
 
     def _raise_level(self, level: int) -> None:
-        """Raise `level` to this one and call `raised` (EPOCH-7), unless it is as high already."""
+        """If `level` is above `self.level`, set that and call the callback `raised` (EPOCH-7)."""
         if level > self.level:
             self.level = level
             self._raised()
@@ -210,7 +212,8 @@ class Epochs:
     # --- learner
 
     def on_decided(self, message: messages.EpochDecided, reply: Reply) -> None:
-        """Install a decided epoch, and answer OK once it is durable, or the error."""
+        """Install a decided epoch, and answer OK once it is durable, or with the error. OK at once if the current epoch
+        is as new or newer."""
 
         def installed(error: AtollError | None) -> None:
             if isinstance(error, Refused):
@@ -266,9 +269,9 @@ class Epochs:
         return [dict(zip(fields, msgpack.unpackb(value), strict=True)) for value in rows]
 
     async def catch_up(self, tag: int, first: str = "") -> None:
-        """Fetch and install the epoch `tag` or a newer one. Ask `first`, then each other member once. It is no error if
-        none is found. If another call is fetching already, only wait for that one, whatever its tag. Does nothing
-        before this peer has joined.
+        """Fetch and install the epoch `tag` or a newer one. Ask the member `first`, then the others in turn until one
+        sends it. It is no error if none is found. If another call is fetching already, only wait for that one, whatever
+        its tag. Does nothing before this peer has joined.
 
         If this peer's disk cannot store the epoch, no error is raised. The caller may have sent accepts, and such an
         error would mean that nothing changed (REG-3).

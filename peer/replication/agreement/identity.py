@@ -107,8 +107,8 @@ class Identity:
         await durable(self._env, partial(self._rows.commit, [write]))
 
     async def confirm(self, ring: Callable[[], Epoch]) -> None:
-        """Wait until a majority of the voters of the present ring have recorded this boot (ID-2), then set `confirmed`.
-        Raises Amnesia (ID-1).
+        """Wait until a majority of the voters of the present ring, this peer counted if it is one, have recorded this
+        boot (ID-2), then set `confirmed`. Raises Amnesia (ID-1).
 
         Retries until it succeeds: a peer that cannot reach a majority does not vote.
         """
@@ -126,7 +126,7 @@ class Identity:
             await self._env.sleep(RETRY_S * (0.5 + self._env.rng.random()))
 
     def _some_others(self, epoch: Epoch) -> list[str]:
-        """Up to OTHERS_ASKED members that are not voters: consecutive ones, from a random position."""
+        """Up to OTHERS_ASKED other members that are not voters: consecutive ones, from a random position."""
         without = {self.me, *epoch.voters()}
         others = [member.id for member in epoch.members if member.id not in without]
         first = int(self._env.rng.random() * len(others)) if len(others) > OTHERS_ASKED else 0
@@ -215,7 +215,8 @@ class Identity:
 
     def _forget_continued(self, member: str, before: int, lineage: Sequence[Start]) -> None:
         """Forget the member's earlier starts that its present data includes (`_continues`, which explains the
-        arguments). Its present start is evidence against the same old copies."""
+        arguments). They are no longer needed: the record of its present start exposes every old copy that they
+        would."""
         starts = self._seen.get(member, {})
         for start in [start for start in starts if start != lineage[-1]]:
             if lineage[-1] in starts and _continues(start, starts[start], before, lineage):
@@ -263,7 +264,7 @@ class Identity:
                 self._persist(lambda _: None)
 
     async def report_start(self, voters: list[str]) -> None:
-        """Report this start to those of the voters that have not answered since it (ID-6)."""
+        """Report this start to those of the voters that have not answered a BOOTS message of this process (ID-6)."""
         await self.report_to([voter for voter in voters if voter not in self._reported])
 
     async def report_to(self, members: list[str]) -> None:

@@ -98,11 +98,11 @@ class Proposals:
         """Have `transform(current epoch)` decided, and return the epoch that is then in force.
 
         `transform` returns the wanted final epoch, or its argument if there is nothing left to do. It is called again
-        if another change wins. If sets of owners differ and the ring holds rows, the joint epoch that leads to the
-        wanted one is decided and returned; `transition` completes the change. Raises what `transform` raises,
-        Unavailable, or UnknownOutcome if this peer could not store what was decided. After Unavailable the change may
-        still be decided, by another proposer, if a voter has accepted it. An attempt that ends after `budget_s` is the
-        last one.
+        after every attempt, also a successful one, until it returns its argument. If sets of owners differ and the ring
+        holds rows, or cannot be fenced for a removal, the joint epoch that leads to the wanted one is decided and
+        returned; `transition` completes the change. Raises what `transform` raises, Unavailable, or UnknownOutcome if
+        this peer could not store what was decided. After Unavailable the change may still be decided, by another
+        proposer, if a voter has accepted it. An attempt that ends after `budget_s` is the last one.
         """
         until_s = self._env.now() + budget_s
         highest = NONE
@@ -197,14 +197,15 @@ class Proposals:
         return NONE
 
     async def _release(self, members: list[str], tag: int, ballot: bytes) -> None:
-        """Ask members to release the fence that this ballot has raised (EPOCH-2). Members that do not answer stay
-        fenced until the next epoch (`lift_fence`)."""
+        """Ask members to release the fence that this ballot has raised (EPOCH-2). Members that do not get the message
+        stay fenced until the next epoch (`lift_fence`)."""
         release = Round(self._env, self._send, (EPOCH_RELEASE, tag, ballot), len(members), ROUND_S)
         await release.start(members)
 
     async def _announce(self, base: Epoch, epoch: Epoch) -> None:
-        """Install a decided epoch here, and send it to all members, also to those that are leaving. If this peer's disk
-        cannot store it, the others still get it, and UnknownOutcome is raised."""
+        """Install a decided epoch here, and send it to every other member of `base` or `epoch`. Wait up to TELL_S for
+        their answers, and ignore their failures. If this peer's disk cannot store it, the others still get it, and
+        UnknownOutcome is raised."""
         failed = None
         try:
             await self._epochs.install(epoch)

@@ -26,10 +26,13 @@ def without_dead(base: Epoch, member_id: str) -> Epoch:
 async def remove_dead(decide: Decide, base: Epoch, member_id: str) -> Epoch:
     """Have a member removed that will not come back. Return the epoch that is then in force.
 
-    `decide` has a change decided (`Replica.change_ring`). The removal was judged for the ring `base`; in any other ring
-    nothing happens. If a change of the ring is in progress and waits for the member, it is aborted and made anew
-    without the member (`redone_without`). If this is interrupted between the two, the ring is as it was before that
-    change. Raises what `decide` raises: RingRefused, Unavailable.
+    `decide` has a change decided (`Replica.change_ring`). The removal was judged for the ring `base`; if another ring
+    is in force, nothing happens, except as said below.
+
+    If `base` is a change in progress that waits for the member, it is aborted and made anew without the member
+    (`redone_without`). After an interruption between these two steps, the ring is as it was before that change. If the
+    change does not wait for the member, the removal is tried on the ring in force, and refused while that is joint.
+    Raises what `decide` raises: RingRefused, Unavailable.
     """
     if base.kind == "final":
         return await decide(lambda ring: removed(ring, member_id) if ring == base else ring)
@@ -46,9 +49,9 @@ async def take_place(decide: Decide, base: Epoch, old_id: str, member: Member, *
     """Have `member` join in the place of the dead member `old_id`, in one change. Return the epoch that is then in
     force.
 
-    `same` says that it is the dead member itself, which has lost its data. It then gets the weight, zone and state that
-    it had. If a change of the ring waits for the dead member, that change is aborted and made anew with the new member.
-    Raises what `decide` raises.
+    `same` says that `member` is the dead member itself, which has lost its data. It then gets the weight, zone and
+    state that it had. If a change of the ring waits for the dead member, that change is aborted and made anew with the
+    new member. Raises what `decide` raises.
     """
     if base.kind == "joint" and waits_for(base, old_id):
         back = aborted(base)

@@ -64,9 +64,10 @@ class Chunks:
         `attempt` identifies the put of an object for which the chunk is stored. `back` is the row key of the head that
         will name the attempt. Both are stored in the chunk's reference.
 
-        `release(buffer)` is called exactly once, when the buffer is no longer used: at the latest about a second after
-        the majority was reached. For each owner that did not take the chunk a hint is kept. Raises Unavailable or Full;
-        copies that were made are then garbage, which is collected later.
+        `release(buffer)` is called exactly once, when the buffer is no longer used, which may be after the return.
+        Transfers to other peers are cancelled about a second after the majority was reached; a write to this peer's own
+        disk is not. For each owner that did not take the chunk a hint is kept. Raises Unavailable or Full; copies that
+        were made are then garbage, which is collected later.
         """
         self.counts["puts"] += 1
         named = self._env.future()
@@ -91,9 +92,10 @@ class Chunks:
         return name
 
     async def refer(self, name: bytes, attempt: bytes, back: bytes) -> None:
-        """Add a reference to a stored chunk, and return once it is durable on a majority of the chunk's owners. If too
-        few owners hold the bytes, the chunk is read and put again; then fallbacks count as in `put`. For each owner
-        that lacks the chunk a hint is kept. `attempt` and `back` are as in `put`. Raises as `get` and `put`."""
+        """Add a reference to a stored chunk, and return once it is durable on a majority of the chunk's owners. If that
+        fails, as when too few owners hold the bytes, the chunk is read and put again; then fallbacks count as in `put`.
+        For each owner that lacks the chunk a hint is kept. `attempt` and `back` are as in `put`. Raises as `get` and
+        `put`."""
         try:
             await Put(self._shared, name, attempt, back).run()
         except AtollError:
@@ -114,11 +116,13 @@ class Chunks:
             await self.refer(name, attempt, back)
 
     async def get(self, name: bytes) -> tuple[Buffer, int]:
-        """Return a buffer with the verified chunk, and the chunk's length. The caller must return the buffer with `give`.
+        """Return a buffer with the verified chunk, and the chunk's length. The caller must return the buffer with
+        `give`.
 
-        The owners are asked one after the other, this peer first, then former owners and fallbacks. If one is late, the
-        next is asked as well (a hedge). Raises Corrupt if all members say that they do not hold the chunk, else
-        Unavailable. After a success, owners that proved to lack a good copy are told to fetch one (read repair).
+        The owners are asked one after the other, in the order of `Cluster.prefer`, then former owners and fallbacks. If
+        none has a good copy, all other members follow (CHUNK-4). If one is late, the next is asked as well (a hedge).
+        Raises Corrupt if all members say that they do not hold the chunk, and Unavailable for other failures. After a
+        success, owners that proved to lack a good copy are told to fetch one (read repair).
         """
         self.counts["gets"] += 1
         get = Get(self._shared, name, self._places(name), self._pool, HEDGE_READ_S)
@@ -135,10 +139,12 @@ class Chunks:
         return data
 
     async def pull(self, name: bytes, also: Sequence[str] = ()) -> tuple[Buffer, int]:
-        """As `get`, but for a copy that this peer lacks: only other members are asked, and the buffer is one for
-        replicas. Return it with `give_pulled`. The members in `also` are asked last.
+        """As `get`, but for a copy that this peer lacks: its own store is tried only in the final search of all members
+        (CHUNK-4). The members in `also` are asked before that search. The buffer is one for replicas: return it with
+        `give_pulled`.
 
-        Repairs do not hedge: no client is waiting, and a second request would add load."""
+        Repairs do not hedge: no client is waiting, and a second request would add load.
+        """
         places = [member for member in self._places(name, also) if member != self._me]
         get = Get(self._shared, name, places, self._replica_pool, None)
         found = await get.run()
@@ -147,7 +153,7 @@ class Chunks:
         return found
 
     def _places(self, name: bytes, also: Sequence[str] = ()) -> list[str]:
-        """The members that may hold a chunk, in the order in which to ask them."""
+        """The members to ask for a chunk, each once, in this order: owners, former owners, fallbacks, `also`."""
         order = self._ring.places_of(name)
         return order + [m for m in dict.fromkeys((*self.fallbacks_of(name), *also)) if m not in order]
 
@@ -183,8 +189,8 @@ class Chunks:
         return self._ring.send(owner, message, REPAIR_S, lambda _: self._repairing.discard(one))
 
     def on_repair(self, message: messages.Repair, reply: Reply) -> None:
-        """Answer a REPAIR message with OK at once. This peer checks its copy later, and fetches the source's if its own
-        is not good."""
+        """Answer a REPAIR message with OK at once. The chunk is reported to `on_bad_copy`, after any running commit of
+        its row."""
         self.store.settled(message.name, lambda: self.on_bad_copy(message.name, message.source))
         reply((OK,))
 

@@ -55,7 +55,7 @@ class Get:
 
     async def run(self) -> tuple[Buffer, int]:
         """Return a buffer with the chunk, which the caller must return to the pool, and the chunk's length. Raises
-        Corrupt if the chunk is lost (CHUNK-4), else Unavailable."""
+        Corrupt if the chunk is lost (CHUNK-4), and Unavailable for other failures."""
         watch = Watchdog(self._shared.heard, lambda: self._pending, self._waits_for_owners, self._give_up)
         try:
             await self._next()
@@ -171,8 +171,8 @@ class Get:
             self._future.set_result(None)
 
     def _ask_others(self) -> None:
-        """If none of the members asked so far has a good copy, put all other members into `_places`, to be asked next
-        (CHUNK-4)."""
+        """If every member asked so far is known to lack a good copy (`has_none`), put all other members into `_places`,
+        to be asked next (CHUNK-4)."""
         self._asked_all = True
         if all(has_none(error) for _, error in self.failures):
             asked = {member for member, _ in self.failures}
@@ -188,8 +188,8 @@ class Get:
             self._shared.env.spawn(self._next(), "hedged read of a chunk")
 
     def _waits_for_owners(self) -> int:
-        """How many answers the get waits for (`Watchdog`): 1 if all members have been asked, else 0, because another
-        member can still be asked."""
+        """How many answers the get waits for (`Watchdog`): 0 while a member is left in `_places` or a request waits for
+        a buffer, else 1."""
         return int(not self._places and self._left == len(self._pending))
 
     def _give_up(self) -> None:

@@ -75,8 +75,8 @@ class Put:
         self._began_s = shared.env.now()
 
     async def run(self) -> None:
-        """Return once a majority of the slots is filled; other transfers continue for a moment. Raises Unavailable, or
-        Full if an owner's disk was full."""
+        """Return once a majority of the slots is filled; other transfers continue for a moment. Without a majority,
+        raises Full if any owner or fallback had no room, else Unavailable."""
         shared, ring = self._shared, self._ring
         self._begin()
         timers = []
@@ -108,8 +108,9 @@ class Put:
     # --- to the owners
 
     def _begin(self) -> None:
-        """Ask each owner. If one is out of reach, ask a fallback in its place. This peer's own copy is held back if its
-        disk is slow (`_can_be_spared`)."""
+        """Ask each owner to take the chunk. One that seems out of reach counts as failed at once, so that a fallback is
+        asked; it is still tried if there are bytes to send and the chunk has no fallbacks. This peer's own copy is held
+        back if its disk is slow (`_can_be_spared`)."""
         shared, ring = self._shared, self._ring
         self._silent = {o for o in self._owners if o != shared.me and shared.stragglers.avoided(o)}
         ask_first = self._buffer is None or shared.me not in self._owners or self._is_here()
@@ -204,9 +205,9 @@ class Put:
     # --- their answers
 
     def _answered(self, member: str, error: AtollError | None) -> None:
-        """Note that a member holds the chunk durably (`error` None), or did not take it; then a fallback is asked for
-        its slot, if possible. End the put once a majority of the slots is filled, or can no longer be. With a majority,
-        keep hints for the slots that stay empty."""
+        """Note that a member holds the chunk durably (`error` None), or did not take it. After a failure a fallback is
+        asked for its slot, if possible. End the put once a majority of the slots is filled, or can no longer be. With a
+        majority, keep hints for the slots that stay empty."""
         slot = self._pending.pop(member)
         if error is None:
             self._shared.heard.note(member)
@@ -284,8 +285,9 @@ class Put:
     # --- this peer's own copy, if its disk is slow
 
     def _can_be_spared(self, me: str) -> bool:
-        """Whether this peer is degraded and the other owners are enough for a majority. Its own copy would occupy a
-        buffer for as long as its slow disk takes, and a peer without buffers cannot serve clients."""
+        """Whether this peer is degraded and a majority of the owners is neither degraded nor believed dead. Its own
+        copy would occupy a buffer for as long as its slow disk takes, and a peer without buffers cannot serve
+        clients."""
         ring = self._ring
         prompt = [o for o in self._owners if o != me and ring.may_be_alive(o) and o not in ring.degraded]
         return me in ring.degraded and len(prompt) >= self._need

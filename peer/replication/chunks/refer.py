@@ -33,8 +33,8 @@ class Refer:
         self._future = shared.env.future()
 
     async def run(self) -> list[bytes]:
-        """Return once a majority of each chunk's owners has the reference, or all owners have answered. The result
-        lists the chunks that have no such majority."""
+        """Return once a majority of each chunk's owners has the reference, or all owners have answered or failed.
+        Owners believed dead are not asked. The result lists the chunks that have no such majority."""
         wanted: dict[str, list[bytes]] = {}
         for name in self._need:
             for owner in self._shared.owners_of(name):

@@ -64,7 +64,7 @@ class Shared:
         }  # fmt: skip
 
     def owners_of(self, name: bytes) -> tuple[str, ...]:
-        """The owners of a chunk in the ring in force."""
+        """The owners of a chunk in the ring in force; in a joint epoch only the new ones."""
         epoch = self.ring.epoch
         return epoch.table.owners(partition_of(name, epoch.partition_power))
 

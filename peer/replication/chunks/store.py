@@ -301,7 +301,8 @@ class ChunkStore:
         return reference not in self._referring and self._rows.get("refs", reference) is None
 
     def _no_room(self, instead_of: str, size: int) -> Full | None:
-        """The error if there is no room now for another row, or for a hint for the owner `instead_of`; else None."""
+        """The error if there is no room now for another row, or to keep `size` more bytes for the owner `instead_of`,
+        if one is given; else None."""
         if not self._rows.roomy:
             return Full(FULL_MESSAGE)
         if instead_of and not self.hints.room_for(instead_of, size):
@@ -325,7 +326,7 @@ class ChunkStore:
         return None
 
     async def _store_later(self, message: messages.StoreChunk, reply: Reply) -> None:
-        """Wait for a free buffer, then store the chunk of a message."""
+        """Wait for a free buffer, then store the chunk of a message. Answer FAILED if none is free within TAKE_S."""
         try:
             buffer = await self._pool.take(TAKE_S)
         except AtollError as error:
@@ -595,8 +596,9 @@ class ChunkStore:
         self._rows.commit([("chunks", key, encode_chunk_row(key, LIVE, at)) for key, at in keys], committed)
 
     def lost(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
-        """Mark chunks as lost, because a start found rows whose bytes are not there. From now on no reference can be
-        added to them. `done` is called when that is durable or has failed. There are no extents to release."""
+        """Mark chunks as lost, because a start found rows whose bytes are not there. `done` is called when that is
+        durable or has failed. Once it is durable, no reference can be added until the bytes are stored again. There are
+        no extents to release."""
         writes: list[Write] = []
         live = 0
         for name, extent in extents:

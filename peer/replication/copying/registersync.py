@@ -163,9 +163,9 @@ class RegisterDataset:
         return changed
 
     async def settle(self, key: bytes, pulled: Pulled) -> None:
-        """Have the value accepted anew by a majority, and wait until this owner has accepted it, too. Raises what
-        `settle_row` raises, or Unavailable if this owner's accept does not follow within SETTLE_S. Does nothing while
-        `void_promises` is set."""
+        """Have the value accepted anew by a majority, and wait until this owner has accepted a higher ballot than
+        before; that commit may still be pending. Raises what `settle_row` raises, or Unavailable if this owner's accept
+        does not follow within SETTLE_S. Does nothing while `void_promises` is set."""
         if self.void_promises:
             return
         before = self._acceptor.ballot_of(key)

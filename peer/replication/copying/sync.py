@@ -79,7 +79,7 @@ class Dataset(Protocol):
         """Store fetched rows durably. Return the keys of those that have to be settled."""
 
     async def settle(self, key: bytes, pulled: Pulled) -> None:
-        """Repair a row that cannot be stored as it is. Raises Unavailable; then try again later."""
+        """Repair a row that cannot be stored as it is. Raises an AtollError if that fails; then try again later."""
 
 
 def differing_leaves(mine: bytes, theirs: bytes) -> list[int]:
@@ -186,8 +186,9 @@ class Copies:
     # --- this peer pulls
 
     async def pull(self, number: int, member: str, partitions: Sequence[int]) -> Pulled:
-        """Fetch everything of the dataset `number` in these partitions that `member` holds and this peer lacks. Raises
-        Unavailable, or what `Dataset.apply` and `Dataset.settle` raise. Rows copied by then stay."""
+        """Fetch the rows of the dataset `number` in these partitions that `member` holds and this peer lacks.
+        `Dataset.apply` decides which are stored. Chunks that no member can send raise no error (`Pulled.missing`).
+        Raises Unavailable, or what `Dataset.apply` and `Dataset.settle` raise. Rows copied by then stay."""
         dataset = self._datasets[number]
         pulled = Pulled(len(partitions))
         tag = self._ring.tag

@@ -97,11 +97,12 @@ class AttemptStates:
     # --- an owner of heads answers
 
     def on_named(self, message: messages.Named, reply: Reply) -> None:
-        """(NAMED, tag, [[head's row key, attempt]]) -> OK, [whether the head that this owner holds names the attempt]."""
+        """(NAMED, tag, [[head's row key, attempt]]) -> OK, [`_names` for each of the first PAIRS_MOST]."""
         reply((OK, [self._names(back, attempt) for back, attempt in message.pairs[:PAIRS_MOST]]))
 
     def _names(self, back: bytes, attempt: bytes) -> bool:
-        """Whether a row that this peer holds names the attempt."""
+        """Whether this peer's copy of the head, or of a row in `Naming.elsewhere`, names the attempt. A damaged row
+        does not count; an intact one whose payload cannot be decoded does."""
         for row in (self._first_row(back), *self._elsewhere(back, attempt)):
             with contextlib.suppress(Corrupt):
                 if self._named_in(row, payload_of(self._stored(row)[0].value), attempt):
@@ -120,7 +121,8 @@ class AttemptStates:
     # --- an owner of chunks asks
 
     async def named(self, pairs: Sequence[Pair]) -> list[bool | None]:
-        """Ask one owner of each head whether the head that it holds names the attempt. None if that owner did not answer."""
+        """For each pair, ask one owner of the head whether its own rows name the attempt (`_names`). None if that owner
+        failed or refused."""
         found: dict[Pair, bool | None] = dict.fromkeys(pairs)
         batches: dict[str, list[Pair]] = {}
         for pair in found:
@@ -136,8 +138,8 @@ class AttemptStates:
         return [found[pair] for pair in pairs]
 
     async def wanted(self, pairs: Sequence[Pair]) -> list[bool | None]:
-        """For each pair, whether the head names the attempt now, by a quorum read if the first owner asked does not
-        confirm it. None if the head cannot be read at the moment."""
+        """For each pair, whether the head or a row in `Naming.elsewhere` names the attempt now. One owner's yes is
+        believed; otherwise `_read` decides. None if a row cannot be read at the moment."""
         answers = await self.named(pairs)
         doubtful = [at for at, answer in enumerate(answers) if not answer]
         for at in range(0, len(doubtful), AT_ONCE):
@@ -227,8 +229,9 @@ class AttemptStates:
         return True
 
     async def _read(self, pair: Pair) -> bool | None:
-        """Whether the head or one of the rows `Naming.elsewhere` names the attempt now, by quorum reads. False if the
-        shard has no gate. None if a row cannot be read now."""
+        """Whether the head or one of the rows `Naming.elsewhere` names the attempt now, by quorum reads;
+        `_named_elsewhere` may also make an identity change. False if the shard has no gate. None if a row cannot be
+        read now."""
         back, attempt = pair
         try:
             gate = await self._gate(back)
@@ -241,9 +244,9 @@ class AttemptStates:
             return None
 
     async def _named_elsewhere(self, pair: Pair, gate: int) -> bool:
-        """Whether a row other than the first one names the attempt. The first row must be read before (VERSION-8). If
-        the back pointer is among the others, an accept in flight may still write the attempt there, so an identity
-        change settles that row, too (STATE-2)."""
+        """Whether one of the rows `Naming.elsewhere` names the attempt. The caller must have read `Naming.first_row`
+        before (VERSION-8). If the back pointer is among these rows, an accept in flight may still write the attempt
+        there, so an identity change settles that row, too (STATE-2)."""
         for row in self._elsewhere(*pair):
             if row == pair[0]:
                 current = await self._registers.settle(row, gate=gate, above=b"")

@@ -137,9 +137,9 @@ class Garbage(Worker):
 
     def replaced(self, attempt: bytes, names: bytes, kind: int) -> None:
         """Note that an attempt is dead, because this peer has replaced its head as coordinator (STATE-1), and queue its
-        references to be deleted. `names` are the names of its chunks, 32 bytes each, and `kind` is 0. Or they are the
-        names of manifests, and `kind` is that of the head: then the references to the listed chunks are deleted,
-        too."""
+        references to be deleted. `names` are concatenated chunk names, 32 bytes each. With `kind` 0 these are all its
+        chunks. Otherwise they are the manifests of a head of that kind, and the references to the chunks that they list
+        are deleted, too."""
         self._states.learn(attempt)
         self._drop_all(attempt, names, kind)
 
@@ -232,7 +232,8 @@ class Garbage(Worker):
     # --- checking and deleting references
 
     async def _drop_replaced(self) -> bool:
-        """Delete references of some replaced heads. Return whether there were any."""
+        """Delete some queued references of dead attempts, from replaced heads or failed puts. Return whether there were
+        any."""
         keys: list[bytes] = []
         power = self._cluster.epoch.partition_power
         while self._replaced and len(keys) < KEYS_A_STEP:

@@ -61,9 +61,9 @@ class Orphans:
         return len(self._queued)
 
     def add(self, chunk: bytes, after_s: float) -> None:
-        """Check this chunk (its key) in `after_s` seconds. If it is queued already, that time begins anew. With 0, for
-        chunks whose bytes are lost or damaged, it is checked at once, even if it was queued for later. If ORPHANS_MOST
-        are queued, a new chunk is left to the walk."""
+        """Check this chunk (its key) in `after_s` seconds. If it is queued already, the later of the two times counts.
+        With 0, for chunks whose bytes are lost or damaged, it is checked at once, even if it was queued for later. If
+        ORPHANS_MOST are queued, a new chunk is left to the walk."""
         due_s = self._env.now() + after_s
         queued_s = self._queued.get(chunk)
         if queued_s is None:
@@ -129,9 +129,9 @@ class Orphans:
 
     async def _unnamed(self, chunks: Sequence[bytes]) -> list[bytes]:
         """Ask the other owners of these chunks, which this peer owns as well, for references. Return the chunks without
-        any. A majority of every set of owners must have answered; other chunks are checked again later. References that
-        this peer lacks are copied from the other owners. Those whose attempts are known to be dead do not count, and
-        are deleted on all owners."""
+        any. A chunk is returned only if a majority of every set of owners, this peer counted, has answered; if not, it
+        is checked again later. References that this peer lacks are copied from the other owners. Those whose attempts
+        are known to be dead do not count, and are deleted on all owners."""
         sets = {chunk: live_sets(self._cluster.epoch, chunk) for chunk in chunks}
         heard: dict[bytes, set[str]] = {chunk: {self._cluster.me} for chunk in chunks}
         named: set[bytes] = set()
@@ -165,9 +165,9 @@ class Orphans:
             self._check_reference(chunk + attempt, back)
 
     async def _held_by_owners(self, chunks: Sequence[bytes]) -> dict[bytes, list[bytes]]:
-        """Of these chunks, which this peer does not own, return those that every present owner holds with all
-        references known here, or to which there is no reference anywhere. The result maps a chunk to its references
-        here. Other chunks are checked again later."""
+        """Of these chunks, which this peer does not own, return those of which no owner needs a copy
+        (`ChunkStore.needs_no_copy`). Every owner must say so, in a joint epoch the old ones, too. The result maps a
+        chunk to the attempts of its references here. Other chunks are checked again later."""
         tag = self._cluster.tag
         references = {
             chunk: [attempt for attempt, _ in self._store.references_of(chunk, REFERENCES_MOST)] for chunk in chunks
@@ -206,7 +206,8 @@ class Orphans:
     # --- messages from other owners
 
     def on_references(self, message: messages.References, reply: Reply) -> None:
-        """(REFERENCES, tag, [chunk's key]) -> OK, [[[attempt, back pointer | None]]]."""
+        """(REFERENCES, tag, [chunk's key]) -> OK, [[[attempt, back pointer | None]]]. The answer covers CHUNKS_A_STEP
+        chunks at most, with up to REFERENCES_MOST references each."""
         chunks = message.chunks[:CHUNKS_A_STEP]
         reply((OK, [self._store.references_of(chunk, REFERENCES_MOST) for chunk in chunks]))
 

@@ -93,6 +93,7 @@ class Purge(Worker):
         self.detail = dict.fromkeys(("purged", "partitions", "waiting", "passes"), 0)
 
     def _ballot_now(self) -> bytes:
+        """The greatest ballot whose counter is the present wall-clock time."""
         return ceiling(self.env.wall_us())
 
     # --- the first owner coordinates
@@ -162,9 +163,9 @@ class Purge(Worker):
         self._pass.extend(mine)
 
     async def _is_crowded(self, partition: int) -> bool:
-        """Whether a partition has more than CROWDED tombstones. This counts them in the rows, and corrects
-        `Acceptor.tombstones`. The acceptor only knows how many were written since the start, including those that were
-        replaced."""
+        """Whether a partition has more than CROWDED tombstones. This counts them in the rows until the answer is known,
+        and sets `Acceptor.tombstones` to that count. The acceptor only knows how many were written since the start,
+        including those that were replaced."""
         count = 0
         for found in self._tombstones(partition):
             count += len(found)
@@ -233,8 +234,8 @@ class Purge(Worker):
         return None
 
     def _tombstones(self, partition: int) -> Iterator[list[tuple[bytes, bytes]]]:
-        """Yield the tombstones of a partition as lists of (row key, ballot), one list for each ROWS_A_SLICE rows. The
-        caller must let other tasks run in between."""
+        """Yield the tombstones of a partition as lists of (row key, ballot), one list, possibly empty, for each
+        ROWS_A_SLICE rows. Damaged rows are left out. The caller must let other tasks run in between."""
         for start, end in ranges_of(partition):
             while start:
                 page = self._rows.scan("rows", start, end, ROWS_A_SLICE)

@@ -138,8 +138,8 @@ class AntiEntropy(Worker):
 
     @property
     def compared_s(self) -> float | None:
-        """Seconds since the last complete comparison began, for the living member where that is longest ago. None if
-        there was none with some living member; about 0 if no other member is alive."""
+        """Seconds since the last complete comparison with a member began; the maximum over all other living members.
+        None if one of them has not been compared yet; about 0 if there are none."""
         epoch = self._epoch()
         if epoch is None:
             return None
@@ -165,7 +165,7 @@ class AntiEntropy(Worker):
         return self.env.now() - min(since) if since else None
 
     def due_s(self) -> float:
-        """Now if comparisons are waiting, else the time of the next pass."""
+        """Now if tasks are queued, else the time of the next pass. Requests of `compare_soon` do not count."""
         return self.env.now() if self._tasks else self._began_s + PASS_EVERY_S
 
     async def step(self) -> bool:
@@ -279,8 +279,8 @@ class AntiEntropy(Worker):
         0 this peer needs nothing more from former owners.
 
         The members `gone` are not waited for. If there are any, partitions that this peer has just gained must also
-        have been compared with their other owners. After a restart this peer no longer knows which partitions it has
-        gained; then everything must have been compared with all living members.
+        have been compared with their other owners. With `gone`, the result is also 1 until everything was compared once
+        with all living members, because a restarted peer no longer knows which partitions it has gained.
         """
         epoch = self._epoch()
         if epoch is not self._seen or (gone and self.compared_s is None):
@@ -291,7 +291,7 @@ class AntiEntropy(Worker):
     @property
     def fetching(self) -> int:
         """An estimate of how many partitions' chunks this peer still has to fetch after a change of the ring. It is 0
-        only when all comparisons are done."""
+        only when all comparisons for that change are done."""
         left = self._comparisons_left()
         about = ceil(self._partitions_at_first * left / self._comparisons_at_first) if left else 0
         return about if self._epoch() is self._seen else max(1, about)
@@ -306,7 +306,8 @@ class AntiEntropy(Worker):
         return found
 
     def _comparisons_left(self) -> int:
-        """How many comparisons are left, each of one partition with one member, until all chunks are fetched."""
+        """How many comparisons are left, each of one partition with one member, to fetch chunks after a change of the
+        ring. Those of regular passes do not count."""
         return sum(len(task.partitions) for task in self._left() if task.former or task.gained)
 
     def _left(self) -> Iterator[_Task]:

@@ -85,8 +85,8 @@ class ChunkDataset:
     async def apply(self, found: Sequence[Any], pulled: Pulled) -> list[bytes]:
         """Store the references that a head names, and fetch their chunks where they are missing here. Chunks that no
         member can send now are counted in `pulled.missing`. References that no head names go to `check_reference`.
-        Always returns [], as nothing has to be settled. Raises Full, ReadOnly, or Unavailable if the head of a
-        reference cannot be read now."""
+        Always returns [], as nothing has to be settled. Raises Full or ReadOnly if this peer's disk refuses a write,
+        and Unavailable if the head of a reference cannot be read now."""
         there = [(key, back) for key, back in found if back is not None]
         wanted = await self._attempts.wanted([(back, key[NAME_END:]) for key, back in there])
         named = []
@@ -114,7 +114,7 @@ class ChunkDataset:
             pulled.missing += 1
 
     def missing(self, within_s: float | None) -> int:
-        """How many chunks no member could send at the last request; at most MISSING_MOST.
+        """How many chunks a comparison failed to fetch when they were last requested; at most MISSING_MOST.
 
         `within_s` is the age of the last comparison with all living members. Chunks that were found missing before it
         are forgotten: they were fetched since, or are no longer needed. With None, all are kept.
@@ -125,8 +125,8 @@ class ChunkDataset:
         return len(self._missing)
 
     async def is_wanted(self, key: bytes, back: bytes) -> bool | None:
-        """Whether a head names this reference's attempt. False means that no head ever will, None that this is not
-        known yet; the garbage collector then checks the reference."""
+        """True if a head names this reference's attempt, False if the attempt is known to be dead. Otherwise None, and
+        the reference is passed to `check_reference`."""
         named = (await self._attempts.wanted([(back, key[NAME_END:])]))[0]
         if named:
             return True

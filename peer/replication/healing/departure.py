@@ -70,8 +70,8 @@ class Departure:
             self._on_removed(self._reason(epoch))
 
     def _reason(self, epoch: Epoch) -> Removed:
-        """Why this peer is not in `epoch`: Overruled after an override, Removed if it was leaving or still joining,
-        else Evicted, also if an operator removed it."""
+        """Why this peer is not in `epoch`: Overruled after an override, Removed if it was leaving or still joining. In
+        all other cases Evicted, even if an operator removed it."""
         if epoch.generation > self._generation:
             return Overruled("an operator's override made a new ring without this peer")
         if self._stays:

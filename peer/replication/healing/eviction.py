@@ -127,8 +127,8 @@ class Eviction(Worker):
         return self._removing is not None and not self._removing.done()
 
     def _sentence(self, epoch: Epoch, held_back: list[Prospect]) -> str:
-        """What prevents a removal, for `atoll repair status`: no majority is seen alive, or the obstacle for
-        `held_back[0]`. "" if there is neither."""
+        """A sentence for `atoll repair status` on what prevents a removal: that this peer sees no majority alive, or
+        else why the first member of `held_back` stays. "" if there is neither."""
         if self._sightings.apart:
             return "this peer does not see a majority of the members alive"
         if not held_back:

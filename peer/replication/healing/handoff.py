@@ -82,7 +82,7 @@ class Handoff(Worker):
     # --- Worker
 
     def start(self) -> None:
-        """Ask all members now."""
+        """Make all members due to be asked for hints, and wake the worker."""
         self._due_s.clear()
         self.wake()
 
@@ -104,8 +104,8 @@ class Handoff(Worker):
         return min(self._due_s.values(), default=0.0)
 
     async def step(self) -> bool:
-        """Count or redirect a page of the hints kept here. If there is nothing to do, ask one member for hints about
-        this peer."""
+        """Count or redirect a page of the hints kept here. If no further page follows, ask one member that is due for
+        hints about this peer, and fetch what they name. A failure of that request or fetch goes to `last_error`."""
         epoch = self._replica.epochs.current
         if epoch is None:
             return False
@@ -147,7 +147,8 @@ class Handoff(Worker):
 
     async def _pull(self, member: str) -> None:
         """Request one page of the hints that `member` keeps for this peer, fetch what they name, and have `member`
-        delete those that are done. After the last page, set when to ask it again. Raises Unavailable, Full."""
+        delete those that are done. After the last page, set when to ask it again. Raises an AtollError if a request
+        fails, a row cannot be stored or settled, or the disk is full."""
         me, tag = self._replica.me, self._replica.tag
         after = self._after.get(member, b"")
         _, found, left = await self._ask(member, (HINTS, tag, me, after, PAGE))
@@ -199,12 +200,12 @@ class Handoff(Worker):
         return done
 
     async def _fetch(self, source: str, missed: dict[bytes, bytes], tag: int, pulled: Pulled) -> None:
-        """Fetch rows from `source` and store them. `missed`: the ballot that the hint names for each key. Raises
-        Unavailable, Full.
+        """Fetch rows from `source` and store them. `missed`: the ballot that the hint names for each key. Raises as
+        `Copies.fetch`.
 
         A hint names a ballot that a majority took. If the row still has it, its value is chosen, and is stored even if
         this peer has promised a higher ballot, as it does for all keys when it starts. A row that was changed since is
-        applied like a delayed accept.
+        applied like a delayed accept. One that is not `Replica.plain` is settled.
         """
         copies, dataset = self._replica.copies, self._replica.register_dataset
         keys = [key for key in missed if self._replica.plain(key)]
@@ -232,8 +233,8 @@ class Handoff(Worker):
 
     async def _reference(self, keeper: str, item: bytes, value: bytes, pulled: Pulled) -> bool:
         """Fetch the reference and the chunk that one hint names, if a head names the attempt. Return whether the hint
-        is done: this peer has both, the attempt is dead, or no peer holds the chunk. `keeper`, which has the hint, may
-        be asked for the bytes, too. Raises Full."""
+        is done: this peer has both, the attempt is dead, or no peer holds the chunk. False if this peer does not own
+        the chunk. `keeper`, which has the hint, may be asked for the bytes, too. Raises Full."""
         reference = item[1:]
         if self._replica.me not in self._chunks.owners_of(reference[2:34]):
             return False  # the keeper redirects it when it has this epoch
@@ -254,10 +255,12 @@ class Handoff(Worker):
     # --- the keeper redirects hints
 
     async def _redirect(self, epoch: Epoch) -> bool:
-        """Check one page of the hints kept here. All are checked when the epoch changes, and once more a little later;
-        again and again while this peer is leaving. If the target no longer owns the item, write hints for the present
-        owners instead. If this peer is leaving, give hints for dead targets to another keeper. Return whether another
-        page follows."""
+        """Redirect one page of the hints kept here, if a check is due. Return whether another page follows.
+
+        If a target no longer owns the item, its hint is replaced by hints for the present owners other than this peer.
+        If this peer is leaving, hints for dead targets go to another keeper. A check is due in each new epoch, once
+        more after PASS_AGAIN_S, and all the time while this peer is leaving.
+        """
         leaving = epoch.table.partitions_of(self._replica.me) == 0
         tag, again = self._replica.tag, self._pass_again_s and self.env.now() >= self._pass_again_s
         if self._passed_tag == tag and not leaving and not again and not self._passing:

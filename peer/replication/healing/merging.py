@@ -55,8 +55,8 @@ class Merging:
         self._unsettled = "merge_unsettled" in unsafe
 
     async def differing(self, tag: int, sources: Sequence[str], partitions: Sequence[int]) -> list[int]:
-        """The partitions in which this peer and the sources hold different rows. In the others nothing has to be merged
-        (MERGE-1). Raises CopyFailed."""
+        """The partitions in which the digest of at least one source differs from this peer's. In the others nothing has
+        to be merged (MERGE-1). Raises CopyFailed."""
         await self._copies.build(self._dataset, partitions)
         others = [source for source in sources if source != self._me]
         asked = [self._copies.roots(REGISTERS, source, tag, partitions) for source in others]
@@ -162,7 +162,8 @@ class Merging:
         self, tag: int, partition: int, sources: Sequence[str], agreed: dict[bytes, bytes], pulled: Pulled
     ) -> list[bytes]:  # fmt: skip
         """Fetch and store chosen rows; `agreed` maps their keys to their ballots. Return the keys whose rows have
-        changed since they were listed (MERGE-2). Raises Unavailable if the ring changes meanwhile."""
+        changed since they were listed (MERGE-2). Raises Unavailable if the source fails, the disk cannot store the
+        rows, or the ring changes meanwhile."""
         others = [source for source in sources if source != self._me]
         source = others[partition % len(others)]
         changed: list[bytes] = []

@@ -40,7 +40,7 @@ class Recovery(Worker):
         return sum(len(partitions) for _, _, partitions in self._left)
 
     def oldest_s(self) -> float | None:
-        """For how many seconds the recovery has been running; None if it has ended."""
+        """Seconds since the recovery was planned for the present epoch; None if no comparisons are left."""
         return self.env.now() - self._since_s if self._left else None
 
     async def step(self) -> bool:

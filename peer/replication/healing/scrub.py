@@ -110,14 +110,16 @@ class Scrub(Worker):
         return self._phase == 0 and not self._cursor
 
     def rest_s(self) -> float:
-        """As `Worker.rest_s`. During a pass, only as long as the limit of bytes a second demands."""
+        """How long to rest: `self.every_s` between passes. During a pass, as long as the limit of bytes a second
+        demands, but no longer than that."""
         if self._between_passes:
             return self.every_s
         return min(max(self._not_before_s - self.env.now(), REST_LEAST_S), self.every_s)
 
     def passing(self) -> tuple[float, float] | None:
-        """As `Worker.passing`. A chunk's key is its partition in two bytes, then its name. Both are hashes, so the
-        cursor shows how many chunks were read. The phases after the chunks take little time, and count as nearly done."""
+        """(Part done, from 0 to 0.99; seconds taken) of the present pass; None between passes. A chunk's key is its
+        partition in two bytes, then its name. Both are hashes, so the cursor shows how many chunks were read. The
+        phases after the chunks take little time, and count as nearly done."""
         epoch = self._replica.epochs.current
         if epoch is None or self._between_passes:
             return None
@@ -126,7 +128,8 @@ class Scrub(Worker):
         return min(0.99, part), max(0.0, (self.env.wall_us() - self._began_us) / 1e6)
 
     def slowed_by(self) -> str:
-        """As `Worker.slowed_by`: the limit of bytes a second, while it makes the worker wait."""
+        """The limit that slows this worker now, in words: that of bytes a second, else that of items; "" if neither
+        does."""
         if self.env.now() < self._not_before_s:
             return f"its limit of {self.bytes_per_s / 1e6:,.0f} MB a second"
         return super().slowed_by()
@@ -171,7 +174,7 @@ class Scrub(Worker):
         return CHUNKS_A_STEP if phase == "chunks" else ROWS_A_STEP
 
     async def _check_page(self, phase: str, page: Sequence[tuple[bytes, bytes]]) -> int:
-        """Check a page of rows, and repair those that are damaged. Return how many bytes were read."""
+        """Check a page of rows, and try to repair those that are damaged. Return how many bytes were read."""
         if phase == "chunks":
             return sum([await self._check_chunk(key, row) for key, row in page])
         if phase == "rows":
@@ -187,8 +190,8 @@ class Scrub(Worker):
     # --- chunks
 
     async def _check_chunk(self, key: bytes, row: bytes) -> int:
-        """Check one chunk's row and bytes. Quarantine damaged bytes, and fetch good ones from another owner. Return how
-        many bytes were read."""
+        """Check one chunk's row and bytes. Quarantine damaged bytes, and fetch good ones from another owner. Return the
+        size of its record in bytes, even if it was not read; that of the row if the row is damaged."""
         self.detail["chunks"] += 1
         try:
             state, extent = decode_chunk_row(key, row)
@@ -324,9 +327,11 @@ class Scrub(Worker):
     # --- references
 
     async def _repair_reference(self, key: bytes) -> None:
-        """Copy a damaged reference from another owner. If all owners answered and none has it, or if its key names the
-        wrong partition, drop it. Otherwise it stays if this peer is the only owner. If an owner or the commit fails,
-        the reference no longer counts as a copy, so that anti-entropy fetches it."""
+        """Replace a damaged reference by another owner's intact copy.
+
+        Drop it if its key names the wrong partition, or if there are other owners and all answer that they have no
+        intact copy. If a failed request or commit prevents the repair, set `last_error` and leave it to anti-entropy.
+        """
         chunk, attempt = key[:NAME_END], key[NAME_END:]
         epoch = self._replica.epoch
         if key[:2] != chunk_key(chunk[2:], epoch.partition_power)[:2]:
@@ -374,11 +379,12 @@ class Scrub(Worker):
                 self.detail["strays"] += result
 
     def _reclaim(self, segment: int, buffer: Buffer, done: Done) -> None:
+        """Free the records of a segment that no row names. `done` gets their number, or the error."""
         self._disk.reclaim(segment, buffer, self._is_named, done)
 
     def _is_named(self, name: bytes, extent: Extent) -> bool:
-        """Whether a row names these bytes. Also True if the chunk's row is damaged, as it may name them. Runs in a
-        thread."""
+        """Whether a row names these bytes. A row that marks them as lost does not count. True if the chunk's row is
+        damaged, as it may name them. Runs in a thread."""
         key = chunk_key(name, self._replica.epoch.partition_power)
         row = self._rows.get("chunks", key)
         if row is None:

@@ -178,9 +178,10 @@ class Healing:
         """How much this peer still has to fetch from former owners, in comparisons (`AntiEntropy.to_fetch`). A leaving
         member stays in the ring until this is 0 on all others.
 
-        The members `gone` are not waited for, unless chunks or rows are missing or damaged here, as those members may
-        have them. If this peer gives up all its own partitions, its hints are counted as well. It has to hand them over
-        first, because they may be the only record of where bytes are.
+        Comparisons with the members `gone` do not count. If there are such members, the chunks and rows that are
+        missing or damaged here are added, as those members may have them. If this peer gives up all its own partitions,
+        its hints are counted as well. It has to hand them over first, because they may be the only record of where
+        bytes are.
         """
         epoch = self._replica.epochs.current
         leaving = epoch is not None and epoch.table.partitions_of(self._replica.me) == 0
@@ -217,7 +218,7 @@ class Healing:
         missing         chunks that no member could send
         damaged         chunks whose bytes are lost or quarantined here
         damaged_rows    damaged rows
-        objects         objects it holds, in `counted` partitions
+        objects         rows of objects it holds, tombstones included, in `counted` partitions
         outlook         dead member -> whether and when it will be removed from the ring
         workers         what each worker does
         """

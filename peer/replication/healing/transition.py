@@ -49,8 +49,8 @@ IDLE_S = 5.0  # rest while there is nothing to merge
 class Transition(Worker):
     """One peer's part in changes of the ring.
 
-    `to_fetch(gone)` returns how many partitions' chunks this peer still has to fetch, if it does not wait for the
-    members `gone` (`Healing.to_fetch`).
+    `to_fetch(gone)` returns how much this peer still has to fetch, 0 if nothing, if it does not wait for the members
+    `gone` (`Healing.to_fetch`).
     """
 
     name = "transition"
@@ -102,7 +102,8 @@ class Transition(Worker):
 
     @property
     def merged(self) -> bool:
-        """Whether this peer has merged all its partitions in the present epoch."""
+        """Whether this peer has merged all its partitions in the present epoch. False until the worker has planned for
+        that epoch."""
         return self._has_planned() and not self._todo
 
     def oldest_s(self) -> float | None:
@@ -269,9 +270,9 @@ class Transition(Worker):
             self.did(len(done))
 
     def _sources(self, epoch: Epoch, partition: int) -> tuple[str, ...]:
-        """The majority of the old owners from which to merge a partition. This peer comes first if it is one (MERGE-3),
-        then living ones, rotated by the partition's number, with those that failed lately last. Empty if too few are
-        alive."""
+        """The majority of the old owners from which to merge a partition. This peer comes first if it is an old owner
+        (MERGE-3). The living ones follow, rotated by the partition's number; those that failed lately are taken last.
+        Empty if too few are alive."""
         assert epoch.previous is not None
         old = epoch.previous.owners(partition)
         need = len(old) // 2 + 1
@@ -289,8 +290,7 @@ class Transition(Worker):
 
     def _on_merged(self, message: messages.Merged, reply: Reply) -> None:
         """(MERGED, tag, gone) -> OK, how many partitions this peer still has to merge in that epoch. If the epoch is
-        final, the number is that of partitions whose chunks it still has to fetch, without waiting for the members
-        `gone`."""
+        final, the number is `to_fetch(gone)`: 0 once it has nothing left to fetch."""
         if not self._has_planned():
             self._plan(self._replica.epoch)
         reply((OK, self._to_fetch(message.gone) if self._replica.epoch.kind == "final" else len(self._todo)))
@@ -351,7 +351,8 @@ class Transition(Worker):
             self.last_error = str(error)
 
     async def _left(self, others: list[str], gone: Collection[str] = ()) -> int:
-        """How many partitions the other peers still have to merge or to fetch; a peer that does not answer counts as 1.
+        """Ask `others` how much they still have to merge or to fetch. Return 0 if all have finished, else the sum over
+        those that were asked. A peer that does not answer counts as 1.
 
         The peers that had some at the last request are asked first, and the others only if these have finished. In a
         large ring most peers finish long before the last one. Members that are `gone` need not answer. If one does, it
@@ -362,8 +363,8 @@ class Transition(Worker):
         return left or await self._ask_left(others, gone)
 
     async def _ask_left(self, members: list[str], gone: Collection[str]) -> int:
-        """Ask these members how many partitions they still have to merge or to fetch, and return the sum (`_left`).
-        Sets `_unfinished` to those that have some left."""
+        """Ask these members how much they still have to merge or to fetch, and return the sum (`_left`). Sets
+        `_unfinished` to those that have some left."""
         poll = Poll(self.env, self._replica.send, (MERGED, self._tag, list(gone)), members, ASK_S)
         await poll.run()
         answered = {member: int(reply[1]) + (member in gone) for member, reply in poll.oks}

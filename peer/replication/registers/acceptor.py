@@ -113,7 +113,8 @@ class Acceptor:
         """The keys of rows known to be damaged, until a commit replaces them; at most BAD_MOST."""
 
     def weigh(self, weigh: Weigh) -> Sums:
-        """Start to keep the sums of what the rows weigh, and return them (`registers.sums`)."""
+        """Start to keep the usage sums of the rows, and return them (`registers.sums`). `weigh(row key, value)` says
+        what a row adds to them."""
         self.sums = Sums(weigh, self._weights)
         return self.sums
 
@@ -158,9 +159,9 @@ class Acceptor:
         reply((OK, accepted.ballot, accepted.value, side, full, self.floors.floor(key)))
 
     def accept(self, message: messages.Accept, reply: Reply) -> None:
-        """Store (ballot, value) durably and answer OK, or CONFLICT with the higher ballot. A repeated accept is
-        answered like the first one. Refuses with the gate's refusal, or for lack of room (ACC-5). Raises ProtocolError
-        if the value for a gate is malformed."""
+        """Store (ballot, value) durably and answer OK, or CONFLICT with the higher ballot. A repeat of a stored accept
+        gets OK, unless a higher ballot was promised since. Refuses with the gate's refusal, or for lack of room
+        (ACC-5). Raises ProtocolError if the value for a gate is malformed."""
         key, ballot, value = message.key, message.ballot, message.value
         if key[0] == GATE and not is_gate(value):
             raise ProtocolError("ACCEPT: expected the state of a gate in the field 'value'")
@@ -207,7 +208,7 @@ class Acceptor:
         self, partition: int, floor: bytes, tombstones: Sequence[tuple[bytes, bytes]],
         done: Callable[[AtollError | None], None],
     ) -> int:  # fmt: skip
-        """Make this ballot the partition's floor and remove these tombstones (key, ballot), in one commit.
+        """Raise the partition's floor to at least `floor` and remove these tombstones (key, ballot), in one commit.
 
         Tombstones that were replaced meanwhile stay. Returns how many are being removed. `done` is called when that is
         durable, or with an error.
@@ -445,8 +446,9 @@ class Acceptor:
         return UNKNOWN if self.sums is None else self.sums.weigh(key, accepted.value)
 
     def _weight_before(self, key: bytes, entry: Entry) -> Weight | None:
-        """The weight of a row that has no pending commit; None if there is no row. UNKNOWN if the row is damaged, and
-        while there are no sums."""
+        """The weight of a row that has no pending commit, from `entry` if it is known there, else from the disk. None
+        if there is no row or it does not count. UNKNOWN if the row that is read is damaged, and while there are no
+        sums."""
         if entry.weight is not UNKNOWN or self.sums is None:
             return entry.weight
         return None if entry.ballot == NONE else self._weight_of(key, self._rows.get("rows", key))
@@ -490,7 +492,8 @@ class Acceptor:
         return entry.promised if entry is not None else max(self.promises.floor, self.ballot_of(key))
 
     def ballot_of(self, key: bytes) -> bytes:
-        """The accepted ballot, queued commits included; NONE for a row that is absent or damaged."""
+        """The accepted ballot, queued commits included; NONE for a row that is absent or damaged. If the ballot is in
+        memory, the row is not checked for damage."""
         entry = self.promises.get(key)
         if entry is not None:
             return entry.ballot

@@ -141,7 +141,8 @@ class Ring(Protocol):
         """Fetch and install the epoch `tag` or a newer one. Returns also if no member has sent one."""
 
     async def lift_fence(self) -> None:
-        """Have the next epoch decided, because owners are fenced and refuse rows until then."""
+        """Try to have the next epoch decided, because owners are fenced and refuse rows until then. A failure raises no
+        error."""
 
 
 class Registers:
@@ -151,8 +152,8 @@ class Registers:
         self, env: Env, me: str, boot: int, ring: Ring, send: Send,
         missed: Callable[[str, bytes, bytes], None] | None = None, unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
-        """`missed(member, row key, ballot)` is called for each owner that lacks a change that a majority has
-        accepted."""
+        """`missed(member, row key, ballot)` is called for owners that did not take a change that a majority has
+        accepted (`AcceptRound`)."""
         self._env = env
         self._ring = ring
         self._shared = _Shared(env, me, boot, ring, send, missed, unsafe)
@@ -174,9 +175,9 @@ class Registers:
         is the configuration generation of the bucket. With `want_side` the judge also gets the inline bytes. All
         ballots used are above `above`.
 
-        `follows` is the newest operation of the value (b"": none) before `operation` was first tried. With it, the
-        operation is never done twice: if the history may have forgotten `operation`, UnknownOutcome is raised. Without
-        it, the change is then made.
+        `follows` is the newest operation of the value (b"": none) before `operation` was first tried. It matters if the
+        history may have forgotten `operation`: with `follows`, UnknownOutcome is raised; without it, the change is
+        made, perhaps for the second time.
 
         Raises Unavailable, ReadOnly, GateRefused or Full (nothing changed), or UnknownOutcome (503; the change may be
         chosen later).
@@ -228,8 +229,9 @@ class Registers:
             return answer
 
     async def _read_once(self, key: bytes, gate: int, want_side: bool, until_s: float) -> Current | None:
-        """Read without repair: the value if a majority holds it under one ballot, None if their ballots differ. If no
-        majority answers, retry or raise as `after_refusal` decides; with two sets of owners return None instead."""
+        """Read without repair. Return the value if the first majority to answer holds it under one ballot; None if the
+        ballots received differ. If no majority answers, retry or raise as `after_refusal` decides; with two sets of
+        owners return None instead."""
         env, ring, shared = self._env, self._ring, self._shared
         while True:
             owners = ring.owners_of_row(key)
@@ -444,9 +446,10 @@ class _Change:
         return await self.shared.full_disks.refusal(self.shared.send, message, self.owners, self.prepared)
 
     async def _identity(self, ballot: bytes, member: str, best: Any, chosen: bool) -> Current | None:
-        """Return the value in `best` once it is chosen: unless it is already, have it accepted anew under `ballot`
-        (REG-2). None means that another attempt is needed. Arguments as in `_decide`. Raises as `_failed`; with `anew`,
-        also the error of `_lack_of_room`."""
+        """Return the value in `best`. Unless `chosen`, first have it accepted anew under `ballot` (REG-2). That accept
+        is skipped if owners lack room and a majority proves to hold the value already. None means that another attempt
+        is needed. Arguments as in `_decide`. Raises as `_failed`; with `self.anew`, a skipped accept raises the error
+        of `_lack_of_room`."""
         if chosen:
             return Current(best[1], payload_of(best[2]), best[3])
         if refusal := await self._lack_of_room(payload_of(best[2]), ballot):
@@ -594,7 +597,7 @@ class KeyLocks:
             raise Unavailable("too many requests change this key at once; slow down", code="SlowDown")
 
     def release(self, key: bytes) -> None:
-        """Pass the lock to the next waiter, if any."""
+        """Pass the lock to the next waiter, or unlock the key if there is none."""
         queue = self._waiting[key]
         while queue:
             turn = queue.pop(0)
@@ -629,7 +632,8 @@ class FullDisks:
             self._until_s.pop(member, None)
 
     def among(self, owners: Iterable[str]) -> list[str]:
-        """Those of the owners that reported a full disk within FULL_FOR_S. Older reports are forgotten."""
+        """Those of the owners whose latest report, within FULL_FOR_S, says that the disk is full. Older reports are
+        forgotten."""
         now = self._env.now()
         self._until_s = {member: until_s for member, until_s in self._until_s.items() if until_s > now}
         return [owner for owner in owners if owner in self._until_s]

@@ -77,8 +77,8 @@ class Floors:
         self._rows.commit(writes, done)
 
     def raise_floor(self, partition: int, ballot: bytes) -> Write:
-        """Make this ballot the partition's floor, and return the write that stores it. The floor holds at once, even if
-        the commit fails: then the tombstones are still to be removed."""
+        """Raise the partition's floor and its promised ballot at least to `ballot`, and return the write that stores
+        them. The floor holds at once, even if the commit fails: then the tombstones are still to be removed."""
         promised, floor = self._known.get(partition, _NOTHING)
         self._known[partition] = max(promised, ballot), max(floor, ballot)
         return self._write(partition)

@@ -49,7 +49,7 @@ def gate_passed(payload: bytes) -> int:
 
 
 def is_gate(value: bytes) -> bool:
-    """Whether this register value is a gate's state or a tombstone."""
+    """Whether this register value is a gate's state, a tombstone, or empty."""
     return _decode(value) is not _DAMAGED
 
 

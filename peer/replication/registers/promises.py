@@ -70,7 +70,8 @@ class Promises:
                 self.floor = evicted.promised
 
     def forget(self, key: bytes, promised: bytes) -> None:
-        """Remove the key's entry. The key still counts as promised at `promised` (BOUND-3)."""
+        """Remove the key's entry. Raise `floor` at least to `promised`, so that every key without an entry counts as
+        promised there (BOUND-3)."""
         self._entries.pop(key, None)
         self.floor = max(self.floor, promised)
 
@@ -79,8 +80,9 @@ class Promises:
         self._entries.pop(key, None)
 
     def may_promise(self, ballot: bytes, resume: Callable[[AtollError | None], None]) -> bool:
-        """Whether H covers the ballot (BOUND-1). If not, raise H and call `resume` when that is durable, or with the
-        error. If H covers it only narrowly, H is raised in the background, and `resume` is not called."""
+        """Whether the durable bound H covers the ballot (BOUND-1). If not, raise H and call `resume` when that is
+        durable, or with the error. If H covers it only narrowly, H is raised in the background, and `resume` is not
+        called."""
         counter = counter_of(ballot)
         if self._ignore_bound:
             return True
@@ -107,7 +109,8 @@ class Promises:
         return self._raise_above(counter)
 
     def settled(self, bound: Write, error: AtollError | None) -> None:
-        """Note that the commit with `bound` has ended, and resume the messages that waited for it."""
+        """Note that the commit with `bound` has ended, and resume all messages that wait for a higher H, with
+        `error`."""
         if error is None:
             assert bound[2] is not None
             self._durable = max(self._durable, int.from_bytes(meta.value_of(_BOUND_KEY, bound[2]), "big"))

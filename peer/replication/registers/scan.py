@@ -137,7 +137,7 @@ def _walk_shard(
 
     The first step reads `limit` rows, which is enough for a listing without tombstones. If fewer than half of `limit`
     live rows were found, larger steps follow. The answer holds at most `limit` live rows. The walk ends after a step
-    with at least half as many, or after `walk` rows in all (SCAN-5).
+    that brings their number to half of `limit`, at `stop`, or after `walk` rows in all (SCAN-5).
     """
     found: list[tuple[bytes, bytes]] = []
     sizes: list[int] = []  # of the live rows
@@ -216,6 +216,7 @@ class _Shard:
 
     @property
     def need(self) -> int:
+        """How many owners are a majority, if there is one set of them."""
         return self.owners.need
 
 
@@ -318,8 +319,8 @@ class Scans:
     async def _first_round(self, shards: list[_Shard], ask: _Range, *, walks: bool) -> None:
         """Ask the first owner of each shard for rows, and the rest of a majority for digests. After HEDGE_S, send the
         requests of late owners to the next ones as well. Each owner gets only one of the two requests for a shard, so
-        that rows and digests come from different owners (SCAN-1). `walks` says whether owners can pass tombstones. The
-        answers are stored in `shards`; missing ones raise no error."""
+        that rows and digests come from different owners (SCAN-1). `walks` says whether owners may leave tombstones out
+        of their answers. The answers are stored in `shards`; missing ones raise no error."""
         batches: dict[tuple[str, int], list[_Shard]] = {}
         for shard in shards:
             batches.setdefault((shard.order[0], ROWS), []).append(shard)
@@ -429,11 +430,13 @@ class Scans:
             timer.cancel()
 
     def _complete(self, shard: _Shard) -> bool:
-        """Whether the rows and the digests of a majority have arrived, equal or not."""
+        """Whether a majority has answered for this shard: one owner with rows, the others with digests. The answers may
+        differ."""
         return shard.rows is not None and (len(shard.digests) + 1 >= shard.need or self._one_owner)
 
     def _agrees(self, shard: _Shard) -> bool:
-        """Whether the sender of the rows and the rest of a majority hold the same ballots over the same range."""
+        """Whether every digest received for this shard matches its rows, in ballots and range. False until a majority
+        has answered (`_complete`)."""
         if not self._complete(shard):
             return False
         if not shard.digests:

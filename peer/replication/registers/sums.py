@@ -119,7 +119,8 @@ class Sums:
         return len(rows)
 
     def of(self, labels: Sequence[bytes], counts: Callable[[Owners], bool]) -> list[tuple[int, int]]:
-        """(size, count) of each label, over the partitions for whose owners `counts` returns True."""
+        """(size, count) of each label, over the partitions for whose owners `counts` returns True. Partitions in `todo`
+        add only what is counted so far."""
         groups = [totals for owners, totals in self._groups.items() if counts(owners)]
         return [_total(totals[label] for totals in groups if label in totals) for label in labels]
 
@@ -142,7 +143,8 @@ class Sums:
         return known is not None and known.cursor is None
 
     def _group(self, partition: int) -> Totals:
-        """The totals of all partitions that have the same owners as this one."""
+        """The totals of all partitions that have the same owners as this one, in the same order. Created empty if there
+        are none yet."""
         return self._groups.setdefault(self._owners.get(partition, ()), {})
 
     @staticmethod
@@ -155,7 +157,7 @@ class Sums:
 
 
 def _add(totals: Totals, label: bytes, size: int, count: int) -> None:
-    """Change the total of a label. A total of 0 is removed."""
+    """Change the total of a label. The label is removed when both its size and its count are 0."""
     total = totals.get(label)
     if total is None:
         total = totals[label] = [0, 0]
