@@ -50,7 +50,7 @@ class Ballast:
     """The preallocated file, and the free space beside it. Every method may be called from any thread."""
 
     def __init__(self, path: Path, size: int) -> None:
-        """`size` in bytes. Touches nothing yet."""
+        """`size` in bytes. Does not create the file: `take` does."""
         self._path = path
         self.size = size
         self._lock = threading.Lock()
@@ -61,7 +61,8 @@ class Ballast:
         show free space that this peer cannot use."""
 
     def measure(self) -> int:
-        """Return the free bytes, and update `roomy`, which counts the ballast as free. Raises OSError."""
+        """Return the free bytes, without the ballast's, and update `roomy`. For `roomy` the ballast counts as free.
+        Raises OSError."""
         space = os.statvfs(self._path.parent)
         free = space.f_bavail * space.f_frsize
         self.roomy = free + (self.size if self.held else 0) >= 2 * self.size and not self._refused

@@ -83,8 +83,8 @@ class ChunkFiles:
     ) -> None:
         """`monitor` records how long writes and syncs take, and whether the disk is read-only.
 
-        `fatal` is called with the reason when the sync of an append, a seal or a removal fails, and must end the
-        process. A failed creation or punch is only logged.
+        `fatal` is called with the reason when a seal, a removal or an append's sync fails, and must end the process. It
+        is not called for a failed creation or punch, nor for a read-only disk.
         """
         self._options = options or ChunkOptions()
         self._fatal = fatal
@@ -169,9 +169,10 @@ class ChunkFiles:
         """Write the payload in `buffer` as a record, and return its extent once an fdatasync covers it.
 
         Overwrites the buffer's header and padding. `name` must be the payload's BLAKE3; it is not checked here. Then
-        the caller must commit a row and call `named`, or call `abandon`. Raises Full if there is no room above the
-        floor or within the capacity, ReadOnly, or Unavailable if the write failed or the store is closing; nothing is
-        stored then.
+        the caller must commit a row and call `named`, or call `abandon`.
+
+        Raises Full if there is no room above the floor or within the capacity. Raises ReadOnly if the disk takes no
+        writes, and Unavailable if the write failed otherwise or the store is closing. Nothing is stored then.
         """
         extent, fd = self._write(buffer, length, name)
         with self._lock:
@@ -222,8 +223,8 @@ class ChunkFiles:
         return extent, fd
 
     def _allocate(self, length: int) -> Extent:
-        """Reserve an extent, and wait for a new segment if one is needed. Raises Full, ReadOnly, or Unavailable at
-        shutdown."""
+        """Reserve an extent for a payload of `length` bytes, and wait for a new segment if one is needed. Raises Full
+        or ReadOnly, and at shutdown Unavailable."""
         machine = self._machine
         with self._lock:
             now = time.monotonic()
@@ -264,7 +265,8 @@ class ChunkFiles:
         return ReadOnly(f"the disk of {self._files.path} is read-only ({self._monitor.read_only})")
 
     def _sync(self, extent: Extent, fd: int) -> None:
-        """Return once a sync, by this thread or another, covers the extent, whose write has returned (SEG-3)."""
+        """Block until a sync, by this thread or another, covers the written extent (SEG-3). Counts the append in
+        `stats`."""
         machine = self._machine
         with self._lock:
             while True:
@@ -331,7 +333,7 @@ class ChunkFiles:
 
     def stray(self, extent: Extent) -> bool:
         """Scrub found an extent that no row names. Return True if it will be punched, False if that is not allowed yet
-        (SEG-10)."""
+        (SEG-10), or if it is being read or is queued for punching already."""
         with self._lock:
             accepted = self._machine.stray(extent)
             self._work.notify_all()
@@ -342,21 +344,23 @@ class ChunkFiles:
     def read(self, extent: Extent, name: bytes, buffer: Buffer, *, direct: bool = False) -> int:
         """Read the record into `buffer` and check its header and BLAKE3. Returns the payload's length.
 
-        Raises NotFound if the extent was released: read the row again, which may name another. Raises Corrupt if the
-        bytes are not the named chunk: read the row again before you quarantine anything. A read error of the disk is
-        Corrupt, too; a lack of descriptors or memory is Unavailable. `direct` bypasses the page cache where O_DIRECT
-        works, for scrub, which must check what is on the disk and leave the cache to clients.
+        Raises NotFound if the extent waits to be punched or its segment is gone: read the row again, which may name
+        another. Raises Corrupt if the bytes are not the named chunk, which includes a punched extent: read the row
+        again before you quarantine anything. A read error of the disk is Corrupt, too; a lack of descriptors or memory
+        is Unavailable. `direct` bypasses the page cache where O_DIRECT works, for scrub, which must check what is on
+        the disk and leave the cache to clients.
         """
         length = self._read(extent, name, buffer, direct, cached=False)
         assert length is not None, "only a cached read may have to wait"
         return length
 
     def read_cached(self, extent: Extent, name: bytes, buffer: Buffer) -> int | None:
-        """As `read`, but returns None at once if not all of the record is in the page cache."""
+        """As `read`, but only from the page cache. Return None if part of the record is not there, or the system call
+        fails; then use `read`."""
         return self._read(extent, name, buffer, direct=False, cached=True)
 
     def _read(self, extent: Extent, name: bytes, buffer: Buffer, direct: bool, cached: bool) -> int | None:
-        """As `read`. With `cached`, return None if not all of the record is in the page cache."""
+        """Do the work of `read`, or with `cached` that of `read_cached`."""
         with self._lock:
             pinned = self._machine.pin(extent)
         if not pinned:
@@ -510,8 +514,8 @@ class ChunkFiles:
         return None
 
     def _requeue_punches(self) -> float | None:
-        """Report to the state machine the punches that failed PUNCH_AGAIN_S ago. Reported at once, a full batch would
-        be retried without a pause. Return the seconds until the next one is due; None if there is none."""
+        """Queue again the punches that failed at least PUNCH_AGAIN_S ago. Return the seconds until the next one is due;
+        None if there is none. Without this delay a full batch would be retried in a tight loop."""
         while self._failed_punches:
             failed_s, punch = self._failed_punches[0]
             left_s = failed_s + PUNCH_AGAIN_S - time.monotonic()
@@ -576,7 +580,7 @@ class ChunkFiles:
 
     def _punch(self, punch: Punch) -> Callable[[], None]:
         """Punch extents. Return the function that reports the result to the state machine. Raises OSError if the disk
-        is read-only. After any other OSError the function keeps the punch for `_requeue_punches`."""
+        is read-only. After any other OSError the returned function keeps the punch for `_requeue_punches`."""
         try:
             self._files.punch(punch.segment, punch.ranges)
         except OSError as error:

@@ -91,9 +91,10 @@ class DataDir:
         """Create the directory if it is missing, lock and check it, write `peer.pid`. Also raises the process's limit
         of open files, and removes the ballast if the start needs its space.
 
-        Raises StartupError, with the remedy, for a directory that a live peer uses, that holds other files, is on a
-        network file system, is not writable, or has no room. A start that these checks refuse changes nothing on disk,
-        except that it may create the directory.
+        Raises StartupError, with the remedy, for a directory that a live peer uses, that holds only foreign files, is
+        on a network file system or is not writable, and if too few open files are allowed. Little free space is an
+        error for a new peer, and a warning for a member of a ring. A start that these checks refuse changes nothing on
+        disk, except that it may create the directory.
         """
         path = path.absolute()
         try:
@@ -133,7 +134,7 @@ class DataDir:
     @staticmethod
     def examine(path: Path) -> list[Concern]:
         """Return what `open` would warn of. The directory may be missing, or in use: this changes nothing on disk and
-        takes no lock. Raises StartupError as `open` does."""
+        takes no lock. Raises StartupError if the other checks of `open` fail."""
         path = path.absolute()
         try:
             if path.exists():
@@ -260,11 +261,13 @@ def _lock(path: Path) -> int:
 
 
 def _total_bytes(path: Path) -> int:
+    """The size of the file system that holds `path`."""
     space = os.statvfs(path)
     return space.f_blocks * space.f_frsize
 
 
 def _same_disk(one: Path, other: Path) -> bool:
+    """Whether both paths are on the same file system."""
     return one.stat().st_dev == other.stat().st_dev
 
 

@@ -91,7 +91,8 @@ class DiskMonitor:
                     self._slow.append((what, begun_s, ended_s))
 
     def slow(self) -> tuple[str, float] | None:
-        """Return the slowest operation in the window and its duration in seconds, if the disk counts as slow; else None.
+        """Return the kind and the seconds of the slowest operation in the last WINDOW_S, if the disk counts as slow;
+        else None.
 
         Call it about once a second: each call updates the state.
         """
@@ -216,7 +217,7 @@ def _written(probe: Path) -> Iterator[int]:
 
 
 def _covered(operations: list[tuple[str, float, float]], since_s: float) -> float:
-    """Seconds since `since_s` during which at least one operation ran."""
+    """Seconds after the time `since_s` during which at least one operation ran. Each is (kind, start, end)."""
     covered = 0.0
     for _, begun_s, ended_s in sorted(operations, key=lambda one: one[1]):
         begun_s = max(begun_s, since_s)

@@ -35,7 +35,8 @@ class OfflineRows:
     """
 
     def __init__(self, path: Path, problem: Problem = lambda text: None) -> None:
-        """Raises NotFound if there is no file, Corrupt if it is not a readable database."""
+        """`problem` is called with a message when a later read fails. Raises NotFound if there is no file, Corrupt if
+        it is not a readable database."""
         if not path.exists():
             raise NotFound(f"there is no metadata database {path}")
         self._path = path
@@ -65,7 +66,7 @@ class OfflineRows:
         return connection
 
     def _open_copy(self, path: Path) -> sqlite3.Connection:
-        """Open a copy of the database. Raises Corrupt if it cannot be read."""
+        """Open `path`, the temporary copy of the database. Raises Corrupt if it cannot be read."""
         try:
             return self._open(path)
         except sqlite3.DatabaseError as error:
@@ -104,6 +105,8 @@ class OfflineSegments:
     """The segments of a stopped peer."""
 
     def __init__(self, path: Path, problem: Problem = lambda text: None) -> None:
+        """`path` is the directory of segments. `problem` is called with a message for each file that cannot be opened,
+        and for each read error of `scan`."""
         self._path = path
         self._problem = problem
         self._reported: set[Path] = set()
@@ -162,10 +165,11 @@ class OfflineSegments:
                     self._cannot_open(path, error)
 
     def _cannot_open(self, path: Path, error: OSError) -> None:
-        """Report the path once, however many chunks it holds."""
+        """Report to `problem` that `path` cannot be opened; once for each path."""
         if path not in self._reported:
             self._reported.add(path)
             self._problem(f"{path}: cannot be opened: {error.strerror}")
 
     def _unreadable(self, path: Path, offset: int, error: OSError) -> None:
+        """Report a read error to `problem`."""
         self._problem(f"{path}: cannot be read at {offset}: {error.strerror}")

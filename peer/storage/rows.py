@@ -53,7 +53,8 @@ class Rows(Protocol):
 
     @property
     def sequence(self) -> int:
-        """Number of the newest commit whose `done` has been called, or is about to be; 0 in a new store. Durable."""
+        """Number of the newest durable transaction whose `done` callbacks have been called, or are about to be; 0 in a
+        new store. Several batches may share a transaction. It survives a restart (ROW-6)."""
         ...
 
     @property
@@ -68,7 +69,7 @@ class Rows(Protocol):
 
     @property
     def saturated(self) -> bool:
-        """True while the bound is reached: `commit` would fail (ROW-8)."""
+        """True while the queue of commits is full: another batch would fail with `Unavailable` (ROW-8)."""
         ...
 
     @property

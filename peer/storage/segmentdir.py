@@ -187,7 +187,7 @@ class SegmentDir:
     @contextmanager
     def readable(self, segment: int, direct: bool = False) -> Iterator[int]:
         """Lend a descriptor for reading. With `direct` it is a new one with O_DIRECT, if the file system takes that.
-        Otherwise it is shared, and the `open_files` used last stay open."""
+        Otherwise it is shared, from a cache that keeps up to `open_files` descriptors open."""
         if direct and self.direct:
             fd = self._open(segment, os.O_RDONLY | os.O_DIRECT)
             try:
@@ -239,7 +239,8 @@ class SegmentDir:
     # --- scanning ---
 
     def scan(self, segment: int, buffer: Buffer) -> Iterator[tuple[bytes, Extent]]:
-        """See `ChunkFiles.scan`."""
+        """Yield (chunk name, extent) of every intact record in the segment. Reads into `buffer`, with O_DIRECT if
+        possible."""
         with self.readable(segment, direct=True) as fd:
             yield from records_in(fd, segment, buffer)
 

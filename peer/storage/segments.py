@@ -223,8 +223,8 @@ class Segments:
         self._create_failed = False
 
     def no_room(self, need: int, free: int = 0) -> str | None:
-        """Return why a record of `need` bytes is refused (SEG-11), or None if it is not. `free` more bytes must remain
-        above the floor."""
+        """Return why a record is refused (SEG-11), or None if it is not. The record's `need` bytes must fit into the
+        capacity. The free space must be at least the floor plus `free` bytes; `need` does not count there."""
         limits = self.limits
         if self._free_bytes < limits.floor + free:
             what = "is below" if self._free_bytes < limits.floor else "leaves no room for a segment above"
@@ -366,7 +366,8 @@ class Segments:
         self._maybe_empty.add(segment)
 
     def stray(self, extent: Extent) -> bool:
-        """Scrub found an extent that no row names. Return True if it will be punched, False if it may not be punched yet."""
+        """Scrub found an extent that no row names. Return True if it will be punched, False if that is not allowed yet
+        (SEG-10), or if it is pinned or is queued for punching already."""
         home = self.all.get(extent.segment)
         if home is None or not (home.earlier and home.adopted) or home.phase is not Phase.SEALED:
             return False  # SEG-10
@@ -461,12 +462,12 @@ class Segments:
 
     @property
     def has_dying(self) -> bool:
-        """True when sealed segments hold extents that wait to be punched, for a batch to fill or for a reader to end."""
+        """True when sealed segments hold extents that wait to be punched, pinned ones included."""
         return bool(self._punchable())
 
     @property
     def open_has_dying(self) -> bool:
-        """True when the open segment holds extents that wait for its seal."""
+        """True when the open segment holds dying extents. They cannot be punched before it is sealed."""
         return self._open is not None and bool(self._open.dying)
 
     def seal_open(self) -> None:
@@ -532,7 +533,8 @@ class Segments:
         return [self.all[s] for s in sorted(self._with_dying) if self.all[s].phase is Phase.SEALED]
 
     def _seal_if_mostly_dying(self) -> None:
-        """Seal the open segment early if most of it waits to be punched, so that a peer with few writes frees space, too."""
+        """Seal the open segment early if at least half of its used bytes, and at least `punch_bytes`, wait to be
+        punched. So a peer with few writes frees space, too."""
         home = self._open
         if home and home.dying_bytes >= self.limits.punch_bytes and 2 * home.dying_bytes >= home.end:
             self.seal_open()
@@ -545,7 +547,8 @@ class Segments:
             self._ready.append(Seal(home.id, home.end))
 
     def _punch(self, home: Segment) -> Punch | None:
-        """Begin to punch the segment's dying extents, except those with readers; None if there are none."""
+        """Mark the segment's dying extents that are not pinned as being punched, and return the operation for them;
+        None if there are none."""
         extents = tuple(home.dying[o] for o in sorted(home.dying) if o not in home.pins)  # SEG-7
         if not extents:
             return None
@@ -570,11 +573,11 @@ class Segments:
 
 
 def segment_bytes(held: int, free: int, limits: Limits) -> int:
-    """Size of a new segment in bytes: an eighth of what the peer holds, but at most an eighth of the free space above
-    the floor.
+    """Size of a new segment in bytes, if the peer holds `held` bytes and the disk has `free`; 0 if there is no room for
+    one above the floor.
 
-    It is `smallest` times a power of two, up to `largest`. When space is scarce it is halved, down to `least`. 0: even
-    `least` would go below the floor.
+    It begins at `smallest`, and is doubled while it stays within `held` / 8 and `largest`. Then it is halved, down to
+    `least`, while it exceeds an eighth of the free space above the floor.
     """
     size = limits.smallest
     while size * 2 <= min(held // 8, limits.largest):

@@ -73,11 +73,11 @@ class SqliteRows:
         """Open or create the database at `path`, on the loop's thread. Blocks for milliseconds: no scan.
 
         `space` is measured after every commit, and gives up the ballast when a commit finds no room. `monitor` records
-        how long commits take, and whether the disk is read-only. `fatal` is called with the reason after an I/O error,
-        and must end the process. `damaged` is called with the reason, on any thread and perhaps often, when SQLite
-        finds the file's structure damaged; the `done` of a commit that finds this is never called. Raises `Corrupt`
-        when the file is not a database of a peer, `Full` when there is no room to open it, `StartupError` when it
-        cannot be opened, or has another format.
+        how long commits take, and whether the disk is read-only. `fatal` is called with the reason after an I/O error
+        of a commit or checkpoint, and must end the process. `damaged` is called with the reason, on any thread and
+        perhaps often, when SQLite finds the file's structure damaged; the `done` of a commit that finds this is never
+        called. Raises `Corrupt` when the file is not a database of a peer, `Full` when there is no room to open it,
+        `StartupError` when it cannot be opened, or has another format.
         """
         self._path = path
         self._loop = loop
@@ -346,7 +346,8 @@ class SqliteRows:
         return None
 
     def _restart_log(self) -> bool:
-        """Copy all of the log, so that the next commit reuses its file from the beginning. Return whether that worked."""
+        """Copy all of the log into the database, so that the next commit reuses the log's file from the beginning.
+        Return whether that worked."""
         if self._writer.wal_bytes and self._can_copy_log(self._space.measure()):
             self._finish()
         return self._writer.wal_bytes == 0
@@ -358,8 +359,8 @@ class SqliteRows:
         return growth == 0 or growth + COPY_MARGIN_BYTES <= free_bytes
 
     def _finish(self) -> None:
-        """Copy the rest of the log, after the running checkpoint. If all of it is copied then, the next commit restarts
-        the log."""
+        """Wait for the running checkpoint, then copy the rest of the log into the database. If all of it is copied
+        then, the next commit restarts the log."""
         self._checkpointer.wait_idle()
         try:
             self._writer.finish_checkpoint()
@@ -421,8 +422,8 @@ class SqliteRows:
             self._fail(f"checkpoint of {self._path} failed: {error}", error)
 
     def _fail(self, reason: str, error: sqlite3.Error) -> None:
-        """End all commits. If the file is damaged, the peer replaces it by itself (`damaged`). After an I/O error the
-        process must restart."""
+        """End all commits. Call `damaged` if `error` says that the file is damaged, else `fatal`, which ends the
+        process."""
         if code_of(error) & 0xFF in DAMAGE:
             self._dead = True
             self._damaged(reason)
@@ -529,6 +530,7 @@ def _open_writer(
 
 
 def _without_room(why: OSError | None) -> bool:
+    """Whether `why` is the error of a full disk or a used-up quota."""
     return why is not None and why.errno in NO_ROOM_ERRNOS
 
 

@@ -58,11 +58,13 @@ LAST = {t: f"select k from {t} order by k desc limit 1" for t in TABLES}
 
 
 def _put_sql(table: str, n: int) -> str:
+    """The statement that inserts or replaces `n` rows."""
     rows = ",".join(["(?,?)"] * n)
     return f"insert into {table}(k, v) values {rows} on conflict(k) do update set v = excluded.v"
 
 
 def _delete_sql(table: str, n: int) -> str:
+    """The statement that deletes `n` rows by key."""
     return f"delete from {table} where k in ({','.join('?' * n)})"
 
 
@@ -125,7 +127,8 @@ class Snapshot:
 
 
 def _crc(sequence: int) -> int:
-    """Checksum of the last commit's number, by which a peer recognises an old copy of its database."""
+    """The checksum that is stored with the last commit's number. A peer relies on that number to recognise an old copy
+    of its database."""
     return zlib.crc32(sequence.to_bytes(8, "big", signed=True))
 
 
@@ -133,7 +136,8 @@ class Writer:
     """The connection of the writer thread: creates the file, writes groups, finishes checkpoints."""
 
     def __init__(self, path: Path, options: SqliteOptions) -> None:
-        """Raises sqlite3.Error, Corrupt for a file that is no database of a peer, StartupError for another format."""
+        """Open or create the database. Raises sqlite3.Error; Corrupt if it is not a peer's, or its commit number is
+        damaged; StartupError for an unknown format, or a file system that cannot hold a write-ahead log."""
         self.sequence = 0
         self.format = FORMATS[0]
         self._path = path
@@ -206,9 +210,8 @@ class Writer:
 
     def write(self, batches: Iterable[Sequence[Write]], least_format: int = 0) -> int:
         """Commit the batches as one transaction. Of several writes to a key only the last is executed. The transaction
-        also raises the database's format to `least_format` if it is lower (ROW-9). Return the number of rows written.
-        If it raises sqlite3.Error, call `roll_back`: the transaction may still be open.
-        """
+        also raises the database's format to `least_format` if it is lower (ROW-9). Return the number of distinct keys
+        put or deleted. If it raises sqlite3.Error, call `roll_back`: the transaction may still be open."""
         folded: dict[str, dict[Key, bytes | None]] = {}
         for batch in batches:
             for table, key, value in batch:

@@ -39,7 +39,8 @@ def punch_hole(fd: int, offset: int, size: int) -> None:
 
 
 def data_end(fd: int) -> int:
-    """Offset after the last byte that was written to the file. Preallocated space does not count.
+    """Offset at which the file's last block of data ends; 0 if it has none. Preallocated space and punched holes do not
+    count.
 
     If the file system cannot tell holes from data, this is the file's size. Raises OSError.
     """
