@@ -85,7 +85,7 @@ class Job:
         self.cancelled = False  # by the caller, which says nothing about the peer
 
     def extend(self, now: float) -> None:
-        """Extend the deadline, because bytes have moved (BULK-4). `now` is loop time."""
+        """Move the deadline to `silence_s` after `now` (loop time), but not beyond LONGEST_S from the call (BULK-4)."""
         self.deadline = min(max(self.deadline, now + self.silence_s), self.until)
 
     def has_moved(self, now: float) -> bool:
@@ -168,7 +168,8 @@ class BulkClient:
         done: Done,
     ) -> Transfer:
         """Send header and payload. `done` gets (reply header, bytes received into `into`) or an AtollError. The
-        transfer fails after `silence_s` without a byte (BULK-4), or when the returned Transfer is cancelled.
+        transfer fails after `silence_s` without a byte, after LONGEST_S in all (BULK-4), or when the returned Transfer
+        is cancelled.
 
         After Unavailable the peer may or may not have acted on the transfer. Do not change `payload` or `into` before
         `done` is called (BULK-1).
@@ -247,7 +248,7 @@ class BulkClient:
         """Called on the loop when a worker has finished a transfer and no longer uses its memory. `dialled`: there was
         a connection, so the error, if any, is not that of a failed dial.
 
-        Keeps the connection for reuse, calls `done` unless the transfer has failed already, and starts waiting
+        Keeps an intact connection for reuse, calls `done` unless the transfer has failed already, and starts waiting
         transfers. A failed dial begins the back-off, and fails all transfers that wait for the same peer. The dial of a
         cancelled transfer does not count as failed.
         """
@@ -336,7 +337,8 @@ class BulkClient:
             self.on_progress(route.id)
 
     def _extend_waiting(self, route: Route, now: float) -> None:
-        """Bytes have moved between this member and this peer: extend the deadlines of the transfers that wait (BULK-4)."""
+        """Extend the deadlines of the transfers that wait for this route's member. Call it when bytes have moved to or
+        from that member (BULK-4)."""
         for job in self._waiting:
             if job.route is route:
                 job.extend(now)
@@ -358,7 +360,7 @@ class BulkClient:
         self._fail(job, Unavailable(f"no bulk connection to peer {job.route.id} in time"))
 
     async def close(self) -> None:
-        """Fail all transfers, also running ones, and wait for the threads. Idempotent."""
+        """Fail all transfers, also running ones, and wait up to CLOSE_TIMEOUT_S for each thread. Idempotent."""
         self._closing = True
         self._fail_waiting(list(self._waiting), Unavailable("this peer is shutting down"))
         for job in list(self._running):
@@ -446,7 +448,8 @@ class BulkClient:
             raise
 
     def _connect(self, job: Job, address: tuple[str, int]) -> socket.socket:
-        """Connect to the first address of the name that answers. Raises OSError or Unavailable."""
+        """Resolve the host, try its addresses in turn, and return the first socket that connects. It is kept in
+        `job.dialling`, so that `_expire` can shut it. Raises OSError or Unavailable."""
         last: OSError | None = None
         for family, _, _, _, target in resolve_blocking(*address, socket.SOCK_STREAM):
             sock = socket.socket(family, socket.SOCK_STREAM)

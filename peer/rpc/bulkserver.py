@@ -144,8 +144,8 @@ class BulkServer:
         return not self._closing
 
     def _answer(self, sender: str, header: list[Any], buffer: Buffer | None, size: int) -> Answer:
-        """Call the handler, and return its answer with the reply as (True, reply). An error that it raises becomes the
-        reply (False, description)."""
+        """Call the handler, and return ((True, reply), payload, release). If it raises, return ((False, description),
+        None, None); an exception that is no AtollError is described as Unavailable."""
         try:
             reply, payload, release = self._handler(sender, header, buffer, size)
             return (True, reply), payload, release
@@ -157,7 +157,7 @@ class BulkServer:
             return (False, frames.describe(error)), None, None
 
     async def close(self) -> None:
-        """End every connection and wait for the threads. Idempotent."""
+        """End every connection and wait up to JOIN_S for each thread. Idempotent."""
         self._closing = True
         if self._trimmer is not None:
             self._trimmer.cancel()

@@ -78,9 +78,8 @@ class BulkSocket:
         self.received = 0
 
     def limit(self, timeout_s: float, whole_s: float = 0.0) -> None:
-        """Set how long no byte may move, `timeout_s`, and how long a whole payload may take, `whole_s`, by default
-        twice as long. `timeout_s` is raised to the next higher whole second, so that the socket's option seldom
-        changes."""
+        """Set the timeouts: `timeout_s` for each blocking call, and `whole_s` for a whole payload (0: twice the first).
+        `timeout_s` is raised to the next higher whole second, so that the socket's option seldom changes."""
         limit_s = float(int(timeout_s) + 1)
         self._whole_s = whole_s or 2 * limit_s
         if limit_s != self._limit_s:
@@ -202,7 +201,8 @@ class BulkSocket:
         self.received += size + TAG_BYTES
 
     def _fill(self, view: memoryview) -> None:
-        """Fill the view with received bytes, normally in one system call. Raises EOFError if the connection ends before."""
+        """Fill the view with received bytes, normally in one system call. Raises EOFError if the connection ends first,
+        BlockingIOError if a timeout of `limit` passes."""
         until_s = time.monotonic() + self._whole_s
         got = self._sock.recv_into(view, 0, socket.MSG_WAITALL)
         if got == len(view):

@@ -47,7 +47,7 @@ class Exchange:
 
     async def __call__(self, address: tuple[str, int], payload: bytes, deadline_s: float) -> bytes:
         """Send `payload` to whichever peer is at `address`, and return its answer within `deadline_s` seconds from now.
-        Raises Invalid for a payload that is too large, Refused, ProtocolError or Unavailable."""
+        Raises Refused, ProtocolError or Unavailable, and Invalid for a payload that is too large."""
         if len(payload) > MAX_EXCHANGE_BYTES:
             raise Invalid(f"an exchange of {len(payload)} bytes; the limit is {MAX_EXCHANGE_BYTES}")
         self.stats.exchanges += 1
@@ -111,7 +111,8 @@ async def _write(sock: socket.socket, session: Session, payload: bytes) -> None:
 
 
 async def _read(sock: socket.socket, session: Session) -> bytes:
-    """Receive and decrypt one message. Raises ProtocolError or EOFError."""
+    """Receive and decrypt one message. Raises ProtocolError if its length is out of bounds or it does not
+    authenticate."""
     size: int = frames.LENGTH.unpack(await receive_exactly(sock, frames.LENGTH_BYTES))[0]
     if not TAG_BYTES <= size <= MAX_EXCHANGE_BYTES + TAG_BYTES:
         raise ProtocolError(f"an exchange claims {size} bytes; the limit is {MAX_EXCHANGE_BYTES}")

@@ -79,7 +79,8 @@ def split(plain: Bytes) -> list[Any]:
 
 
 def batches(messages: list[bytes]) -> Iterator[list[bytes]]:
-    """Divide the messages of one turn into frames of about FRAME_TARGET_BYTES and at most MAX_ITEMS - 1 messages."""
+    """Group packed messages, in order, into lists of at most FRAME_TARGET_BYTES and MAX_ITEMS - 1 messages, one list
+    for each frame. A larger message gets a list of its own."""
     size = 0
     batch: list[bytes] = []
     for message in messages:

@@ -85,8 +85,9 @@ class WrongKeyError(SealError):
 
 
 def dial(key: bytes, mine: Hello, kind: str, wanted: str, where: str) -> Steps:
-    """The steps of the dialling side. `mine` is this peer's hello, `kind` is one of KINDS. `wanted` is the member id
-    that must answer there, or "" for any. `where` names the address in messages.
+    """The dialler's handshake: yield bytes to send, or the number of bytes to receive, and return the Session. `mine`
+    is this peer's hello, `kind` is one of KINDS. `wanted` is the member id that must answer there, or "" for any.
+    `where` names the address in messages.
 
     Raises ProtocolError, or Refused if either side refuses the other; its code says why (WrongKey, WrongCluster, ...).
     """
@@ -126,10 +127,10 @@ def answer(
     refuse: Callable[[str, Hello], AtollError | None],
     where: str,
 ) -> Steps:
-    """The steps of the listening side. `refuse(kind, their hello)` may return a further reason to refuse, after those
-    of `refusal_of`.
+    """The listener's handshake: yield bytes to send, or the number of bytes to receive, and return the Session.
+    `refuse(kind, their hello)` may return a further reason to refuse, after those of `refusal_of`.
 
-    Raises WrongKeyError, ProtocolError, or the reason for refusing the dialler, which has been yielded to be sent, too.
+    Raises WrongKeyError, ProtocolError, or the reason for a refusal. A refusal is sent to the dialler first.
     """
     handshake = Handshake(initiator=False, key=key, prologue=PROLOGUE)
     first = yield from _read(_length((yield 2), where, FIRST_MESSAGE_BYTES))
@@ -218,7 +219,8 @@ def _framed(message: bytes) -> bytes:
 
 
 def _read(n: int) -> Generator[int, bytes, bytes]:
-    """Ask for `n` bytes; b"" if `n` is 0."""
+    """Yield `n`, and return the `n` bytes that are sent into the generator. If `n` is 0, return b"" without
+    yielding."""
     return (yield n) if n else b""
 
 

@@ -145,7 +145,7 @@ class Link(asyncio.Protocol):
         self._queued_bytes += len(packed)
 
     def _flush(self) -> None:
-        """Send what is queued. Cut the connection if the other side does not read."""
+        """Send what is queued. Cut the connection instead if more than HARD_LIMIT_BYTES would then be unsent."""
         out = self._out
         transport = self._transport
         if not out or transport is None:
@@ -221,8 +221,8 @@ class Link(asyncio.Protocol):
             raise ProtocolError(f"a message of unknown kind {kind!r}"[:80])
 
     def _answered(self, call_id: int, result: list[Any] | AtollError) -> None:
-        """Pass a reply, or an error, to the call that waits for it. A reply after the deadline is dropped. Close a
-        retired link that is now idle. Raises ProtocolError for an id that was never sent."""
+        """Pass a reply, or an error, to the call that waits for it. It is dropped if the call has timed out already.
+        Close a retired link that is now idle. Raises ProtocolError for an id that was never sent."""
         if not 0 <= call_id < self._next_id:
             raise ProtocolError("a reply to a request never sent")
         self._unanswered -= 1
@@ -234,8 +234,8 @@ class Link(asyncio.Protocol):
 
     def _request(self, call_id: int, body: Any, request_id: str) -> None:
         """Pass a request to the handler. An AtollError that it raises is sent as the answer, any other exception as
-        Unavailable. With MAX_OWED open requests, answer Unavailable without the handler. Raises ProtocolError for a
-        malformed request, or the id of an open one."""
+        Unavailable. If MAX_OWED requests are open already, answer Unavailable and do not call the handler. Raises
+        ProtocolError for a malformed request, or the id of an open one."""
         if type(body) is not list or call_id in self._owed:
             raise ProtocolError("a request is not a list, or reuses the id of an open one")
         self._stats.requests += 1
@@ -285,8 +285,8 @@ class Link(asyncio.Protocol):
         return self._we_said_goodbye
 
     def retire(self) -> None:
-        """Send GOODBYE, because another link carries new calls. Open requests are still answered; then the link closes
-        (LINK-4)."""
+        """Send GOODBYE, because another link carries new calls. The link closes once the other side has sent GOODBYE,
+        too, and all requests are answered (LINK-4)."""
         if not self._we_said_goodbye and not self.dead:
             self._we_said_goodbye = True
             self._send(frames.pack((GOODBYE, 0, None)))

@@ -86,7 +86,8 @@ class Listener:
         return int(sock.getsockname()[1])
 
     def _accepted(self, sock: socket.socket, address: tuple[Any, ...]) -> None:
-        """Identify the other side of a new connection in a task of its own. Close it if there are MAX_STRANGERS."""
+        """Identify the other side of a new connection in a task of its own. Close the connection instead if
+        MAX_STRANGERS others are still unidentified."""
         if self._strangers >= MAX_STRANGERS:
             self.stats.strangers_dropped += 1
             sock.close()
@@ -97,7 +98,7 @@ class Listener:
         task.add_done_callback(self._tasks.discard)
 
     async def _serve(self, sock: socket.socket, where: str) -> None:
-        """Identify the other side, then refuse the connection or pass it on."""
+        """Identify the other side, then refuse the connection or pass it to the service of its kind."""
         self._strangers += 1
         self.stats.strangers = self._strangers
         try:

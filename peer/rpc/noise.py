@@ -55,7 +55,7 @@ class Cipher:
         self.nonce = 0
 
     def _next(self) -> bytes:
-        """The nonce for the next message. Raises ProtocolError when all are used up."""
+        """Return the next nonce, and advance the counter. Raises ProtocolError when all nonces are used up."""
         nonce = self.nonce
         if nonce > LAST_NONCE:  # NOISE-1
             raise ProtocolError("this connection has used up its nonces and must be opened anew")
@@ -63,11 +63,12 @@ class Cipher:
         return nonce.to_bytes(12, "big")
 
     def seal(self, plain: Bytes, associated: bytes | None = None) -> bytes:
-        """Encrypt and authenticate `plain`. The result is TAG_BYTES longer."""
+        """Encrypt and authenticate `plain`. The result is TAG_BYTES longer. Advances the nonce; raises ProtocolError if
+        none is left."""
         return self._encrypt(self._next(), plain, associated)
 
     def open(self, sealed: Bytes, associated: bytes | None = None) -> bytes:
-        """Decrypt the next message. Raises SealError if it does not authenticate."""
+        """Decrypt the next message, and advance the nonce. Raises SealError if it does not authenticate."""
         try:
             return self._decrypt(self._next(), sealed, associated)
         except InvalidTag:
@@ -77,15 +78,17 @@ class Cipher:
         """Seal into `out`, and return the sealed length. `out` must be at least TAG_BYTES longer than `plain` and share
         no memory with it.
 
-        Releases the interpreter lock while it works.
+        Advances the nonce; raises ProtocolError if none is left. Releases the interpreter lock while it works.
         """
         n = len(plain) + TAG_BYTES
         return self._aead.encrypt_into(self._next(), plain, None, out[:n])
 
     def open_into(self, sealed: memoryview, out: memoryview) -> int:
-        """Decrypt into `out`, and return the plain length. `out` must share no memory with `sealed`.
+        """Decrypt the next message into `out`, advance the nonce, and return the plain length. `out` must share no
+        memory with `sealed`.
 
-        Raises SealError; `out` then holds garbage. Releases the interpreter lock while it works.
+        Raises SealError if it does not authenticate; `out` then holds garbage. Releases the interpreter lock while it
+        works.
         """
         n = len(sealed) - TAG_BYTES
         if n < 0:
@@ -124,7 +127,7 @@ class Handshake:
 
     def read_first(self, message: Bytes) -> bytes:
         """The responder reads the initiator's message, and gets its payload. Raises SealError if the other side has
-        another key or prologue."""
+        another key or prologue, ProtocolError if the message is too short."""
         assert not self._initiator
         return self._open(self._read_ephemeral(message))
 
@@ -136,7 +139,8 @@ class Handshake:
         return public + self._seal(payload)
 
     def read_second(self, message: Bytes) -> bytes:
-        """The initiator reads the responder's message, and gets its payload. Raises SealError."""
+        """The initiator reads the responder's message, and gets its payload. Raises SealError if it does not
+        authenticate, ProtocolError if it is too short or its key is degenerate."""
         assert self._initiator
         rest = self._read_ephemeral(message)
         self._mix_dh()
@@ -153,29 +157,30 @@ class Handshake:
     # -- the symmetric state, section 5.2
 
     def _mix_hash(self, data: Bytes) -> None:
-        """MixHash(data)."""
+        """Noise's MixHash: add `data` to the transcript's `hash`."""
         self.hash = hashlib.sha256(self.hash + data).digest()
 
     def _mix_key(self, material: bytes) -> None:
-        """MixKey(material): also replaces the cipher for payloads."""
+        """Noise's MixKey: mix `material` into the chaining key, and derive a new cipher for payloads."""
         self._chaining_key, key = _hkdf(self._chaining_key, material, 2)
         self._cipher = Cipher(key)
 
     def _mix_key_and_hash(self, material: bytes) -> None:
-        """MixKeyAndHash(material), for the pre-shared key."""
+        """Noise's MixKeyAndHash: mix the pre-shared key into the chaining key and `hash`, and derive a new cipher."""
         self._chaining_key, mixed, key = _hkdf(self._chaining_key, material, 3)
         self._mix_hash(mixed)
         self._cipher = Cipher(key)
 
     def _seal(self, plain: bytes) -> bytes:
-        """EncryptAndHash(plain)."""
+        """Noise's EncryptAndHash: encrypt with `hash` as associated data, then add the ciphertext to `hash`."""
         assert self._cipher is not None
         sealed = self._cipher.seal(plain, self.hash)
         self._mix_hash(sealed)
         return sealed
 
     def _open(self, sealed: Bytes) -> bytes:
-        """DecryptAndHash(sealed). Raises SealError."""
+        """Noise's DecryptAndHash: decrypt with `hash` as associated data, then add the ciphertext to `hash`. Raises
+        SealError."""
         assert self._cipher is not None
         plain = self._cipher.open(sealed, self.hash)
         self._mix_hash(sealed)
@@ -184,15 +189,15 @@ class Handshake:
     # -- tokens; with a pre-shared key, each e is also mixed into the key, section 9.2
 
     def _write_ephemeral(self) -> bytes:
-        """The token e, when writing: this side's public key."""
+        """The token e, when writing: mix this side's public key into hash and key, and return it."""
         public = self._ephemeral.public_key().public_bytes_raw()
         self._mix_hash(public)
         self._mix_key(public)
         return public
 
     def _read_ephemeral(self, message: Bytes) -> Bytes:
-        """The token e, when reading: store the other side's public key, and return the rest of the message. Raises
-        ProtocolError if the message is too short."""
+        """The token e, when reading: store the other side's public key, mix it into hash and key, and return the rest
+        of the message. Raises ProtocolError if the message is too short."""
         if len(message) < FIRST_MESSAGE_BYTES:
             raise ProtocolError("a handshake message is too short")
         public = bytes(message[:KEY_BYTES])
@@ -212,7 +217,7 @@ class Handshake:
 
 
 def _hkdf(chaining_key: bytes, material: bytes, outputs: int) -> list[bytes]:
-    """HKDF of section 4.3: two or three outputs of 32 bytes."""
+    """Derive `outputs` keys of 32 bytes each (HKDF, section 4.3 of the Noise specification)."""
     secret = hmac.digest(chaining_key, material, "sha256")
     found: list[bytes] = []
     block = b""

@@ -146,9 +146,10 @@ class Peers:
         return result
 
     async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool | None:
-        """Dial an address, and return whether this member answers there. False: nothing listens there, or something
-        else does: another member, a peer of another cluster or ring, another program. None: there was no answer, so the
-        member may be there, frozen or cut off. A link that this opens stays open."""
+        """Dial an address, and return whether this member answers there, even if only to refuse as busy or outdated.
+        False: nothing listens there, or something else does: another member, a peer of another cluster or ring, another
+        program. None: there was no answer, so the member may be there, frozen or cut off. A link that this opens stays
+        open."""
         try:
             await self._open_to((host, port), member_id, timeout_s)
         except Refused as error:
@@ -255,8 +256,8 @@ class Peers:
             (route.link or link).call(message, deadline, done, request_id)
 
     def _choose(self, route: _Route) -> None:
-        """Choose the link for new calls (DIAL-1), and retire the others. Links are kept in the order in which they
-        opened."""
+        """Choose the link for new calls, and retire the others. It is the newest one that the member with the lower id
+        dialled (DIAL-1), or else the newest one. Closed and retired links do not count."""
         live = [n for n in route.links if not n.dead and not n.retired]
         preferred = [n for n in live if n.dialler == min(n.peer_id, n.session.mine.member_id)] or live
         route.link = preferred[-1] if preferred else None

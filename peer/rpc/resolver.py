@@ -48,7 +48,8 @@ def resolve_blocking(host: str, port: int, kind: int) -> Found:
 
 
 def _address(query: tuple[Any, ...]) -> Found:
-    """The result for an IP address, which needs no name server; empty for a name."""
+    """The result of `getaddrinfo(*query)` if the host is an IP address; [] if it is a name, or on an error. Asks no
+    name server."""
     host, port, family, kind, protocol, flags = query
     try:
         return socket.getaddrinfo(host, port, family, kind, protocol, flags | socket.AI_NUMERICHOST)
@@ -70,8 +71,8 @@ def _explained() -> Iterator[None]:
 
 
 def _begin(query: tuple[Any, ...]) -> Future[Found]:
-    """The result of a look-up of this query in a thread. A look-up that is already running is shared. Raises OSError if
-    LOOKUPS_MOST are running."""
+    """Start a look-up in a thread, and return its future. A running look-up of the same query is shared. Raises OSError
+    if LOOKUPS_MOST others are running."""
     with _lock:
         found = _running.get(query)
         if found is not None:

@@ -135,8 +135,8 @@ async def connect(
 
 
 async def _connect(address: tuple[str, int], where: str) -> socket.socket:
-    """Connect a non-blocking socket to the first address of the name that answers. Raises Unavailable if the name
-    cannot be resolved, else the OSError of the last attempt."""
+    """Resolve the host, try its addresses in turn, and return the first socket that connects, non-blocking. Raises
+    Unavailable if the name cannot be resolved, else the OSError of the last attempt."""
     loop = asyncio.get_running_loop()
     try:
         found = await resolve(*address, socket.SOCK_STREAM)
