@@ -64,17 +64,18 @@ def is_own(host: str) -> bool:
 
 
 def own_address_entry(config: PeerConfig, before: Any) -> dict[str, str]:
-    """The entry OWN for DIR/peer.json, whose present content is `before`. An earlier entry is kept while the machine
-    does not have the advertised address, as the network may not be up yet."""
+    """Return {OWN: the advertised address} for DIR/peer.json, if the machine has that address. Otherwise keep the value
+    in `before`, the file's present content ("" if it has none): the network may not be up yet."""
     kept = before.get(OWN, "") if isinstance(before, dict) else ""
     advertised = config.advertise or config.host
     return {OWN: advertised if is_own(advertised) else str(kept)}
 
 
 async def with_present_address(config: PeerConfig, before: Any, others: Places) -> PeerConfig:
-    """Return `config`, or a `Readdressed` copy if the peer listens on a wildcard, the machine has lost the address of
-    `--advertise`, and another of its addresses has a route to one of `others`. `before` is the content of
-    DIR/peer.json."""
+    """Return a `Readdressed` copy of `config` if the machine has lost the address of `--advertise`, else `config`. The
+    copy advertises an address that has a route to one of `others`. Without such an address, or if `--host` is no
+    wildcard, return `config`, too. `before` is the content of DIR/peer.json, which shows whether the machine ever had
+    the address."""
     gone = config.advertise
     known = isinstance(before, dict) and before.get(OWN) == gone
     if not (gone and known and is_wildcard(config.host)) or is_own(gone):
@@ -110,8 +111,9 @@ async def watch(config: PeerConfig, others: Callable[[], Places]) -> NoReturn:
 
 
 async def _present(gone: str, others: Places) -> str:
-    """The machine's address on the first route to one of `others`, of which ASKED_MOST are tried; "" if there is no
-    route. Nothing is sent to them. `gone` is the lost address, whose family (IPv4 or IPv6) is kept."""
+    """The local address from which this machine would reach the first of `others` that has a route; "" if none has.
+    Tries the first ASKED_MOST, and sends nothing to them. The result has the family (IPv4 or IPv6) of `gone`, the lost
+    address."""
     found = await asyncio.gather(*(_toward(one, _family(gone)) for one in others[:ASKED_MOST]))
     return next(filter(None, found), "")
 

@@ -125,7 +125,8 @@ class Assembly:
             raise
 
     def _member_id(self) -> str:
-        """The id of the peer that this directory belongs to, or a new one. Raises Forgot or StartupError."""
+        """The member id in the database, or a new random one, which is not stored yet. Raises Forgot or StartupError if
+        the database is not this directory's (`rejoin.check_owner`), Corrupt if its table `meta` is damaged."""
         meta.check(self.rows)
         me = (meta.load(self.rows, rejoin.MEMBER_KEY) or b"").decode()
         rejoin.check_owner(self._directory, me)

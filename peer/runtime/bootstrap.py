@@ -34,9 +34,9 @@ KEY_FILES = (ROOT_FILE, "ca.pem", KEY_FILE)
 def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str:
     """Found a cluster in `config.data` if there is none (FOUND-1, FOUND-2). Return a sentence that says what was done.
 
-    `others` are the directories of the other peers. Raises StartupError if a directory or its key is missing, if the
-    directories belong to different clusters, or if another founding is running; then nothing was founded. Also raises
-    what `run.found` raises.
+    `others` are the directories of the other peers. Raises StartupError if `secrets` or one of `others` is missing, if
+    a used directory has no cluster key, if the directories belong to different clusters, or if another founding is
+    running; then nothing was founded. Also raises what `run.found` raises.
     """
     for path in (secrets, *others):
         if not path.is_dir():
@@ -72,8 +72,8 @@ def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str
 
 
 def _was_used(path: Path, own: bool) -> bool:
-    """Whether a peer of some cluster has run in this directory. An interrupted founding leaves a key without options in
-    the founder's own directory (`own`), which does not count."""
+    """Whether the directory has a peer.json or a cluster key. In the founder's directory (`own`) the key alone does not
+    count, because an interrupted founding leaves it there."""
     return is_initialised(path) or (not own and (path / KEY_FILE).exists())
 
 

@@ -100,7 +100,7 @@ class BulkService:
         )
 
     def _put(self, sender: str, put: Put, buffer: Buffer, length: int) -> tuple[Any, ...]:
-        """Store a chunk that has arrived, and answer when it is durable. Every message is checked first (MSG-1, MSG-2).
+        """Store a chunk that has arrived, and answer when it is durable. The caller has checked `put` (MSG-1, MSG-2).
         If the sender's epoch is newer, learn it first.
 
         Returns the store's answer (`answer_to`), ABSTAIN while this peer's identity is not confirmed, or FAILED for a
@@ -133,7 +133,8 @@ class BulkService:
     def _append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None]
     ) -> None:
-        """As `DiskThreads.append`, but in this thread, which waits for the answer anyway."""
+        """Write and sync the payload in this thread, which waits for the answer anyway. `done` gets the extent or the
+        error, on the loop."""
         result: Extent | AtollError
         try:
             result = self._files.append(buffer, length, name)

@@ -35,7 +35,8 @@ class Changes:
         self._reporter = reporter
 
     def epoch(self, epoch: Epoch) -> None:
-        """Pass the epoch that is now in force to the address book, healing, status and gossip."""
+        """Pass the epoch that is now in force to the address book, healing, status and gossip. Members that it no
+        longer lists are dropped from `Running.forgetful`."""
         self._book.ring(joined_at(epoch, self._replica.me))
         self._running.forgetful.intersection_update(member.id for member in epoch.everybody)
         self._healing.ring_changed(epoch)
@@ -71,7 +72,7 @@ class Changes:
         self._ask_later(self._replica.me, flags)
 
     def writable(self) -> None:
-        """The disk accepts writes, or chunks, again."""
+        """Tell healing that the disk accepts writes, or chunks, again."""
         self._healing.writable()
 
     def standstill(self) -> None:

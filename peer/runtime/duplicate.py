@@ -52,11 +52,11 @@ class Search:
         self._exchange = exchange
 
     async def refuse(self, here: Address, before: Address, others: Sequence[Address]) -> None:
-        """Raise StartupError if another process answers as this member, or if after SURE_S most of the answering peers
-        still believe it alive at an address that is silent (DUPLICATE-3).
+        """Raise StartupError if another process answers as this member, or if after SURE_S most of the peers that
+        report on the member still believe it alive at an address that is silent (DUPLICATE-3).
 
-        `here` is the address that this process will have, `before` the last one of its directory, and `others` are those
-        of other peers.
+        `here` is the address that this process will have, `before` the last one of its directory, and `others` are
+        those of other peers.
         """
         loop = asyncio.get_running_loop()
         until_s = loop.time() + SURE_S
@@ -87,13 +87,16 @@ class Search:
         return [place for place, there in zip(ordered, answers, strict=True) if there is None]
 
     def _refusal(self, why: str) -> StartupError:
+        """The error for a start on a copied directory. `why` continues "the peer with member id X"."""
         return StartupError(
             f"the peer with member id {self._me} {why}, so this directory is a copy of that peer's directory. To add a peer,"
             " start it on an empty directory. To move that peer here, stop it there first"
         )
 
     async def _ask(self, other: Address) -> Sight | None:
-        """What the peer at an address knows about the member; None if it does not answer, or does not know the member."""
+        """Ask the peer at `other` about the member. Return (the member's address, whether it is alive or suspect); None
+        if that peer does not answer, or does not know the member. If it is the member itself, return (`other`,
+        True)."""
         try:
             reply = decode(self._cluster_id, await self._exchange(other, self._request, CALL_S))
         except Refused as error:

@@ -85,6 +85,7 @@ def machine() -> Iterator[Finding]:
 
 
 def _packages() -> Finding:
+    """Run the self-tests of the installed packages. If they pass, the finding lists the versions."""
     try:
         asyncio.run(try_packages())
     except StartupError as error:
@@ -114,6 +115,7 @@ _NOT_SYNCHRONISED = 5  # TIME_ERROR of adjtimex(2)
 
 
 def _clock() -> Finding:
+    """Warn if the kernel reports that the clock is not synchronised."""
     libc = ctypes.CDLL(None, use_errno=True)
     # struct timex has at most 208 bytes. Its first field, `modes`, is 0, so that the call sets nothing.
     state = libc.adjtimex(ctypes.create_string_buffer(512))
@@ -141,11 +143,12 @@ def directory_and_ports(config: PeerConfig, *, running: bool) -> Iterator[Findin
 
 
 def _ports(config: PeerConfig) -> str:
+    """The three port numbers, for a message."""
     return ", ".join(map(str, config.ports))
 
 
 def _free(config: PeerConfig) -> None:
-    """Raise StartupError if a start would refuse the options or the ports."""
+    """Raise StartupError if a port cannot be bound, or if the API would be exposed without TLS or `--insecure`."""
     preflight.refuse_options(config)
     preflight.try_ports(config)
 
@@ -210,7 +213,7 @@ def _lacks(path: Path) -> str:
 
 
 def _secrets(data: Path) -> Iterator[Finding]:
-    """Report files that give access to the cluster and whose mode gives the group or others any permission."""
+    """Yield a problem for each of cluster.key and root.json whose mode gives the group or others any permission."""
     for name in (KEY_FILE, ROOT_FILE):
         path = data / name
         with suppress(OSError):
@@ -241,7 +244,8 @@ def _certificate(config: PeerConfig) -> Finding:
 
 def other_peers(config: PeerConfig) -> Iterator[Finding]:
     """Check whether the peers named by `--join`, or else those in DIR/cluster.json, accept connections from this
-    machine. Tries only TCP, without a handshake. Yields nothing if no other peer is known."""
+    machine. Tries up to CALLED_MOST of them, only by TCP and without a handshake. Yields nothing if no other peer is
+    known."""
     own = config.advertised_host, config.peer_port
     seeds = [place for place in config.join or known_peers(config.data) if place != own][:CALLED_MOST]
     if not seeds:
@@ -262,6 +266,7 @@ def other_peers(config: PeerConfig) -> Iterator[Finding]:
 
 
 def _listens(address: tuple[str, int]) -> bool:
+    """Whether a TCP connection to the address opens within CONNECT_S."""
     try:
         socket.create_connection(address, timeout=CONNECT_S).close()
     except OSError:

@@ -42,7 +42,8 @@ def dev_socket() -> str:
 
 
 async def simulate(data: Path) -> None:
-    """Simulate the faults that `atoll dev` asks for, until cancelled. Returns at once if no `atoll dev` runs this peer."""
+    """Simulate the faults that `atoll dev` asks for, until cancelled. The name of `data`, the data directory, tells it
+    which peer this is. Returns at once if no `atoll dev` runs this peer."""
     path = dev_socket()
     while path:
         try:
@@ -82,6 +83,7 @@ def report_full(full: bool) -> None:
 
 
 def _without_room(path: Any) -> os.statvfs_result:
+    """The real result of `os.statvfs`, but with no free blocks."""
     real = _statvfs(path)
     return os.statvfs_result((*real[:3], 0, 0, *real[5:]))
 
@@ -90,7 +92,8 @@ def _without_room(path: Any) -> os.statvfs_result:
 
 
 def cut_network() -> None:
-    """Cut this process off from the network. Connections break, and new ones get no answer."""
+    """Cut this process off from the network. Open connections break, outgoing ones fail, and incoming packets are
+    dropped. Unix sockets still work."""
     for name in OUTWARD:
         setattr(socket.socket, name, _unreachable(getattr(socket.socket.__base__, name)))
     for one in _sockets():

@@ -168,7 +168,8 @@ async def _ask(
 
 
 async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None:
-    """Check that the seeds given to a restarted peer belong to its own cluster.
+    """Check that a restarted peer's `--join` does not point to another cluster. The seeds are asked in turn, and the
+    first answer is enough.
 
     Raises StartupError if a seed refuses this peer and no other seed answers. Seeds that do not answer do not prevent a
     start.
@@ -212,11 +213,13 @@ class LeftOut(AtollError):
 async def check_membership(
     epoch: Epoch, me: str, peers: Peers, places: Sequence[tuple[str, int]], chance: random.Random = CHANCE
 ) -> None:
-    """Ask other members, at `places`, whether a restarted peer is still a member. All are asked at the same time, which
-    takes 2 s at most. No call is cancelled, because a link that is cancelled while it opens may stay open for a while.
+    """Ask other members, at `places`, whether a restarted peer is still a member. Up to ASKED_MOST, chosen at random,
+    are asked at the same time, for SEED_CALL_S at most. No call is cancelled, because a link that is cancelled while it
+    opens may stay open for a while.
 
-    Raises LeftOut if the peer was removed. Raises StartupError if no member answers and some refuse this peer because
-    they are in another ring. Silence does not prevent a start: a peer that was removed learns it later.
+    Raises LeftOut if the newest epoch, among the answers and its own `epoch`, is final and lacks the peer. Raises
+    StartupError if no member answers and some refuse this peer because they are in another ring. Silence does not
+    prevent a start: a peer that was removed learns it later.
     """
     others = chance.sample(places, min(len(places), ASKED_MOST))
     newest, answered, refused = epoch, 0, ""
@@ -276,8 +279,8 @@ async def admit(
 
 
 def _of_level(base: Epoch, level: int) -> Epoch:
-    """Return `base` if it has the format level against which the joining peer's hello was checked. Raises Unavailable if
-    not."""
+    """Return `base` if its format level is `level`, against which the joining peer's hello was checked. Raises
+    Unavailable if not."""
     if base.format_level != level:
         raise Unavailable("the ring's format level has risen meanwhile; ask again")
     return base
@@ -298,11 +301,11 @@ def _find(ring: Epoch, name: str) -> Member:
 async def _refuse_living(
     old_id: str, again: bool, replica: Replica, peers: Peers, gossip: Membership | None
 ) -> None:
-    """Check at all known addresses of a member that it is dead, as only a dead member may be replaced. `again`: the
-    joining peer was that member. If the member still answers, the joining peer runs on a copy of its directory.
+    """Dial a member at its addresses in the ring and in gossip, as only a dead member may be replaced. `again` changes
+    only the error's text: the joining peer was that member, so if the member answers, its directory was copied.
 
-    Raises Conflict if the member answers, and Unavailable if an address is silent and gossip does not believe the member
-    dead yet.
+    Raises Conflict if the member answers or is this peer, and Unavailable if an address is silent while gossip believes
+    the member alive or suspect.
     """
     ring = replica.epoch
     known = next((one for one in ring.everybody if one.id == old_id), None)

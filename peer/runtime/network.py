@@ -34,7 +34,8 @@ class Network:
         self._peers = peers
 
     def call(self, member_id: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-        """As `rpc.peers.Peers.call`."""
+        """Send a message to a member. `done` gets the reply, or an AtollError within about `deadline_s` from now
+        (`rpc.peers.Peers.call`)."""
         self._peers.call(member_id, message, deadline_s, done)
 
     def may_be_alive(self, member_id: str) -> bool:

@@ -48,7 +48,7 @@ class Supervisor:
         """Set the peer to report. `waits_for` returns what the peer waits for, empty once it is ready; `serving` is the
         status then.
 
-        None means that no peer runs at present, because the process is starting, or the peer comes back under a new id.
+        `waits_for` is None while no peer runs: the process is starting, or the peer comes back under a new id.
         """
         self._waits_for, self._serving = waits_for, serving
 

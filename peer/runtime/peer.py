@@ -113,8 +113,9 @@ class Peer:
         await search.refuse(here, was_at or joined, parts.book.latest())
 
     async def _check_membership(self, before: Epoch) -> None:
-        """Raise LeftOut if this peer was removed from the ring while it was away, or Removed if an operator had asked
-        it to leave. In the second case the new epoch is stored first, and the peer does not come back by itself."""
+        """Ask other members whether this peer was removed from the ring while it was away, and raise LeftOut if so.
+        `before` is the epoch that it knew last. If it was removed after an operator asked it to leave, store the new
+        epoch and raise Removed instead, so that it does not come back by itself."""
         try:
             await join.check_membership(before, self.me, self._parts.peers, self._parts.book.latest())
         except join.LeftOut as error:
@@ -126,7 +127,7 @@ class Peer:
 
     async def _enter_ring(self) -> None:
         """Make the member id durable and found or join a ring, unless the directory holds an epoch already. Raises
-        StartupError if the options say neither."""
+        StartupError if it holds none, and neither `--found` nor `--join` is given."""
         config, parts = self._config, self._parts
         if self._replica.epochs.current is not None:
             return
@@ -218,9 +219,9 @@ class Peer:
     # --- the end
 
     def _superseded(self) -> None:
-        """Gossip reports a later start of this member. That may have been an old copy of the directory, which the others
-        refused, so ask them. If they accepted it, their answers raise Amnesia here, and `_end` ends this process, the
-        older one."""
+        """Called when gossip reports a later start of this member: ask the other members about it, in the background.
+        If they accepted that start, this older process ends (Amnesia, `_end`). If they refused it as an old copy of the
+        directory, this process continues."""
         log.warning(
             "another process was started as this peer (member id %s) after this one; asking the other peers",
             self.me,

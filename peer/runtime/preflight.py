@@ -37,7 +37,7 @@ def unsafe_switches() -> frozenset[str]:
 
 
 def refuse_options(config: PeerConfig) -> None:
-    """Raise StartupError if other machines could reach the API without TLS, unless `--insecure` accepts that."""
+    """Raise StartupError if `--host` is not a loopback address, and neither TLS nor `--insecure` is given."""
     if not (config.insecure or config.serves_tls or is_loopback(config.host)):
         _resolve(config.host)  # report a mistyped address first
         raise StartupError(

@@ -62,7 +62,7 @@ class LoopEnv:
         )
 
     async def close(self) -> None:
-        """Cancel all tasks that still run, and wait for them."""
+        """Cancel the tasks of `spawn` that still run, and wait for them."""
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -91,8 +91,8 @@ class DiskThreads:
         self.adopt, self.adopted = files.adopt, files.adopted
 
     async def work(self, size: int, work: Callable[[], T]) -> T:
-        """Run a computation on `size` bytes (`peer.objects.ciphers.Work`): on the loop if they are few, otherwise in a
-        thread. If cancelled, still wait for the thread."""
+        """Return the result of `work`, a computation on `size` bytes (`peer.objects.ciphers.Work`). It runs on the loop
+        up to SMALL_BYTES, otherwise in a thread. If cancelled, still wait for the thread."""
         if size <= SMALL_BYTES:
             return work()
         running = self._loop.run_in_executor(self._threads, work)
@@ -126,8 +126,8 @@ class DiskThreads:
             self._appending.submit(self._append_small)
 
     def _append_small(self) -> None:
-        """Write the queued small appends in groups, each under one sync, until the queue is empty. Runs in one thread at
-        a time."""
+        """Write the queued small appends in groups, with one sync for each group and segment, until the queue is empty.
+        Runs in one thread at a time."""
         while True:
             group = [self._small.popleft() for _ in range(min(len(self._small), GROUP_MOST))]
             if not group:
@@ -190,8 +190,8 @@ class DiskThreads:
         self._run(work, done)
 
     def waste(self, done: Callable[[dict[int, int] | AtollError], None]) -> None:
-        """Pass the result of `ChunkFiles.waste` to `done`: for segments of earlier starts, keyed by id, the bytes that
-        perhaps no row names."""
+        """Pass the result of `ChunkFiles.waste` to `done`. It maps the ids of segments of earlier starts to an estimate
+        of the bytes that no row names."""
         self._run(self._files.waste, done)
 
     def reclaim(
@@ -230,6 +230,6 @@ class DiskThreads:
         (threads or self._threads).submit(run)
 
     def close(self) -> None:
-        """Wait for all operations that were begun."""
+        """Block until all running and queued operations have ended, and end the threads."""
         for threads in (self._threads, self._appending):
             threads.shutdown(wait=True)

@@ -70,7 +70,8 @@ class Return:
 
 
 def pending(directory: DataDir) -> Return | None:
-    """The return that was begun in this directory; None if there is none. Raises StartupError if the file is damaged."""
+    """The unfinished return to the ring that DIR/return.json records; None if there is none. Raises StartupError if the
+    file is damaged."""
     kept = directory.read_json(RETURN_FILE)
     if kept is None:
         return None
@@ -81,8 +82,8 @@ def pending(directory: DataDir) -> Return | None:
 
 
 def peer_id_in(directory: DataDir) -> str:
-    """The id of the peer that entered a ring with this directory; "" if none did (REJOIN-4). Raises StartupError if the
-    file is damaged."""
+    """The id of the peer that entered a ring with this directory; "" if none did (REJOIN-4). Raises StartupError if
+    DIR/peer.json is damaged."""
     kept = directory.read_json(PEER_FILE)
     if kept is None:
         return ""
@@ -122,8 +123,8 @@ async def come_back(
     """Ask to be admitted under a new id, for as long as it takes, then prepare the directory for a start under that id.
     The task may be cancelled at any time; a later call continues from there.
 
-    `key` is the cluster key, `why` is the reason for the return, and `keep` as in `Return`. Raises StartupError if a
-    seed refuses this peer, or if no address of another peer is known.
+    `key` is the cluster key, and `why` the reason for the return. With `keep`, the former database is kept after the
+    return. Raises StartupError if a seed refuses this peer, or if no address of another peer is known.
     """
     back = _begin(directory, keep=keep)
     known = known_cluster(directory.path)
@@ -150,8 +151,9 @@ async def come_back(
 
 
 def _begin(directory: DataDir, *, keep: bool) -> Return:
-    """The return that is under way, or a new one, which is made durable (REJOIN-1). Raises StartupError. With `keep`,
-    the former database is kept after the return."""
+    """Continue the unfinished return to the ring, or begin one with a new id, and write it to DIR/return.json
+    (REJOIN-1). With `keep`, the former database is kept after the return. A new return may rename `rows/lost/`
+    (`_preserve`)."""
     former = peer_id_in(directory)
     back = pending(directory)
     if back is None or back.former != former:
@@ -187,6 +189,7 @@ async def _admitted(config: PeerConfig, member: Any, peers: Peers, former: str) 
 
 
 def _answer_nothing(sender: str, message: list[Any], reply: Callable[[Any], None]) -> None:
+    """Answer any request with Unavailable."""
     reply(Unavailable("this peer waits to be admitted"))
 
 
@@ -237,9 +240,9 @@ def _put_aside(place: Path, aside: Path) -> None:
 
 
 def _finish(directory: DataDir, me: str, epoch: Epoch) -> None:
-    """If this peer is returning and the ring is final, with `me` and without the former id, remove DIR/return.json and
-    delete `rows/lost/`, the latter unless `Return.keep` is set. Otherwise do nothing. Raises OSError, or StartupError
-    if DIR/return.json is damaged."""
+    """Complete this peer's return to the ring: remove DIR/return.json and, unless `Return.keep` is set, `rows/lost/`.
+    Does nothing unless a return as `me` is pending, and `epoch` is final, with `me` and without the former id. Raises
+    OSError, or StartupError if DIR/return.json is damaged."""
     back = pending(directory)
     over = epoch.kind == "final" and epoch.member(me) is not None
     if back is None or back.id != me or not over or epoch.member(back.former) is not None:

@@ -64,7 +64,7 @@ def run_peer(config: PeerConfig) -> None:
 
 def found(config: PeerConfig) -> None:
     """Found a cluster as `config` says, then stop; the peer can be started afterwards. If a founding was interrupted,
-    another call completes it. Raises the same errors as `run_peer`."""
+    another call completes it. Raises an AtollError if the start fails, StartupError if a signal interrupts it."""
     _run(config, _found_and_stop)
 
 
@@ -85,8 +85,8 @@ def _run(config: PeerConfig, life: Life) -> None:
 
 
 async def _serve(config: PeerConfig, life: Life) -> None:
-    """Check everything that can be checked before a start, open the directory, and run `life` in it. SIGTERM, SIGINT
-    and, without TLS, SIGHUP set the event `stop` that `life` gets. After `life` they are ignored."""
+    """Check packages, options, certificates, master keys and ports, open the directory, and run `life` in it. SIGTERM,
+    SIGINT and, without TLS, SIGHUP set the event `stop` that `life` gets. After `life` they are ignored."""
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(FAILURES.on_loop)
     stop = asyncio.Event()
@@ -202,8 +202,8 @@ async def _run_once(
 
 
 async def _come_back(config: PeerConfig, directory: DataDir, why: AtollError, stop: asyncio.Event) -> bool:
-    """Be admitted to the ring under a new id, with the chunks of the former one. `why` is the error that ended the
-    peer. Return True once admitted, False if `stop` was set first. Raises StartupError."""
+    """Rejoin the ring under a new id. The peer keeps its chunks, and gets a new database. `why` is the error that ended
+    the peer. Return True once admitted, False if `stop` was set first. Raises StartupError."""
     if isinstance(why, LeftOut):
         cluster_file.note_cluster(directory, "", why.epoch)
     key = identity_files.cluster_key(config, directory)

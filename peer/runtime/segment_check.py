@@ -64,8 +64,8 @@ async def open_segments(
 
 
 def _other_disk(rows: RowStore, segments: Path) -> bool:
-    """Whether most rows name segments that are missing. Then another disk is, or was, mounted here, and may hold chunks
-    without rows.
+    """Whether most of a sample of chunk rows name segments that are missing. Then another disk is, or was, mounted
+    here, and may hold chunks without rows.
 
     This reads only one page of rows. They are ordered by hash, so any page is a random sample.
     """

@@ -68,6 +68,7 @@ def _seals() -> bool:
 
 
 def _hashes_chunks() -> bool:
+    """Whether blake3 gives a known hash, for the input as a whole and in parts."""
     whole, parts = blake3(b"atoll"), blake3()
     parts.update(memoryview(b"at"))
     parts.update(b"oll")
@@ -75,11 +76,13 @@ def _hashes_chunks() -> bool:
 
 
 def _hashes_keys() -> bool:
+    """Whether mmh3 gives known hashes of 32 and 128 bits."""
     short, long = mmh3.hash(b"atoll", 1, signed=False), mmh3.mmh3_x64_128_uintdigest(b"atoll")
     return (short, long) == (764759873, 45717461859073286482125384173490547071)
 
 
 def _packs() -> bool:
+    """Whether msgpack packs a sample to known bytes, and unpacks it again."""
     record = [1, b"\x00", "é", None, True, 1 << 63, -1, 0.5, {"k": [2]}]
     packed = msgpack.packb(record)
     expected = "9901c40100a2c3a9c0c3cf8000000000000000ffcb3fe000000000000081a16b9102"
@@ -87,6 +90,7 @@ def _packs() -> bool:
 
 
 def _sorts() -> bool:
+    """Whether SortedDict yields a range of keys in order."""
     return list(SortedDict({3: "c", 1: "a", 2: "b"}).irange(2)) == [2, 3]
 
 
@@ -130,6 +134,7 @@ def _named(package: str) -> str:
 
 
 def _remedy(package: str) -> str:
+    """What to do about a package that failed its test."""
     if package == "SQLite":
         least = ".".join(map(str, SQLITE_LEAST))
         return f"run Atoll with a Python whose SQLite is {least} or newer and built for threads"

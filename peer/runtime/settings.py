@@ -199,19 +199,19 @@ class PeerConfig:
 
     @property
     def links_url(self) -> str:
-        """The beginning of links to this cluster, without a slash at the end."""
+        """The base URL of links, without a final slash: `public_url`, or else that of this peer's API."""
         scheme = "https" if self.serves_tls else "http"
         own = f"{scheme}://{address_text(self.advertised_host, self.api_port)}"
         return (self.public_url or own).rstrip("/")
 
     @property
     def limits(self) -> HttpLimits:
-        """The limits of the API."""
+        """The HTTP limits of the API and S3 ports."""
         return HttpLimits(**{name: getattr(self, name) for name in LIMITS})
 
     def to_json(self) -> dict[str, Any]:
-        """The options that a restart needs, for DIR/peer.json. Secrets are left out, and so is what only founding or
-        joining uses."""
+        """The options that a restart needs, for DIR/peer.json. The options in _SECRET are left out, as are `data` and
+        what only founding or joining uses."""
         kept = {item.name: getattr(self, item.name) for item in fields(self) if item.name in REMEMBERED}
         return {
             name: str(value.absolute()) if isinstance(value, Path) else value for name, value in kept.items()
@@ -237,7 +237,8 @@ _KINDS = {name: _kind_in(hint) for name, hint in get_type_hints(PeerConfig).item
 def remembered(data: Path) -> dict[str, Any]:
     """The options that an earlier start has written to DIR/peer.json; {} if there was none.
 
-    Raises StartupError if the file cannot be read, or if it has values that no peer writes or accepts.
+    Raises StartupError if the file cannot be read, or if an option in it has a wrong type or value. Unknown names are
+    ignored.
     """
     path = data / PEER_FILE
     try:
@@ -278,7 +279,7 @@ def _is_kind(value: Any, kind: type) -> bool:
 
 
 def is_initialised(data: Path) -> bool:
-    """Whether a peer has run in this directory, as its options are there."""
+    """Whether DIR/peer.json exists, which a peer writes once it has entered a ring."""
     return (data / PEER_FILE).is_file()
 
 
@@ -459,7 +460,8 @@ def _is_host(text: str) -> bool:
 
 
 def _is_url(text: str) -> bool:
-    """Whether `text` is an HTTP URL to which a path can be appended."""
+    """Whether `text` is an http or https URL to which a path can be appended: ASCII, without user, query or
+    fragment."""
     try:
         parts = urlsplit(text)
         host, _ = parts.hostname, parts.port
@@ -539,8 +541,8 @@ def merged(given: Mapping[str, Any], kept: Mapping[str, Any]) -> dict[str, Any]:
     """The keyword arguments for PeerConfig: the options given now (`given`), and those of an earlier start (`kept`) for
     the rest.
 
-    If any TLS option is given now, all earlier ones are dropped. The same holds for the two sources of master keys.
-    `--tls off` means no TLS.
+    If any TLS option is given now, all earlier TLS options are dropped. The same holds for the two sources of master
+    keys. `--tls off` means no TLS.
     """
     groups = (("tls", "tls_cert", "tls_key"), ("encryption_key_file", "encryption_key_command"))
     drop = {name for group in groups if any(map(given.get, group)) for name in group}
