@@ -76,8 +76,8 @@ class Authority:
         """Issue a server certificate with a new key for these DNS names and IP addresses, valid from BACKDATED before
         `now_s` until `life` after it.
 
-        `now_s` is the time in seconds since 1970. Names that cannot be DNS names (with blanks or letters beyond ASCII)
-        are left out.
+        `now_s` is the time in seconds since 1970. A DNS name is left out if it is empty, or has characters other than
+        ASCII letters, digits and `-._*`.
         """
         alternatives = list(dict.fromkeys(filter(None, map(_alternative, names))))
         key, now = ec.generate_private_key(ec.SECP256R1()), datetime.fromtimestamp(now_s, UTC)
@@ -104,6 +104,7 @@ class Authority:
 
 
 def _name(common_name: str) -> x509.Name:
+    """The X.509 name with this common name, in the organisation "Atoll"."""
     return x509.Name(
         [
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, "Atoll"),

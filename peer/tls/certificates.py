@@ -69,6 +69,7 @@ class Files:
         self._key = key
 
     def stamp(self) -> Hashable:
+        """A value that changes when either file is replaced or rewritten."""
         return tuple(map(_state, (self._certificate, self._key)))
 
     def load(self) -> Pair:
@@ -97,9 +98,11 @@ class Issued:
         self._clock = clock
 
     def stamp(self) -> Hashable:
+        """A value that changes every `every_s` seconds of the wall clock."""
         return int(self._clock() // self._every_s)  # changes also when the clock is set back
 
     def load(self) -> Pair:
+        """Issue a new certificate."""
         return self._issue(self._clock())
 
 
@@ -107,8 +110,8 @@ class Certificates:
     """The certificate in use, which `watch` replaces. Call all methods except `reload` on the loop's thread."""
 
     def __init__(self, source: Source, clock: Callable[[], float] = time.time) -> None:
-        """Raises StartupError if the source has no usable certificate. An expired one is accepted here: the peer must
-        start because other peers need it, even if its clients refuse the certificate."""
+        """Load the first certificate. Raises StartupError if it is unusable. Its dates are not checked here: the peer
+        must start because other peers need it, even if its clients refuse the certificate."""
         self._source = source
         self._clock = clock
         self._stamp = source.stamp()
@@ -154,7 +157,8 @@ class Certificates:
         }
 
     async def watch(self) -> NoReturn:
-        """Check the source every LOOK_S, and at once on SIGHUP. Never returns."""
+        """Call `reload` in a thread every LOOK_S, and at once on SIGHUP, whose handler this installs. Runs until
+        cancelled."""
         loop = asyncio.get_running_loop()
         loop.add_signal_handler(signal.SIGHUP, self._again.set)
         try:

@@ -48,7 +48,7 @@ class TlsListener:
         self._half_open: dict[asyncio.Task[bool], None] = {}  # oldest first
 
     async def open(self, host: str, port: int, backlog: int) -> None:
-        """Listen. If it raises OSError, no socket stays open."""
+        """Listen on every address of `host`. If it raises OSError, no socket stays open."""
         loop = asyncio.get_running_loop()
         found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         try:
@@ -117,7 +117,7 @@ class TlsListener:
         return False
 
     async def _refuse(self, sock: socket.socket) -> None:
-        """Answer plain HTTP, then read the rest of the request for a moment (LINGER_S)."""
+        """Send `refusal` to a client that does not speak TLS, then read and discard its request for up to LINGER_S."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(LINGER_S):
