@@ -50,7 +50,7 @@ class AddressBook:
         self.changed.set()
 
     def heard(self, record: Record) -> None:
-        """Learn the address that a member of the ring states (ADDR-1). Records of others, and outdated ones, are
+        """Learn the address that a member of the ring states (ADDR-1). Records of non-members, and outdated ones, are
         ignored. Sets `changed` for a new address or boot."""
         joined = self._ring.get(record.id)
         if joined is None:
@@ -92,7 +92,8 @@ class AddressBook:
 
     def places(self, wanted: Callable[[str], bool] = lambda member: True) -> list[Address]:
         """All addresses at which the `wanted` members may be: their last known ones, those with which they joined, and
-        all former addresses (ADDR-3). Without this peer's own one. Empty if no member is wanted."""
+        the last FORMER_MOST addresses that any peer has left (ADDR-3). This peer's present address is left out. Empty
+        if no member is wanted."""
         joined = [address for member, address in self._ring.items() if wanted(member)]
         former = reversed(self._former) if joined else ()
         return [

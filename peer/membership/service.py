@@ -219,8 +219,8 @@ class Membership:
 
     @property
     def superseded(self) -> bool:
-        """True once another process has run under this id with a later boot. Either this process is outdated, or the
-        data directory was copied."""
+        """True once gossip has reported that another process has run under this id with a later boot. Either this
+        process is outdated, or the data directory was copied."""
         return self._swim.superseded
 
     def _view(self, member: Member) -> MemberView:
@@ -235,10 +235,12 @@ class Membership:
     # Events
 
     def _readable(self) -> None:
+        """Read up to DRAIN_TURN datagrams, and act on the state machine's output."""
         self._datagrams.drain(DRAIN_TURN)
         self._flush()
 
     def _received(self, packet: Packet, source: Address) -> None:
+        """Pass a decrypted packet to the state machine."""
         self._swim.receive(time.monotonic(), packet, source)
 
     def _on_timer(self) -> None:
@@ -330,7 +332,7 @@ class Membership:
         self._flush()
 
     async def _ask(self, address: Address, payload: bytes, timeout_s: float) -> bytes | None:
-        """Send a request to an address, and return the reply; None if there is none."""
+        """Send a request to an address, and return the reply; None after an error, or after `timeout_s`."""
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._exchange(address, payload, timeout_s)
@@ -348,8 +350,8 @@ class Membership:
     # Finding other members
 
     async def _find_others(self) -> None:
-        """While no other member is alive, contact all known addresses; otherwise only those of missing members. Runs
-        until cancelled, with pauses, and ADDRESSES_MOST addresses at a time."""
+        """Look for other members until cancelled. While none is alive, contact a sample of the known addresses, or the
+        seeds if none answers, with growing pauses. Otherwise run `_call_missing` about every MISSING_S."""
         while True:
             try:
                 async with asyncio.timeout(MISSING_S * (0.5 + self._rng.random())):
@@ -367,7 +369,7 @@ class Membership:
                 pause_s = min(2 * pause_s, ALONE_LAST_S)
 
     def _log_alone(self) -> None:
-        """Log that no other peer answers, and what to do about it."""
+        """Log that no other peer answers, and what to do about it. Logs nothing if no other address is known."""
         known = (*self._book.places(), *self._book.seeds)[:ADDRESSES_MOST]
         places = ", ".join(address_text(*place) for place in known)
         if places:
@@ -377,9 +379,13 @@ class Membership:
             )  # fmt: skip
 
     async def _call_missing(self) -> None:
-        """Contact members of the ring that are not alive, also those that left on purpose, and then the seeds. Only
-        about CALLERS members do so each time, chosen by chance. Otherwise, now and then contact a random address. Does
-        nothing while this peer is leaving."""
+        """If members of the ring are not alive, contact some of their addresses, and then the seeds. Members that left
+        on purpose count, too.
+
+        A random draw decides whether this peer calls, so that about CALLERS peers of the cluster do. If it does not, or
+        no member is missing, it occasionally contacts one random address (RESEED_S). Does nothing while this peer is
+        leaving.
+        """
         missing = self._book.places(lambda member: not self.is_alive(member))
         if self._swim.leaving:
             return
@@ -445,8 +451,8 @@ class Membership:
         return sender != self._swim.me.id
 
     async def _resolve_all(self, addresses: Iterable[Address]) -> list[Address]:
-        """The first ADDRESSES_MOST distinct numeric addresses of these hosts, without this peer's own. All names are
-        resolved at the same time."""
+        """The first ADDRESSES_MOST distinct numeric addresses of these hosts, without this peer's own if it advertises
+        a numeric one. All names are resolved at the same time."""
         found: dict[Address, None] = {}
         for places in await asyncio.gather(*map(self._resolve, addresses)):
             found.update(dict.fromkeys(places))
@@ -454,7 +460,7 @@ class Membership:
         return list(found)[:ADDRESSES_MOST]
 
     async def _resolve(self, address: Address) -> list[Address]:
-        """The numeric addresses of a host; empty if it cannot be resolved."""
+        """Up to ADDRESSES_MOST numeric addresses of a host; empty if it cannot be resolved."""
         try:
             found = await resolve(*address, socket.SOCK_STREAM)
         except OSError as error:
