@@ -53,7 +53,8 @@ class _Member:
         self.segments = OfflineSegments(path / "segments")
 
     def meta(self, key: bytes) -> bytes:
-        """A value that the peer keeps about itself. Raises NotFound if it has not joined a ring yet."""
+        """The value of `key` in the table `meta`. Raises NotFound if it is missing, as before the peer has joined a
+        ring, and Corrupt if it is damaged."""
         stored = self.rows.get("meta", key)
         if stored is None:
             raise NotFound("it has not joined yet")
@@ -84,9 +85,13 @@ def heads_in(directory: Path) -> int:
 
 
 def audit(directories: Sequence[Path], deep: bool = False) -> Audit:
-    """Audit the cluster that these data directories belong to. `deep`: also read and verify all chunks. Raises NotFound
-    if none of them belongs to a member of a ring. The newest ring among them is used. An owner whose directory is not
-    given, or cannot be read, lacks all its copies."""
+    """Find the copies of registers and chunks that are missing in these data directories, by the newest ring among
+    them. An owner whose directory is not given, or cannot be read, lacks all its copies. Old versions and unfinished
+    multipart uploads are not checked.
+
+    `deep`: also read and verify the chunks that objects use. Raises NotFound if no directory belongs to a member of a
+    ring.
+    """
     with ExitStack() as stack:
         members: dict[str, _Member] = {}
         epochs: list[Epoch] = []
@@ -112,14 +117,16 @@ class _Auditor:
         self._found = Audit()
 
     def run(self) -> Audit:
-        """Compare all copies of every register, in the order of the keys, and return what was found."""
+        """Compare the members' copies of the registers that `_scan` yields, check the objects' chunks, and return what
+        is missing."""
         scans = [self._scan(member_id) for member_id in sorted(self._members)]
         for key, rows in groupby(heapq.merge(*scans), key=lambda one: one[0]):
             self._register(key, {member: row for _, member, row in rows})
         return self._found
 
     def _scan(self, member: str) -> Iterator[tuple[bytes, str, bytes]]:
-        """Yield (row key, `member`, row) for the member's registers, in key order."""
+        """Yield (row key, `member`, row) for the member's registers in the tables SYSTEM, GATE and OBJECT, in key
+        order."""
         for key, row in self._members[member].rows.scan("rows", bytes((SYSTEM,)), bytes((OBJECT + 1,))):
             yield key, member, row
 

@@ -26,7 +26,8 @@ class Disk:
     sentences about what could not be read."""
 
     def __init__(self, path: Path) -> None:
-        """Raises StartupError if a peer runs there, NotFound if it is no peer's data directory."""
+        """Lock and open the directory. Raises StartupError if a peer runs there, NotFound if it is no peer's data
+        directory. A missing or damaged database is only noted in `problems`; `rows` is None then."""
         if not ((path / "rows").is_dir() or (path / "segments").is_dir()):
             raise NotFound(f"{path} is not a peer's data directory")
         self.path = path
@@ -41,7 +42,7 @@ class Disk:
         self.segments = OfflineSegments(path / "segments", self.problem)
 
     def problem(self, text: str) -> None:
-        """Note something that could not be read."""
+        """Add a sentence about unreadable data to `problems`, unless that has PROBLEMS_KEPT already."""
         if len(self.problems) < PROBLEMS_KEPT:
             self.problems.append(text)
 
@@ -68,8 +69,8 @@ class Disk:
             return None
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows of registers with start <= key < end, in key order. None are yielded without a readable database,
-        and the scan ends early at damage (`problems`)."""
+        """The rows of registers with start <= key < end, in key order. Yields nothing without a readable database, and
+        the scan ends early at damage (`problems`)."""
         if self.rows is not None:
             yield from self.rows.scan("rows", start, end)
 
@@ -102,7 +103,8 @@ class ChunkIndex:
         self._folder.cleanup()
 
     def chunk(self, name: bytes) -> bytes | None:
-        """The verified bytes of a chunk, from any disk; None if no disk holds it intact."""
+        """The verified bytes of a chunk, from any disk; None if no disk holds it intact. The first call reads all
+        segments, to build the index."""
         if self._found is None:
             self._found = self._scan()
         places = self._found.execute("select disk, extent from found where name = ?", (name,)).fetchall()

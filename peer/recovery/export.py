@@ -96,8 +96,9 @@ class Export:
         return found
 
     def objects(self) -> Iterator[Found | str]:
-        """Every object, in the order of internal keys, not of names. For an object whose head is damaged, a sentence
-        that says so. A bucket without a readable record is named `bucket-` and its id in hex."""
+        """Yield the current version of every key, even if it is a delete marker, in the order of row keys, not of
+        names. If a head cannot be decoded, yield a sentence that says so instead. An object without an intact row is
+        only noted in `problems`. A bucket without a readable record is named `bucket-` and its id in hex."""
         names = self.buckets()
         for key, _, payload, held in self._registers(bytes((OBJECT,)), bytes((OBJECT + 1,))):
             if payload is None:
@@ -111,8 +112,9 @@ class Export:
     def _registers(
         self, start: bytes, end: bytes
     ) -> Iterator[tuple[bytes, bytes, bytes | None, tuple[tuple[Disk, Accepted], ...]]]:
-        """For every register in a range of row keys: (row key, newest ballot, payload, disks that hold that ballot).
-        The payload is None if the value was deleted. Damaged rows are skipped, and noted in `problems`."""
+        """For every register in a range of row keys: (row key, newest ballot, payload, (disk, its row) for each disk
+        that holds that ballot). The payload is None if the value was deleted. Damaged rows are skipped, and noted in
+        `problems`."""
         scans = [self._scan(number, start, end) for number in range(len(self.disks))]
         for key, rows in groupby(heapq.merge(*scans), key=lambda one: one[0]):
             held = []

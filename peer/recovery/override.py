@@ -99,7 +99,7 @@ def _members(epoch: Epoch, names: Sequence[str]) -> tuple[Member, ...]:
 
 def write(disk: Path, override: Override) -> None:
     """Store the new ring in the survivor's database, durably, and delete its Paxos state for the next ring. Raises
-    StartupError if a peer runs there, Full if the disk is full."""
+    StartupError if a peer runs there, and the errors of `write_ring` if the database cannot be opened or written."""
     with DataDir.locked(disk):
         asyncio.run(write_ring(disk / "rows" / "atoll.db", override.new, [meta.remove(b"paxos")]))
 
