@@ -68,7 +68,8 @@ def work_of(workload: Workload, one: Round) -> float:
 
 
 def summarise(workload: Workload, turns: Sequence[Sequence[float]]) -> Beside:
-    """`turns`: the work per CPU-second of the API, S3 and the bare server in each turn."""
+    """Compute the medians over the turns. Each turn holds the work per CPU-second of the API, S3 and the bare server,
+    in that order."""
     api, s3, bare = (median(column) for column in zip(*turns, strict=True))
     return Beside(
         name=workload.name,

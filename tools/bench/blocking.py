@@ -35,7 +35,7 @@ class LargeClient:
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
 
     def put(self, name: str, size: int) -> str:
-        """Store one object. Returns "", or what was wrong with the response."""
+        """Store one object. Returns "", or what was wrong with the response. Raises OSError if the connection fails."""
         link = self._link()
         try:
             link.sendall(self._heads.of_object("PUT", name, self._endpoint, size))
@@ -52,7 +52,7 @@ class LargeClient:
 
     def get(self, name: str, size: int, *, verify: bool = False) -> str:
         """Read one object. Returns "", or what was wrong with the response. `verify`: keep the body and compare every
-        byte."""
+        byte. Raises OSError if the connection fails."""
         link = self._link()
         try:
             link.sendall(self._heads.of_object("GET", name, self._endpoint))

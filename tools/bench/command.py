@@ -126,9 +126,9 @@ def bench(
 
 
 def run_and_print(options: Options) -> None:
-    """Run the bench and print the report. Ctrl-C and SIGTERM stop the temporary cluster, delete the bucket and raise
-    KeyboardInterrupt. Raises Invalid for a session in place of an access key, NoPeerAnswers if no peer gives the
-    cluster's state, ClickException if the bench fails in another way."""
+    """Run the bench and print the report. Ctrl-C and SIGTERM raise KeyboardInterrupt after the usual clean-up. Raises
+    Invalid for a session in place of an access key, NoPeerAnswers if no peer gives the cluster's state, ClickException
+    if the bench fails in another way."""
     import asyncio
     import signal
 

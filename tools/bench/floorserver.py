@@ -54,6 +54,7 @@ async def cpu(request: web.Request) -> web.Response:
 
 
 async def serve() -> None:
+    """Serve on a free loopback port, print its number, and return when stdin is closed."""
     application = web.Application()
     application.router.add_get("/v1/buckets/{bucket}/objects", page)
     for kind in ("read/67108864", "put-64m"):  # how `workloads` names large objects

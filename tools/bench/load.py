@@ -109,7 +109,8 @@ class Client:
         self._send()
 
     def _answered(self, status: int, length: int, body: bytes) -> None:
-        """Count the answer, then send the next request."""
+        """Count the answer and send the next request, to the next endpoint. A wrong answer counts as an error, and
+        `_again` then pauses or ends the client."""
         self._answered_at = time.perf_counter()
         took = self._answered_at - self._asked_at
         self._waiting = None
@@ -220,7 +221,7 @@ class Load:
         self.open = False
 
     async def _sweep(self, clients: Sequence[Client]) -> None:
-        """Enforce the deadline of every client's request."""
+        """Every SWEEP_S, fail the requests that are past the deadline. Runs until cancelled."""
         while True:
             await asyncio.sleep(SWEEP_S)
             now = time.perf_counter()
@@ -229,4 +230,5 @@ class Load:
 
 
 def _short(error: OSError) -> str:
+    """The reason of a connection error in a few words; "deadline" for a timeout."""
     return "deadline" if isinstance(error, TimeoutError) else (error.strerror or type(error).__name__)

@@ -78,7 +78,8 @@ class Report:
             console.print(note, highlight=False)
 
     def _of_floor(self, figure: Figure, value: float | None) -> float | None:
-        """The figure divided by the measurement of the bare machine that it is compared with; None if there is none."""
+        """`value` divided by the measurement of the bare machine that `figure.floor` names; None if either is
+        missing."""
         for floor in self.floor:
             if floor.name == figure.floor and value is not None:
                 return value / (floor.per_cpu_s if figure.unit.endswith("/CPU-s") else floor.per_s)
@@ -106,7 +107,7 @@ class Report:
 
 
 def number(value: float | None) -> str:
-    """A number with about three significant digits: 12,345 / 123 / 12.3 / 1.23; "-" for None."""
+    """A number with no decimals from 100 on, one from 10 on, otherwise two: 12,345 / 12.3 / 1.23; "-" for None."""
     if value is None:
         return "-"
     if abs(value) >= 100:

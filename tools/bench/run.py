@@ -75,7 +75,7 @@ async def run(options: Options, access: Access | None, progress: Progress) -> Re
 
 
 async def _measure(options: Options, access: Access, progress: Progress, *, leave: bool) -> Report:
-    """Run all workloads in a new bucket. The bucket is deleted at the end unless `leave` is set.
+    """Run `options.workloads` in a new bucket. The bucket is deleted at the end unless `leave` is set.
 
     If one of several workloads fails, its error becomes a note in the report, except with `options.beside`. Other
     failures raise BenchError.

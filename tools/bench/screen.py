@@ -60,8 +60,8 @@ class Screen:
         self._seen = b""
 
     def until(self, words: bytes) -> float:
-        """Wait for these words on the screen. Returns the seconds since the start. Raises ClickException if the command
-        ends first, or DEADLINE_S after its start."""
+        """Wait until `words` are in the command's output. Returns the seconds since the command started. Raises
+        ClickException if the command ends first, or has run for DEADLINE_S."""
         while words not in ESCAPES.sub(b"", self._seen):
             if time.monotonic() - self.began_s > DEADLINE_S or not self.read(0.5):
                 raise click.ClickException(f"top did not show {words.decode()!r}: {self._seen[-500:]!r}")
@@ -98,7 +98,8 @@ class Screen:
 
 
 def measure(arguments: Sequence[str], page: int, columns: int, rows: int, seconds: float) -> Costs:
-    """One run: the time to the first screen and to the first data, then the CPU time over `seconds` on this page."""
+    """Run `atoll` with `arguments` on a pseudo-terminal. Measure the time to the first screen and to the first data,
+    then the part of one core that it uses during `seconds` on `page`."""
     screen = Screen(arguments, columns, rows)
     costs = Costs()
     try:

@@ -38,6 +38,7 @@ class Heads:
 
     @property
     def base(self) -> str:
+        """The bucket's path in the HTTP API."""
         return f"/v1/buckets/{self.bucket}"
 
     def of_object(self, method: str, name: str, endpoint: Endpoint, length: int | None = None) -> bytes:
@@ -104,7 +105,7 @@ def _read_head(heads: S3Heads, method: str, path: str, endpoint: Endpoint, _: fl
 
 @lru_cache(4)
 def _signing_key(secret_key: str, day: str) -> bytes:
-    """Derive the key with which S3 requests of this day are signed."""
+    """Derive the key with which S3 requests of `day` (YYYYMMDD) are signed."""
     key = f"AWS4{secret_key}".encode()
     for part in (day, "us-east-1", "s3", "aws4_request"):
         key = hmac.digest(key, part.encode(), "sha256")

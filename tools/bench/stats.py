@@ -27,6 +27,7 @@ class Round:
 
     @property
     def ops(self) -> int:
+        """The number of requests that succeeded."""
         return len(self.latencies_s)
 
     def add(self, other: Round) -> None:
@@ -72,7 +73,8 @@ class Result:
 
 
 def summarise(name: str, clients: int, size_bytes: int, rounds: Sequence[Round]) -> Result:
-    """Compute the median of each figure over the rounds. `spread` is (highest - lowest) / median of ops/s."""
+    """Compute the median of each rate and latency over the rounds, and the totals of `ops` and `errors`. `spread` is
+    (highest - lowest) / median of ops/s."""
     errors: Counter[str] = Counter()
     for one in rounds:
         errors.update(one.errors)
@@ -105,6 +107,7 @@ def _median(rounds: Sequence[Round], figure: Callable[[Round], float | None]) ->
 
 
 def _rate(amount: float, seconds: float | None) -> float | None:
+    """`amount` per second; None if `seconds` is 0 or None."""
     return amount / seconds if seconds else None
 
 

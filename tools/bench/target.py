@@ -89,8 +89,8 @@ class Target:
 
     @property
     def s3(self) -> Target:
-        """The same peers at their S3 ports, for requests for objects only. Raises BenchError if no peer tells its S3
-        port."""
+        """A copy whose load goes to the S3 ports of the peers under load. It cannot make or remove the bucket, which
+        needs the HTTP API. Raises BenchError if none of those peers reports an S3 port."""
         ports = [peer.s3 for peer in self.peers if peer.s3 is not None and peer.endpoint in self.under_load]
         if not ports:
             raise BenchError("no peer under load reports its S3 port")
@@ -104,7 +104,7 @@ class Target:
         return [[self.under_load[i % len(self.under_load)]] for i in range(clients)]
 
     async def cpu_s(self) -> float | None:
-        """The CPU seconds that all peers have used so far; None if that of one peer is unknown."""
+        """The CPU seconds that all peers have used so far; None if that of any peer is unknown."""
         used = await asyncio.gather(*(self._cpu_of(peer) for peer in self.peers))
         return None if any(one is None for one in used) else sum(one for one in used if one is not None)
 
@@ -142,8 +142,9 @@ async def find_target(
 ) -> Target:
     """Find all living peers of a cluster by asking the first of `urls` that answers.
 
-    `pinned`: send load only to `urls`. `tls`: the context for https; None for http. Raises BenchError if no peer answers,
-    or a living peer cannot be reached.
+    `pinned`: send load only to `urls`. `tls`: the context for https; None for http. Raises BenchError if a URL is
+    invalid, no peer is alive, or a living peer does not give its own state; NobodyAnswersError if none of `urls` gives
+    the cluster's state.
     """
     heads = Heads(bucket, access_key, secret_key)
     given = [_endpoint(url, tls) for url in urls]

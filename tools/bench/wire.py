@@ -30,7 +30,8 @@ class Endpoint:
 
     @staticmethod
     def of(url: str, tls: ssl.SSLContext | None = None) -> Endpoint:
-        """Parse `http://host:port`, or `https://host:port` if `tls` is given. Raises ValueError for anything else."""
+        """Parse `http://host:port`, or `https://host:port` if `tls` is given. The port defaults to 80 or 443. Raises
+        ValueError for another scheme, a path, or a bad host or port."""
         parts = urlsplit(url)
         scheme = "https" if tls is not None else "http"
         if parts.scheme != scheme or not parts.hostname or parts.path not in ("", "/"):

@@ -40,11 +40,12 @@ class Workload:
 
     @property
     def large(self) -> bool:
+        """Whether the bodies exceed 1 MiB, so that blocking clients on threads transfer them."""
         return self.size > MIB
 
     @property
     def objects(self) -> int:
-        """How many objects are stored for reading."""
+        """How many objects are stored beforehand for a get, head or cold workload. Meaningless for put and list."""
         return max(min(2000, MAX_PREPARED // max(self.size, 1)), 2 * LARGE_CLIENTS if self.large else 16)
 
 
@@ -179,14 +180,15 @@ class Runner:
         return [Get(heads, bodies, mine, size, verify=self.plan.verify) for mine in turned]
 
     def _fresh(self, name: str) -> Iterator[str]:
-        """Unused object names for one client."""
+        """An endless series of unused object names below `name/`, for one client."""
         mine = next(self._serial)
         return (f"{name}/{mine}/{number}" for number in count())
 
     # --- large bodies: a few clients on threads
 
     async def _run_large(self, workload: Workload) -> list[Round]:
-        """All rounds for large bodies. The warm-up shows how many objects a client transfers in the length of a round."""
+        """Warm up, then measure a workload of large bodies in all rounds of the plan. The speed of the warm-up sets the
+        objects per round, so that a round lasts about `plan.seconds`. A cold round reads each stored object once."""
         clients = self.clients_of(workload)
         self._progress(f"{workload.name}: warming up")
         first = await self._large_round(workload, clients, 1)
@@ -265,8 +267,8 @@ class Runner:
 def forget_files(pids: Iterator[int | None] | Sequence[int | None]) -> int:
     """Make the kernel drop the files that these processes have open from the page cache. Returns the number of files.
 
-    Only clean pages are dropped, and only files of processes of this user on this machine. Raises BenchError if there are
-    none: the "cold" figure would be one of a warm cache.
+    Only clean pages are dropped, and only files of processes of this user on this machine. Raises BenchError if no file
+    is found: the "cold" figure would be one of a warm cache.
     """
     files = 0
     for pid in pids:
