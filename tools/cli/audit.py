@@ -72,7 +72,7 @@ def audit(since: datetime, until: datetime | None, user: str | None, kind: str |
 def _rows(
     client: Client, since: datetime, until: datetime | None, user: str | None, kind: str | None
 ) -> Iterator[dict[str, Any]]:
-    """The matching entries, page by page."""
+    """Yield each matching audit entry. Pages are fetched as they are needed."""
     after: str | None = None
     while True:
         rows, after = client.audit(since, until, user=user, kind=kind, after=after)

@@ -230,8 +230,8 @@ def _at_most_one(*given: bool) -> None:
 
 
 def _s3(command: str, about: str) -> Place:
-    """A connection to the cluster's S3 ports, for settings that only S3 has. `about`: the start of its error messages.
-    For `command` and the errors raised, see `s3_access`."""
+    """A client for the cluster's S3 ports, for settings in S3's form. `about`: the start of its error messages. For
+    `command` and the errors raised, see `s3_access`."""
     from tools.importing.places import Place  # imported here, as boto3 is slow to import
 
     profile, addresses = s3_access(command)
@@ -241,7 +241,8 @@ def _s3(command: str, about: str) -> Place:
 
 
 def _public(name: str, prefix: str | None) -> Json:
-    """A policy that lets everybody read the objects of the bucket `name` whose keys begin with `prefix`; None: all."""
+    """A policy that lets everybody read the objects of the bucket `name` whose keys begin with `prefix`; None: all.
+    Wildcards in `prefix` are not escaped."""
     read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
     return {
         "Version": "2012-10-17",

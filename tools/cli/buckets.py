@@ -103,7 +103,8 @@ def _line(entry: ObjectInfo | Prefix) -> str:
 
 
 def describe_bucket(client: Client, name: str) -> tuple[dict[str, Any], list[tuple[str, str]]]:
-    """A bucket's record, and the same as named values for people."""
+    """Fetch a bucket. Returns its JSON record, and (title, text) pairs for people. The pairs omit versioning and object
+    lock."""
     info = client.bucket(name)
     lines = [("bucket", info.name), ("created", time_text(info.created)), ("shards", str(info.shards))]
     if info.title:

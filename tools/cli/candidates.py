@@ -31,7 +31,7 @@ PATH = "path"
 
 
 def objects(context: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Names of buckets; after a `/`, the keys in that bucket, one folder level at a time."""
+    """Completions of BUCKET/KEY: names of buckets, or after a `/` up to MOST keys and folders of one level."""
     bucket, slash, start = incomplete.partition("/")
 
     def find(client: Client) -> list[str]:

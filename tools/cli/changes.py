@@ -51,8 +51,8 @@ class Progress:
         return now - self.told_s >= (min(self.wait_s, TURN_S) if turn else self.wait_s)
 
     def tell(self, text: str, now: float, pace_s: float) -> None:
-        """Note that `text` is reported now. The wait until the next report doubles, or starts again at `pace_s` after a
-        long time without reports."""
+        """Note that `text` is reported now. The wait until the next report doubles, up to SELDOM_S or `pace_s`,
+        whichever is longer. After a long time without reports it starts again at `pace_s`."""
         quiet = now - self.told_s > 2 * max(SELDOM_S, self.wait_s)
         self.wait_s = pace_s if quiet else min(2 * self.wait_s, max(SELDOM_S, pace_s))
         self.text, self.told_s = text, now
@@ -78,8 +78,8 @@ class Changes:
     # --- what comes in
 
     def apply(self, event: Event, now: float) -> list[Change]:
-        """Update the known state from an event, and return the changes to report. Unknown kinds are ignored, as a newer
-        peer may send more."""
+        """Update the known state from an event, and return the changes to report. Only connection events and the kinds
+        cluster, repair and requests are used; others give []."""
         data = event.data
         if event.kind == CONNECTED:
             return [self._connected(data, now)]
@@ -180,7 +180,7 @@ class Changes:
         )
 
     def _note(self, cluster: Json, now: float) -> None:
-        """Mark everything in the first state as reported."""
+        """Mark the reasons, warnings, redundancy and partitions of the first state as reported."""
         for kind, ones in (
             ("reason", cluster_text.reasons(cluster)),
             ("warning", cluster_text.warnings(cluster)),
@@ -192,7 +192,7 @@ class Changes:
 
     def _listed(self, kind: str, ones: list[Json], now: float) -> Iterator[Change]:
         """Report reasons or warnings that are new, are over, or have another text. `kind`: "reason" or "warning".
-        `ones`: all current ones of that kind."""
+        `ones`: all current ones of that kind. A changed text waits until a report is due (CHANGE-1)."""
         new = _keyed(kind, ones)
         for key in [key for key in self._said if key[0] == kind and key not in new]:
             message = f"{kind} is over: {self._said.pop(key).text} ({key[1]})"
@@ -235,8 +235,8 @@ class Changes:
             self.workers = [one for one in self.workers if (one.get("node") or {}).get("id") != gone]
 
     def _repair(self, data: Json, now: float) -> Iterator[Change]:
-        """Store the state of the background workers, and report those whose work began, ended or progressed. The first
-        state is reported as one summary."""
+        """Store the state of the background workers, and report those whose work began, ended or progressed, once a
+        report is due (CHANGE-1). The first state is reported as one summary."""
         new = [one for one in data.get("workers") or () if isinstance(one, Mapping)]
         first, self.workers = self.workers is None, new
         if first:
@@ -265,7 +265,7 @@ class Changes:
 
 
 def stamp(moment: datetime) -> str:
-    """A time as at the beginning of each line: UTC, to the second."""
+    """A time in UTC, to the second: 2027-01-31T12:00:00Z."""
     return moment.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
@@ -278,7 +278,8 @@ _SENTENCES = {
 
 
 def _differences(was: Json, one: Json) -> Iterator[tuple[str, str]]:
-    """What has changed about a peer: the field's name, and the rest of a sentence that begins with the peer's name."""
+    """Compare a peer's earlier record `was` with its current one, ignoring figures such as usage. For each change,
+    yield the field's name and the text that follows the peer's name in the message."""
     for what, said in _SENTENCES.items():
         if was.get(what) != one.get(what) and None not in (was.get(what), one.get(what)):
             yield (
@@ -302,8 +303,8 @@ def _whole(cluster: Json) -> object:
 
 
 def _keyed(kind: str, ones: list[Json]) -> dict[tuple[str, ...], Json]:
-    """Reasons or warnings keyed by (kind, code, peer). A repeated key is extended by "again". If the peer is not named
-    in a field, it is the first word of the message, unless that is a number."""
+    """Reasons or warnings keyed by (kind, code, peer). A repeated key is extended by "again". Without a `node` field,
+    the message's first word stands for the peer, or "" if that word begins with a digit."""
     found: dict[tuple[str, ...], Json] = {}
     for one in ones:
         first = str(one.get("message") or " ").split(" ")[0].rstrip(":")

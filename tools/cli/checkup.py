@@ -35,8 +35,8 @@ Json = Mapping[str, Any]
 
 
 def of_cluster(client: Client, connect_to: Callable[[str], Client]) -> Iterator[Finding]:
-    """Run all checks. `connect_to` makes a client for a single peer that does not retry. If the cluster's state cannot
-    be read, there is only one finding: the error, or the verdict alone if access is denied."""
+    """Run all checks. `connect_to` makes a client that uses only the given URL and does not retry. If the cluster's
+    state cannot be read, there is only one finding: the error, or the verdict alone if access is denied."""
     try:
         info = client.cluster()
     except Denied as problem:
@@ -89,7 +89,7 @@ def health(cluster: Json) -> Iterator[Finding]:
 
 
 def _reach(client: Client) -> Iterator[Finding]:
-    """Whether all peers reach each other."""
+    """One OK finding if the peers' views of each other agree. Warnings if they differ or cannot be fetched."""
     try:
         beliefs = beliefs_of(client.views())
     except AtollError as problem:
@@ -105,7 +105,7 @@ def _reach(client: Client) -> Iterator[Finding]:
 
 
 def _from_here(info: ClusterInfo, connect_to: Callable[[str], Client]) -> Iterator[Finding]:
-    """Whether this machine reaches the API of every living peer."""
+    """A warning for each living peer whose API this machine cannot reach, otherwise one OK finding."""
     living = [node for node in info.nodes if node.state == "alive" and node.api_url]
 
     def answers(node: NodeInfo) -> bool:
@@ -156,7 +156,7 @@ def clocks(cluster: Json, now: datetime) -> Finding:
 
 
 def versions(nodes: Sequence[NodeInfo]) -> Finding:
-    """Whether all peers run the same version."""
+    """A warning if the peers report different versions, otherwise an OK finding."""
     found = {str(node.raw["version"]): node.name for node in nodes if node.raw.get("version")}
     if len(found) > 1:
         some = ", ".join(f"{version} on {name}" for version, name in sorted(found.items()))
@@ -186,7 +186,8 @@ def space(nodes: Sequence[NodeInfo]) -> Iterator[Finding]:
 
 
 def _access_keys(client: Client) -> Iterator[Finding]:
-    """Warn about access keys that expire soon: all users' for operators, otherwise the user's own."""
+    """The findings of `expiring` for all users' keys, or for the user's own if that request fails. Nothing if both
+    fail."""
     try:
         keys = client.access_keys(everybody=True)
     except AtollError:

@@ -85,7 +85,7 @@ def upgrade(state: Json) -> str:
 
 
 def summary(cluster: Json) -> Iterator[str]:
-    """The short form: the title, four answers, what to do, and the verdict with its reasons."""
+    """The short form: the title, four answers, the first remedy, and the verdict with its reasons and warnings."""
     overview = summary_of(cluster)
     if overview.title:
         yield f"{overview.title}. {overview.sentence}"
@@ -113,7 +113,8 @@ def _cells(one: Answer) -> tuple[str, str, str]:
 
 
 def everything(cluster: Json) -> Iterator[str]:
-    """The whole state, one sentence per line, without tables. Each line can be understood by itself."""
+    """The long form, without tables: health, all remedies, the ring and each peer, but not the workers. Each line can
+    be understood by itself."""
     asked = cluster.get("peer") or {}
     yield f"The cluster is {verdict(cluster)}."
     short = summary_of(cluster)

@@ -109,7 +109,7 @@ class Completion(ShellComplete):
     """What the three shells have in common."""
 
     def get_completion_args(self) -> tuple[list[str], str]:
-        """The words before the cursor's word, and the cursor's word."""
+        """The words between the program's name and the cursor's word, and the cursor's word."""
         line = os.environ.get(LINE)
         if line is None:
             return super().get_completion_args()

@@ -63,8 +63,9 @@ def defaults_for(
 ) -> dict[str, Any]:
     """The file's values for the options of one command, by parameter name: click's `default_map`.
 
-    `path` is the command's, as in ["node", "list"]. `all_keys` are the options of all commands; a key at the top must be
-    one of them. None: not known, so such keys are not checked. Raises click.UsageError for an unknown key.
+    `path` is the command's, as in ["node", "list"]. `all_keys` are the options of all commands; a key at the top must
+    be one of them. None: not known, so such keys are not checked. Raises click.UsageError for an unknown key at the top
+    or in the command's own table.
     """
     known = option_keys(command)
     values: dict[str, Any] = {}
@@ -95,7 +96,8 @@ def check_tables(config: ConfigFile, root: click.Command) -> None:
 
 
 def has_strangers(config: ConfigFile, command: click.Command) -> bool:
-    """Whether any top-level key of the file is not an option of this command. It may be one of another command."""
+    """Whether any top-level key of the file, tables aside, is not an option of this command. It may be one of another
+    command."""
     known = option_keys(command)
     return any(
         key.replace("-", "_") not in known

@@ -37,7 +37,7 @@ Work = Callable[[Client, Pair], Stored]
 
 
 def _names(command: Callable[..., int]) -> Callable[..., int]:
-    """Add the arguments and options that both commands have."""
+    """Add the arguments and options that `cp` and `mv` both have."""
     for decorate in (
         connects,
         lists,
@@ -127,7 +127,8 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
 def _run(verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Work) -> int:
     """Call `work` for each object to copy or move, `jobs` at a time, and return the exit code. `names`: the sources,
     then the target. `verb`: "copied" or "moved", for messages. Raises UsageError if the names cannot be used. If a
-    single object is named, its error is raised; otherwise failures of objects are printed and counted."""
+    single object is named without `recursive`, its error is raised; otherwise failures of objects are printed and
+    counted."""
     if len(names) < 2:
         raise click.UsageError("give source and target: BUCKET/KEY... BUCKET[/KEY]")
     if recursive and len(names) > 2:
@@ -202,8 +203,8 @@ def _single(verb: str, name: str, work: Callable[[], Stored]) -> int:
 
 def _singles(names: tuple[str, ...]) -> Iterator[Pair]:
     """The source and target of each object. `names`: the sources, then the target. If there are several sources, or the
-    target is a bucket or ends in `/`, each keeps the last part of its key. Raises UsageError if a source lacks that
-    part or a key, or if two would get the same key."""
+    target is a bucket or ends in `/`, each keeps the last part of its key. Raises UsageError if a source has no key, if
+    the part to keep is empty, or if two sources would get the same key."""
     bucket, key = split_target(names[-1])
     into_folder = len(names) > 2 or not key or key.endswith("/")
     folder = below(names[-1]).prefix if into_folder else ""

@@ -28,7 +28,7 @@ class Entry:
 
     @property
     def place(self) -> bytes:
-        """The sort key of both trees."""
+        """The name as bytes, by which both trees are sorted."""
         return self.name.encode("utf-8", "surrogateescape")
 
 
@@ -51,7 +51,7 @@ class Protected:
 
 
 def readable(entries: Iterable[Entry | Unmappable], refused: Callable[[Unmappable], None]) -> Iterator[Entry]:
-    """Yield the entries only, and call `refused` with the rest."""
+    """Yield each Entry, and pass each Unmappable to `refused`."""
     for entry in entries:
         if isinstance(entry, Unmappable):
             refused(entry)

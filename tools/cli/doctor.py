@@ -101,7 +101,8 @@ def _findings(options: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _of_peer(config: PeerConfig, settings: Settings) -> Settings:
-    """The settings to reach the cluster through a peer that runs on this machine."""
+    """A copy of `settings` with the local peer as its endpoint. The root.json and ca.pem in the peer's directory fill
+    in for a missing --credentials-file and --ca-file."""
     host = "127.0.0.1" if is_wildcard(config.host) else config.host
     shown = f"[{host}]" if ":" in host else host
     endpoint = f"{'https' if config.serves_tls else 'http'}://{shown}:{config.api_port}"
@@ -115,11 +116,13 @@ def _of_peer(config: PeerConfig, settings: Settings) -> Settings:
 
 
 def _there(path: Path) -> Path | None:
+    """`path` if it exists, otherwise None."""
     return path if path.exists() else None
 
 
 def _cluster(settings: Settings) -> Iterator[Finding]:
-    """Run the checks of the cluster that the settings name."""
+    """Run the checks of the cluster that the settings name. If no client can be made, yield one finding: OK if no
+    profile is named and none is the default, otherwise a problem."""
     try:
         profile = resolve(settings)
         tls = profile.tls_context()

@@ -69,6 +69,7 @@ def du(target: str | None, depth: int) -> None:
 
 
 def _buckets(client: Client, steps: Steps) -> Iterator[Sum]:
+    """One sum for each bucket."""
     for bucket in client.buckets():
         yield from _below(client, Below(bucket.name, ""), 0, steps, bucket)
 
@@ -108,7 +109,7 @@ def sums(objects: Iterable[ObjectInfo | VersionInfo], place: Below, depth: int) 
 
 
 def _close(path: list[Sum]) -> Sum:
-    """Remove the last folder from `path`, add its sum to the folder above, and return it."""
+    """Remove the last folder from `path`, add its sum to the folder above, and return the removed folder's sum."""
     closed = path.pop()
     if path:
         path[-1].add(closed)

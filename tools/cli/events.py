@@ -45,6 +45,7 @@ def events(types: str, record: Path | None, for_s: float | None) -> None:
 
 
 async def _follow(types: list[str], for_s: float | None, line: Line, out: IO[str]) -> None:
+    """Write the cluster's events of these `types` ([]: no filter) to `out` for `for_s` seconds; None: no limit."""
     async with connect_async(current()) as client:
         with suppress(TimeoutError):
             async with asyncio.timeout(for_s):

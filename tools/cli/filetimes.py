@@ -21,7 +21,7 @@ _S3CMD = re.compile(r"(?:^|/)mtime:([^/]*)")
 
 
 def mtime_text(modified_ns: int) -> str:
-    """The value of the entry for a time in ns since 1970."""
+    """Convert ns since 1970 to the text of the metadata entry `mtime`: seconds with up to nine decimals."""
     whole, part = divmod(abs(modified_ns), 10**9)
     return ("-" if modified_ns < 0 else "") + f"{whole}.{part:09}".rstrip("0").rstrip(".")
 
@@ -43,8 +43,8 @@ def with_entry(metadata: Mapping[str, str], name: str, value: str) -> dict[str, 
 
 
 def modified_ns(metadata: Mapping[str, str], stored_ns: int) -> int:
-    """When the file was modified that an object was made from, in ns since 1970. If the metadata does not say so,
-    `stored_ns`."""
+    """The original file's modification time from an object's metadata, in ns since 1970. Returns `stored_ns` if the
+    metadata has no valid time."""
     text = metadata.get(MTIME)
     if text is None:
         attributes = _S3CMD.search(metadata.get("s3cmd-attrs", ""))

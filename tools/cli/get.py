@@ -98,9 +98,9 @@ def _explain_broken_pipe(source: str) -> Iterator[None]:
 
 
 def _path_for(key: str, target: str | None) -> Path:
-    """The file for a single object: `target` itself, unless it is a folder, ends in `/` or is None (the current
-    folder). Then it is the last part of the key in that folder. Raises UsageError if that part cannot be a file
-    name."""
+    """The file to which a single object is written. If `target` is a folder, ends in `/` or is None (the current
+    folder), the file is in that folder and is named after the last part of the key. Otherwise it is `target`. Raises
+    UsageError if that part is needed and cannot be a file name."""
     if target is not None and not target.endswith("/") and not Path(target).is_dir():
         return Path(target)
     folder = Path(target or ".")
@@ -158,8 +158,9 @@ def _plan(
     growing: Transfers | None,
     refuse: Callable[[str, Unmappable], None],
 ) -> Iterator[Fetch]:
-    """Yield a `Fetch` for each entry of a listing, with its path relative to `prefix`. A key that cannot be a path goes
-    to `refuse` instead. Each fetch is added to the totals of `growing`; None: the totals are known already."""
+    """Yield a `Fetch` for each entry of a listing, with its path relative to `prefix`. The folder marker of `prefix`
+    itself is skipped. A key that cannot be a path goes to `refuse` instead. Each fetch is added to the totals of
+    `growing`; None: the totals are known already."""
     shadows = Shadows()
     for entry in entries:
         assert isinstance(entry, ObjectInfo)  # without a delimiter there are no prefixes
@@ -179,9 +180,9 @@ def _plan(
 
 
 def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers) -> None:
-    """Fetch one object into a temporary file, verify it, and rename it into place. The file gets the object's
-    modification time. With `job.folder`, only create the folder. Raises Unmappable if something in the tree is in the
-    way."""
+    """Fetch one object into a temporary file, verify it, and rename it into place. The file gets the modification time
+    in the object's metadata, or else the time when it was stored. With `job.folder`, only create the folder. Raises
+    Unmappable if something in the tree is in the way."""
     if job.folder:
         tree.make_folder(job.parts)
         transfers.begin(job.key, 0).end(worked=True)

@@ -127,7 +127,7 @@ def _why_not(entry: os.DirEntry[str], problem: OSError) -> str:
 
 
 def _contains(folder: str, paths: tuple[str, ...]) -> bool:
-    """Whether one of the real paths is the folder or is below it."""
+    """Whether any of `paths` is `folder` or is below it. All must be real paths."""
     return any(os.path.commonpath((folder, path)) == folder for path in paths)
 
 
@@ -239,7 +239,8 @@ class LocalTree:
 
     def set_time(self, parts: list[str], modified: int) -> None:
         """Set the modification time of the file at these parts (ns since 1970). Raises Unmappable if the path leads
-        through a link. A missing file, or a failure to store the time, is ignored."""
+        through a link. A missing file, or a failure to store the time, is ignored; a missing folder above the file
+        raises FileNotFoundError."""
         folder = self._open_folder(parts[:-1], make=False)
         try:
             with suppress(OSError, OverflowError):  # some file systems cannot store it
@@ -319,6 +320,7 @@ class PartFile:
             self._close()
 
     def _close(self) -> None:
+        """Close the folder's descriptor, and make later calls of `discard` do nothing."""
         self._open = False
         os.close(self._folder)
 

@@ -53,7 +53,7 @@ def stat(target: str, version: str | None) -> None:
 
 
 def _one_version(version: str | None, single: bool) -> None:
-    """Raise UsageError if a version is given although the command does not name exactly one object (`single`)."""
+    """Raise UsageError if `version` is given without `single`, which says that the command names exactly one object."""
     if version is not None and not single:
         raise click.UsageError("--version works only with a single object")
 

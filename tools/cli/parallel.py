@@ -74,7 +74,7 @@ def run_parallel(
 
 
 def pages(items: Iterable[J]) -> Iterator[Sequence[J]]:
-    """Split the items into lists of PAGE."""
+    """Split the items into lists of PAGE; the last may be shorter."""
     page: list[J] = []
     for item in items:
         page.append(item)
@@ -111,7 +111,7 @@ class Tally:
         return False
 
     def fail(self, name: str, error: Exception, count: int = 1) -> None:
-        """Count and report a failure."""
+        """Count `count` objects as failed and print the error. This does not count towards giving up."""
         self.failed += count
         self._say(f"atoll: {name}: {sentence(error)}")
         if self._first is None:

@@ -317,7 +317,7 @@ class Choice:
 
 
 def _plain(value: Any) -> str:
-    """A value as plain text: a list as words, anything else but text as JSON."""
+    """A value as text: a string unchanged, a list joined by spaces, anything else as JSON."""
     if isinstance(value, list):
         return " ".join(value)
     return value if isinstance(value, str) else json.dumps(value)

@@ -32,13 +32,13 @@ class Below:
 
 
 def is_path(name: str) -> bool:
-    """Whether a name can only be a path on this machine."""
+    """Whether a name can only be a local path: it begins with `/`, or its first part is `.`, `..` or `~`."""
     return name in (".", "..", "~") or name.startswith(_PATHS)
 
 
 def below(name: str) -> Below:
-    """Parse BUCKET[/KEY] as a folder in a bucket: a key gets a final `/` if it lacks one. Raises UsageError if the
-    bucket is missing."""
+    """Parse BUCKET[/KEY] as a folder in a bucket: a key gets a final `/` if it lacks one. Raises UsageError if `name`
+    has no bucket part."""
     bucket, prefix = split_target(name)
     return Below(bucket, f"{prefix}/" if prefix and not prefix.endswith("/") else prefix)
 

@@ -76,7 +76,7 @@ def set_token(name: str, token: str | None) -> None:
 
 
 def keep_file(name: str, content: bytes) -> Path:
-    """Store a file beside the profiles, and return its path."""
+    """Create or replace the file `name` beside the profile file, with mode 0600. Returns its path."""
     with _editing() as (path, _):
         place = path.with_name(name)
         _put(place, content)
@@ -84,8 +84,8 @@ def keep_file(name: str, content: bytes) -> Path:
 
 
 def remove_profile(name: str) -> None:
-    """Remove a profile. If it was the default, there is no default any more. Raises NotFound if there is no such
-    profile."""
+    """Remove a profile. If it was the default, the file's `default` entry is removed, too. Raises NotFound if there is
+    no such profile."""
     with _editing() as (path, text):
         content = parse_config(path, text)
         profiles = content.get("profiles", {})

@@ -154,7 +154,7 @@ def put(
 
 
 def _has_no_bucket(error: Exception | None) -> bool:
-    """Whether the bucket is missing, so that nothing can be stored."""
+    """Whether `error` says that the bucket does not exist, so that nothing can be stored."""
     return isinstance(error, NotFound) and error.code == "NoSuchBucket"
 
 
@@ -181,8 +181,8 @@ class _Plan:
     with them."""
 
     def __init__(self, sources: tuple[str, ...], key: str, recursive: bool, links: str) -> None:
-        """Raises UsageError for a folder without `recursive`, for stdin with other sources or without a whole key, and
-        for several files with a key that is not a folder. `links`: one of LINKS."""
+        """Raises UsageError if stdin comes with other sources or without a whole key. Without `recursive`, also for a
+        folder, and for several files unless `key` is "" or ends in `/`. `links`: one of LINKS."""
         self._folder = f"{key}/" if key and not key.endswith("/") else key
         self._key = key
         self._sources = sources
@@ -214,7 +214,8 @@ class _Plan:
         return files, size
 
     def _check_alone(self, item: LocalFile, earlier: tuple[str, ...]) -> None:
-        """Raise UsageError if an earlier source has a file with the same key: the later one would silently replace it."""
+        """Raise UsageError if an earlier source has a file with the same key: the later one would silently replace
+        it."""
         for source in earlier:
             path = Path(source)
             other = path / item.relative if path.is_dir() else path

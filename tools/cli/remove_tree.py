@@ -21,7 +21,7 @@ def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool
     """Remove all keys below each BUCKET/KEY/, or the content of a whole bucket. Returns the exit code.
 
     `force`: it is no error if there is nothing below a key. `versions`: also remove old versions, so that nothing can
-    be restored. Asks for a confirmation for each target, and raises UnsafeRefusal without one.
+    be restored. Asks for a confirmation for each target that is not empty, and raises UnsafeRefusal without one.
     """
     code = 0
     with terminable(), connect() as client:
@@ -55,8 +55,8 @@ def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool
 def _remove_keys(
     client: Client, bucket: str, keys: Iterable[str | tuple[str, str]], steps: Steps, tally: Tally, jobs: int
 ) -> None:
-    """Remove objects or versions, many with each request and several requests at once. Stops if no peer answers for too
-    long."""
+    """Remove `keys`, each a key or (key, version), in batches with `jobs` requests at once. Failures are counted in
+    `tally`, not raised. If `tally` gives up, the rest is skipped and `client` is closed."""
 
     def remove(page: Sequence[str | tuple[str, str]]) -> Sequence[Deleted]:
         return client.delete_many(bucket, page)

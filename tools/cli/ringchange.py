@@ -168,6 +168,7 @@ def _sentence(answer: Answer) -> str:
 
 
 def _show(answer: Answer) -> None:
+    """Print a planned or applied change of the ring, and what is copied to each peer."""
     lines = [("change", str(answer.get("change"))), ("applied", "yes" if answer.get("applied") else "no")]
     lines += [("partitions", str(answer.get("partitions"))), ("to copy", size_text(answer.get("bytes")))]
     emit_one(answer, str(answer.get("change")), lines)

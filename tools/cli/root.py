@@ -138,7 +138,8 @@ def adopt(command: click.Command) -> click.Command:
 
 
 def _refuse_strangers(context: click.Context) -> None:
-    """Raise UsageError for a flag before a command that does not have this option, instead of ignoring it."""
+    """Raise UsageError if a shared flag was given before the command's name and the command lacks that option. --yes
+    and --no-input are always accepted."""
     command = context.command
     if isinstance(command, click.Group) and not command.invoke_without_command:
         return  # the command of the group checks it
@@ -155,7 +156,7 @@ _HARMLESS = frozenset({"yes", "no_input"})
 
 
 def _names(command: click.Command) -> set[str]:
-    """The options of a command and of all its subcommands."""
+    """The names of the options and arguments of a command and of its loaded subcommands."""
     names = {str(param.name) for param in command.params}
     if isinstance(command, click.Group):
         names = names.union(*map(_names, command.commands.values()))
@@ -197,7 +198,8 @@ def _use_config(context: click.Context, param: click.Parameter, value: Path | No
 
 
 def _all_keys(context: click.Context) -> Iterator[str]:
-    """The options of all commands. Slow, as it imports all of them, so it is called only to check an unknown key."""
+    """The options of all commands. Slow, as it imports all of them, so it is called only for a config key that the
+    current command lacks."""
     todo: list[click.Command] = [context.find_root().command]
     while todo:
         command = todo.pop()

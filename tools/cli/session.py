@@ -32,7 +32,7 @@ SCHEMES = ("atoll://", "s3://")
 
 
 def without_scheme(text: str) -> str:
-    """Turn s3://BUCKET/KEY into BUCKET/KEY."""
+    """Remove a leading s3:// or atoll://."""
     scheme = next((scheme for scheme in SCHEMES if text.startswith(scheme)), "")
     return text.removeprefix(scheme)
 
@@ -110,8 +110,8 @@ def _host(url: str) -> str:
 
 
 def given_keys(settings: Settings) -> tuple[str, str] | None:
-    """The access key and the secret key from options and environment; None if neither is given, or only
-    ATOLL_SECRET_KEY. --credentials-file has priority. Raises Invalid if one of the two is missing otherwise, or a file
+    """The access key and the secret key from --credentials-file, or else from --access-key with --secret-key-file or
+    ATOLL_SECRET_KEY. None if none of the three options is set. Raises Invalid if only one key is found, or a file
     cannot be read."""
     if settings.credentials_file is not None:
         return keys_in(settings.credentials_file)
@@ -176,8 +176,8 @@ def note(text: str) -> None:
 
 
 def confirm(question: str) -> None:
-    """Ask the user, unless `--yes` was given. Raises UnsafeRefusal (exit code 6) unless the answer is yes, also if there is
-    no terminal to ask on."""
+    """Ask the user, unless `--yes` was given. Raises UnsafeRefusal (exit code 6) unless the answer is yes, also with
+    --no-input or without a terminal."""
     settings = current()
     if settings.yes:
         return
@@ -188,7 +188,8 @@ def confirm(question: str) -> None:
 
 
 def split_target(text: str) -> tuple[str, str]:
-    """Split BUCKET/KEY into (bucket, key). The key is "" if there is none. Raises UsageError if the bucket is missing."""
+    """Split BUCKET/KEY into (bucket, key). The key is "" if there is none. Raises UsageError if the bucket part is
+    empty."""
     bucket, _, key = without_scheme(text).partition("/")
     if not bucket:
         raise click.UsageError(f"{text!r} names no bucket; write BUCKET/KEY")
@@ -196,7 +197,7 @@ def split_target(text: str) -> tuple[str, str]:
 
 
 def need_key(text: str) -> tuple[str, str]:
-    """Split BUCKET/KEY into (bucket, key). Raises UsageError if either is missing."""
+    """Split BUCKET/KEY into (bucket, key). Raises UsageError if either part is empty."""
     bucket, key = split_target(text)
     if not key:
         raise click.UsageError(f"{text!r} names no object; write BUCKET/KEY")

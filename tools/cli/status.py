@@ -127,8 +127,8 @@ def health(peer: str | None) -> int:
 
 
 def _health_of_a_peer(client: Client, what: str) -> int:
-    """Check and print whether a single peer is `what`: "alive" or "ready". Returns 0 if it is, otherwise DOWN. An error
-    response counts as alive; for "ready" it is raised. Unavailable always gives DOWN."""
+    """Check and print whether a single peer is `what`: "alive" or "ready". Returns 0 if it is, otherwise DOWN.
+    Unavailable gives DOWN. Any other error response counts as "alive", but is raised for "ready"."""
     try:
         reasons = list(client.ready())  # any answer means that the peer is alive
     except Unavailable as problem:

@@ -122,6 +122,7 @@ class _Step:
 
     @property
     def size(self) -> int:
+        """The bytes of the source's entry; 0 for a deletion."""
         return self.new.size if self.new is not None else 0
 
 
@@ -148,8 +149,8 @@ class _Sync:
         self._unmapped = 0
 
     def run(self) -> int:
-        """Run the command and return its exit code. Nothing is deleted if a transfer has failed. If the source is
-        empty, deleting needs a confirmation; UnsafeRefusal is raised without one."""
+        """Run the command and return its exit code. Nothing is deleted if a transfer has failed with an error other
+        than Unmappable. If the source is empty, deleting needs a confirmation; UnsafeRefusal is raised without one."""
         self._compare()
         if self._manner.dry_run:
             return self._tell()
@@ -190,9 +191,13 @@ class _Sync:
     def _differences(
         self, refused: Callable[[Unmappable], None], unchanged: Callable[[], None]
     ) -> Iterator[_Step]:
-        """Compare both sides once and yield the differences. Names that only the target has are yielded only with
-        --delete. Calls `refused` for each source entry that cannot be transferred, and `unchanged` for each that need
-        not be. Adds the number of source entries to `_sources`."""
+        """Compare both sides by name, size and time, and yield the differences; with --checksum, also entries that look
+        equal. Excluded entries are skipped. Names that only the target has are yielded only with --delete, and not if
+        the source has something unusable at or above them.
+
+        Calls `refused` for each source entry that cannot be transferred, and `unchanged` for each that need not be.
+        Adds the number of usable source entries to `_sources`.
+        """
         protected = Protected()
 
         def refuse(problem: Unmappable) -> None:
@@ -227,7 +232,8 @@ class _Sync:
     # doing
 
     def _move(self, steps: Iterator[_Step], tally: Tally) -> list[_Step]:
-        """Transfer what is new or changed. Returns the steps for which something at the target was in the way."""
+        """Transfer what is new or changed. Returns the steps for which something at the target was in the way. Other
+        failures are counted in `tally`; if it gives up, the remaining steps are skipped."""
         blocked: list[_Step] = []
         moves = (step for step in steps if step.new is not None)
         with closing(run_parallel(moves, self._move_one, workers=self._jobs, stop=self._stop)) as outcomes:
@@ -254,7 +260,8 @@ class _Sync:
 
     def _is_same(self, step: _Step) -> bool:
         """Whether a step needs no transfer after all. Entries of equal size are compared by content, or by time if that
-        is not possible. If the contents are equal, the target gets the source's modification time, except in a dry run."""
+        is not possible. If the contents are equal, `Way.adopt` is called to update the target's time, except in a dry
+        run."""
         if step.sure or step.new is None or step.old is None:
             return False
         same = self._way.same_bytes(step.new, step.old)
@@ -306,7 +313,7 @@ class _Sync:
         return PARTLY if self._unmapped else 0
 
     def _record(self, action: str, step: _Step) -> None:
-        """Print one step: as a table only in a dry run, in the forms for scripts always."""
+        """Print one step in the form that `-o` asks for. With `-o table`, print it only in a dry run."""
         if self._manner.dry_run and current().output == "table":
             self._transfers.write(
                 f"{action:<6}  {size_text(step.size) if step.new else '':>10}  {clean(step.name)}"

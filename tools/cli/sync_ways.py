@@ -42,13 +42,15 @@ class Way(Protocol):
     ) -> None: ...
 
     def source(self) -> Iterator[Entry | Unmappable]:
-        """The entries of the source, in order. What cannot exist at the target is an Unmappable with the reason."""
+        """The entries of the source, ordered by `Entry.place`. What cannot be read, or cannot exist at the target, is
+        an Unmappable with the reason."""
 
     def target(self) -> Iterator[Entry]:
-        """The entries of the target, in order."""
+        """The entries of the target, ordered by `Entry.place`. What cannot be listed in a local folder is left out."""
 
     def has_folder(self, mark: Entry) -> bool:
-        """Whether the entry is an object that stands for a folder, and this folder exists on this machine."""
+        """Whether the entry is an object that stands for a folder, and this folder exists on this machine. Always False
+        between buckets."""
 
     def same_bytes(self, new: Entry, old: Entry) -> bool | None:
         """Whether both have the same content; None if that cannot be told without transferring it."""
@@ -66,7 +68,8 @@ class Way(Protocol):
 
 
 def objects_below(client: Client, place: Below) -> Iterator[Entry]:
-    """The objects of a place. Each entry's name is the rest of its key."""
+    """The objects of a place, each named by its key without the prefix. An object whose key is the prefix itself is
+    left out."""
     for info in client.list(place.bucket, place.prefix, metadata=True):
         assert isinstance(info, ObjectInfo)  # without a delimiter there are no prefixes
         name = info.key[len(place.prefix) :]

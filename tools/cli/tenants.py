@@ -105,5 +105,5 @@ def _show(info: TenantInfo) -> None:
 
 
 def _created(moment: datetime) -> str:
-    """When the tenant was created. The operators' tenant has no such time."""
+    """A tenant's creation time as text; "with the cluster" for time 0, which the operators' tenant has."""
     return time_text(moment) if moment.timestamp() else "with the cluster"

@@ -60,6 +60,7 @@ def _source(replay: Path | None) -> Source:
 
 
 async def _run(source: Source, readonly: bool, theme: str, plain: bool) -> None:
+    """Run the terminal UI until it quits, then close `source`. `plain`: draw without Unicode."""
     from tui.app import TopApp
     from tui.terminal import can_unicode, is_light
 

@@ -191,7 +191,7 @@ def delete(names: tuple[str, ...]) -> None:
 
 
 def _set_state(names: Sequence[str], state: str) -> None:
-    """Enable or disable users."""
+    """Set each user to `state`: "active" or "disabled". The first error stops the rest."""
     with connect() as client:
         for name in names:
             client.change_user(name, state=state)

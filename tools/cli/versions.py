@@ -114,7 +114,7 @@ def _last(versions: Iterable[VersionInfo]) -> str | None:
 
 
 def _restore_tree(client: Client, target: str, jobs: int) -> int:
-    """Restore all deleted objects below the target. Returns the exit code."""
+    """Restore each deleted object below the target that still has a version. Returns the exit code."""
     place = below(target)
 
     def bring_back(job: tuple[str, str]) -> Stored:

@@ -26,8 +26,7 @@ def watch(settings: Settings, pace_s: float) -> None:
     """Follow the cluster that the options name until an error ends it. `pace_s`: the shortest interval between two
     lines about the same progress.
 
-    Raises the error with which the cluster refuses, such as Denied, BrokenPipeError if the reader of stdout is gone,
-    and KeyboardInterrupt.
+    Raises BrokenPipeError if the reader of stdout is gone. A refusal by the cluster, such as Denied, is raised too.
     """
     asyncio.run(_watch(settings, pace_s))
 
@@ -79,7 +78,8 @@ def as_text(change: Change, moment: datetime) -> Iterable[str]:
 
 
 def as_verdict(change: Change, moment: datetime) -> Iterable[str]:
-    """Only the verdict, each time it changes."""
+    """The verdict alone, for the first state and whenever it or the number of tolerated failures changes. No line for
+    other changes."""
     if change.kind == "state":
         return [str(change.data["cluster"].get("verdict"))]
     return [str(change.data["verdict"])] if change.kind == "verdict" else []
