@@ -77,7 +77,7 @@ class KeyId(NamedTuple):
         return KeyId(bucket.id, bucket.key_number)
 
     def is_as(self, other: KeyId) -> bool:
-        """Whether bytes encrypted with one key can be used as they are where the other key is wanted."""
+        """Whether both name the same key, or both mean "not encrypted". Then bytes need not be stored again."""
         return self.number == other.number and (not self.number or self.bucket == other.bucket)
 
 
@@ -269,15 +269,16 @@ class BucketKeys:
         await self._follow(key)
 
     async def _follow(self, key: KeyId) -> bool:
-        """Make sure that a key is sealed by the policy's master. Return whether it had to be sealed again. Raises
-        Unavailable if the policy keeps changing."""
+        """Make sure that a key is sealed by the policy's master. Return whether it had to be sealed again; False if the
+        key is gone. Raises Unavailable if the policy keeps changing."""
         for tries in range(TRIES):
             if not await self._reseal(key):
                 return tries > 0
         raise Unavailable("the master key keeps changing; try again")
 
     async def _reseal(self, key: KeyId) -> bool:
-        """Seal a key again if another master than the policy's has sealed it. Return whether that was so."""
+        """Try once to seal a key with the policy's master. Return True if another master had sealed it, even if a
+        concurrent change prevented the write. Return False if there was nothing to do, also without key or policy."""
         record, policy = await self._read(key), await self.policy()
         if record is None or policy is None:
             return False

@@ -126,7 +126,8 @@ class Buckets:
         """Create a bucket. Return it, and whether it was created. A bucket that the caller's tenant has already is
         returned as it is; it counts as created if this `operation` created it before, through any peer. `more`: the
         optional fields of its record. It gets an encryption key if the cluster's policy says so. Raises Invalid,
-        Unavailable, and Conflict (BucketAlreadyExists) if another tenant has the name."""
+        Unavailable (also while a bucket of this name is being deleted), and Conflict (BucketAlreadyExists) if another
+        tenant has the name."""
         check_bucket_name(name)
         if not 1 <= shards <= MAX_SHARDS:
             raise Invalid(f"a bucket has 1 to {MAX_SHARDS} shards, not {shards}", code="InvalidArgument")
@@ -291,8 +292,9 @@ class Buckets:
         return [bucket for bucket in seen if bucket.state == ACTIVE], rest
 
     async def ids_of(self, tenant: bytes, exact: bool) -> Sequence[bytes]:
-        """Return the ids of a tenant's buckets. Unless `exact`, they come from its index alone, and may include buckets
-        that do not exist or now belong to another tenant."""
+        """Return the ids of a tenant's buckets, including those that are being deleted. Unless `exact`, they come from
+        its index alone, and may include buckets that are gone or now belong to another tenant. The operators' tenant
+        has no index, so its ids are always exact."""
         found: list[bytes] = []
         after: str | None = ""
         while after is not None:
@@ -389,8 +391,9 @@ class Buckets:
         return None if current.payload is None else Bucket.decode(current.payload)
 
     async def _settle(self, bucket: Bucket) -> Bucket | None:
-        """Finish a deletion whose coordinator seems to be dead. Return the bucket if it stays, None if it is deleted. Raises
-        Unavailable while the coordinator may be alive."""
+        """Finish the deletion of a bucket that is marked DELETING. Return the bucket if it stays, None if it is
+        deleted. Raises Unavailable if the mark is younger than STALE_DELETING_US, as its coordinator may still be at
+        work."""
         if self._env.wall_us() - bucket.deleting_us < STALE_DELETING_US:
             raise Unavailable(f"bucket {bucket.name!r} is being deleted; try again in a moment")
         return await self._decide(bucket)

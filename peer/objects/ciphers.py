@@ -94,6 +94,7 @@ class BucketCipher:
 
 
 def _apply(keystream: CipherContext, data: memoryview) -> None:
+    """Encrypt or decrypt `data` in place."""
     for at in range(0, len(data), SLICE_BYTES):
         some = data[at : at + SLICE_BYTES]
         some[:] = keystream.update(some)

@@ -125,9 +125,9 @@ class Commit:
     async def run(self, known: Bucket, attempts: contextlib.ExitStack) -> Done:
         """Have the head accepted in this bucket. The attempts that this issues stay open until `attempts` closes.
 
-        If an owner's gate refuses (GateRefused), call it again with a newer record of the bucket. Raises Conflict, NotFound,
-        Unavailable, UnknownOutcome, Full.
-        """
+        If an owner's gate refuses (GateRefused), call it again with a newer record of the bucket. Raises Conflict or
+        NotFound if a condition does not hold, Cancelled, Invalid for a lock in a bucket without locks, and as
+        `Registers.change`."""
         how = COMPLETE if self._head is not None and self._head.upload else self._head_change.how
         self._announcement = self._events.of(known, self._key, self._head_change.operation, how)
         if self._announcement is None:
@@ -252,7 +252,7 @@ class Commit:
         return Head(0, "", now_us, "", None, attempt, INLINE, b"", flags=DELETE_MARKER | null, more=more)
 
     async def _renew(self, head: Head, known: Bucket, above: bytes, attempts: contextlib.ExitStack) -> Head:
-        """Return the head with a new attempt above this ballot, after adding references to its chunks for it
+        """Return the head with a new attempt above the ballot `above`, after adding references to its chunks for it
         (VERSION-1). A head with chunks is renewed RENEWALS_MOST times at most. After that this raises Conflict if the
         change has conditions, otherwise Unavailable."""
         attempt = attempts.enter_context(self._replica.attempts.one(above))

@@ -108,8 +108,7 @@ class Completion:
 
     async def run(self, wanted: Sequence[RequestedPart] | None) -> Head:
         """Complete the upload with these parts, None for all. Return the object's head, even if an earlier request made
-        it. Raises NotFound if there is no such upload, Invalid for wrong parts, Conflict if a condition does not hold,
-        Unavailable, UnknownOutcome, and what `seal` raises."""
+        it. The caller removes the upload's rows afterwards. Raises as `Multipart.complete`, and what `seal` raises."""
         claimed = await self._writes.in_bucket(self._bucket, self._claim)
         if isinstance(claimed, Head):
             return claimed
@@ -154,7 +153,8 @@ class Completion:
                 return known
 
     async def _renew(self) -> None:
-        """Renew the upload's row if this peer has not done so for RENEW_S. Raises Cancelled if this completion is over."""
+        """If this request has not renewed the upload's row for RENEW_S, renew it. Raises Cancelled if it then finds
+        that the row is gone, or no longer belongs to this completion."""
         if self._env.now() < self._renewed_s + RENEW_S:
             return
 
@@ -315,7 +315,7 @@ class Completion:
 
 
 def _check_count(chunks: int, chunk_bytes: int) -> None:
-    """Raises Invalid if an object cannot have so many chunks."""
+    """Raise Invalid (EntityTooLarge) if an object of the kind PIECE_MANIFESTS cannot list so many chunks."""
     most = MANIFESTS_IN_HEAD * in_manifest(PIECE_MANIFESTS, chunk_bytes)
     if chunks > most:
         raise Invalid(
@@ -377,7 +377,8 @@ async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bo
 
 
 async def made_by(writes: Writes, known: Bucket, key: bytes, upload: bytes) -> Head | None:
-    """Return the version that an upload made, if it is the current one or one of the latest HISTORY_MOST; None otherwise."""
+    """Return the version that an upload made, if it is the current one or in the key's first HISTORY_MOST rows of
+    history; None otherwise."""
     versions = writes.history(known, key)
     current = await versions.current()
     if current is not None and current.head.upload == upload:

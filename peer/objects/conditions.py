@@ -43,7 +43,7 @@ class Conditions:
 
 
 def _kept(head: Head) -> Head:
-    """Return the head as if history had a copy, for comparisons: a copy in history changes nothing about the object."""
+    """Return the head with the flag KEPT set, so that comparisons ignore whether history has a copy."""
     return head._replace(flags=head.flags | KEPT)
 
 

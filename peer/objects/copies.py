@@ -61,7 +61,7 @@ class Copies:
         """Copy `source` to `bucket` and `key`, which may be its own name. Return the head of the copy. `source` must
         have its inline bytes. `conditions` and `operation`: as in `Objects.put`. `moves`: the caller deletes the source
         afterwards, so within one bucket that never kept versions no quota is needed. Raises as `Objects.put`, and
-        Unavailable (ObjectReplaced) or Corrupt if the source's bytes are gone."""
+        Unavailable or Corrupt if the source's bytes are gone."""
         check_key(key)
         writes = self._writes
         known = await writes.buckets.find(bucket)
@@ -96,8 +96,8 @@ class Copies:
         self, source: Found, bucket: str, key: bytes, *, conditions: Conditions | None = None, operation: bytes = b""
     ) -> Moved:  # fmt: skip
         """Copy `source`, a current version, then delete it unless it has changed. `conditions` apply to the target.
-        Raises Invalid if source and target are the same, and as `copy`; the source is untouched then. If the deletion
-        raises, as with Unavailable, the copy stays."""
+        Raises Invalid if source and target are the same, and as `copy`; the source is untouched then. The copy stays
+        even if the deletion raises."""
         if (source.bucket, source.key) == (bucket, key):
             raise Invalid("source and target of a move are the same object", code="InvalidArgument")
         head = await self.copy(source, bucket, key, conditions=conditions, operation=operation, moves=True)

@@ -33,13 +33,12 @@ class Deletions:
     async def run(
         self, bucket: str, unwanted: Sequence[Deletion], operation: bytes = b""
     ) -> list[Deleted | AtollError]:
-        """Delete these objects. Return the result of each, in the same order. `operation`: as in `Objects.delete`, for every
-        key.
+        """Delete these objects. Return the result of each, in the same order. `operation`: as in `Objects.delete`, for
+        every key.
 
-        Once CALL_AT_ONCE deletions in a row found no majority, the rest is not tried. So a call ends within some
-        seconds while peers are missing. Raises NotFound if there is no such bucket, and Unavailable if its record
-        cannot be read.
-        """
+        Once CALL_AT_ONCE deletions in a row have failed with Unavailable, the rest get that error without being tried.
+        So a call ends within some seconds while peers are missing. Raises NotFound if there is no such bucket, and
+        Unavailable if its record cannot be read."""
         await self._objects.buckets.find(bucket, fresh=True)
         call = _Call(self._objects, bucket, operation, len(unwanted))
         left = iter(enumerate(unwanted))

@@ -125,8 +125,8 @@ class Events:
         self.closing = 0
 
     def of(self, known: Bucket, key: bytes, operation: bytes = b"", how: str = "") -> Announcement | None:
-        """Return the event of one change, to be announced; None if the bucket has no rules. `operation` and `how`: see
-        `Announcement`."""
+        """Return the event of one change, to be announced; None if the bucket has no notification rules. `operation`
+        and `how`: see `Announcement`."""
         if known.more is None or RULES not in known.more:
             return None
         return Announcement(self, known, key, operation, how)
@@ -215,8 +215,8 @@ class Announcement:
     async def announce(self, head: Head | None) -> bytes:
         """Store the row of the event unless it is there already (EVENT-1). Return its place, or NONE if no rule
         matches. `head` is the head to be accepted, None for a deletion. An earlier row is replaced if its kind, version
-        or place no longer fits. A new row also sets `operation`. Raises Unavailable or Full; then nothing has
-        changed."""
+        or place no longer fits. A new row also sets `operation`. Raises Unavailable or Full; then the object is
+        unchanged."""
         removed = head is None or head.is_marker
         family = _removed() if removed else CREATED
         kind = f"{family}:{(DELETE if head is None else MARKER) if removed else self._how}"
@@ -242,8 +242,9 @@ class Announcement:
         await self._write(kind, b"", version, (0, "", ""))
 
     async def close_with(self, head: Head | None) -> None:
-        """Record whether a change that `announce_change` announced has happened, and to which version; None: it has
-        not. Call it before the client is answered, as such an event cannot be settled for certain."""
+        """Close an event from `announce_change`, and wait for the update of its row. `head`: the version that was
+        changed or removed; None drops the event. Call it before the client is answered, as such an event cannot be
+        settled for certain."""
         if self._event is not None and head is not None and not is_removal(self._event):
             version = "" if self._known.versioning == NEVER else head.version
             self._event = self._event._replace(
@@ -253,8 +254,8 @@ class Announcement:
 
     async def _write(self, kind: str, operation: bytes, version: str, facts: tuple[int, str, str]) -> bytes:
         """Store a new row for the event, and return its place. A rule must match `kind`. `facts`: size, ETag and
-        content type. Raises Unavailable if the write fails or takes longer than WRITE_S; the object is unchanged then,
-        but the row may exist."""
+        content type. Raises as `Registers.change`, but Unavailable if the outcome is unknown or the write took longer
+        than WRITE_S; the object is unchanged then, but the row may exist."""
         known, key, caller = self._known, self._key, callers.user()
         rule = next(rule for rule in rules_of(known) if rule.fits(kind, key))
         event = Event(
@@ -279,7 +280,7 @@ class Announcement:
         return place_in_row(self._row)
 
     def is_late(self, current: Current, wanted: Assign) -> bool:
-        """Whether the event must be announced again, at a higher place, before `wanted` replaces this value (EVENT-2).
+        """Whether the event must be announced again, at a higher place, before `wanted` replaces `current` (EVENT-2).
         If so, note the ballot that the new place must exceed. If not, note whether there is anything to report: the
         deletion of a missing object has no event."""
         if self._event is None:

@@ -88,6 +88,7 @@ class Excerpt:
         return Stored(kind, names, self._stop - self._start, value, None)
 
     async def _add(self, chunk: StoredChunk, length: int, etag: EtagOfDigests) -> None:
+        """Append a stored chunk to the part's lists and to `etag`."""
         etag.add(chunk.name)
         await self._lists.add(chunk.name, length, chunk.salt)
 

@@ -250,7 +250,7 @@ class Bucket:
         return _space(OBJECT, self.id, self.shards, partition_power)
 
     def history(self, partition_power: int) -> Space:
-        """The key space of the versions that are not current."""
+        """The key space of old versions, delete markers, and copies of current versions (KEPT)."""
         return Space(HISTORY, self.id, self.shards, partition_power)
 
     def uploads(self, partition_power: int) -> Space:

@@ -185,10 +185,10 @@ class History:
         return max(found, key=lambda head: head.place, default=None)
 
     async def _would_be_current(self, mark: Unsettled) -> tuple[Version | None, bool]:
-        """Return the version that will take the place of an unsettled head, None if there is none or it is a delete
-        marker; and whether that result is valid. It is not if the head or the version's row changed meanwhile. Reads
-        use this while the disks are too full to settle the head. `settle` has already removed the row of the removed
-        version."""
+        """Predict how the unsettled head `mark` will be settled, for reads while the disks are too full to do that.
+        Return (version, valid). The version is None if none remains, or if the newest is a delete marker. `valid` is
+        False if the head or the version's row changed meanwhile. `settle` must already have deleted the row of the
+        removed version."""
         newest = await self.newest()
         found: Version | None = None
         if newest is not None and not newest.is_marker:
@@ -438,7 +438,8 @@ class History:
         """Change a row after a reading of the head (VERSION-4). Return the judge's verdict, and the value that it
         judged. If the verdict is a ballot, the row is too young: the head must be read again, above this ballot.
 
-        The chunks of a replaced value are reported as garbage, unless the new value or `stands` has the same ones."""
+        The chunks of a replaced value are reported as garbage, unless the version `stands`, by default the new value,
+        has the same `holder`."""
         told: list[tuple[Say, Current]] = []
         sent: list[tuple[Say, Current]] = []
 
@@ -491,8 +492,9 @@ class History:
 
 
 def _judge_replaced(mine: Head, row: Current) -> Say:
-    """Judge the row of null versions while `mine` is in the head: delete it. Only a copy of `mine` stays: the head may
-    say that it is there (KEPT), and another coordinator may be about to replace the head."""
+    """Judge the row of null versions while the null version `mine` is in the head: delete the row, unless it is empty
+    or holds a copy of `mine`. The head's flag KEPT may rely on that copy, and so may another coordinator that is about
+    to replace the head."""
     return STANDS if row.payload is None or row.payload == copy_of(mine) else Assign(None)
 
 
@@ -505,7 +507,7 @@ def _judge_described(change: Callable[[Head], Head], row: Current) -> Say:
 
 
 def _is_same(one: Head, other: Head) -> bool:
-    """Whether two heads describe a version in the same way, whether they are in the head or in history."""
+    """Whether two heads are equal except for the flag KEPT."""
     return one._replace(flags=one.flags & ~KEPT) == other._replace(flags=other.flags & ~KEPT)
 
 
@@ -551,8 +553,8 @@ def _judge_claim(newest: bytes, unsettled: bytes, row: Current) -> Say:
 
 
 def _check(conditions: Conditions | None, head: Head | None, *, current: bool = False) -> None:
-    """Raise the refusal of the conditions for a version, if there is one. `current`: whether it is the current version,
-    which raises Conflict under `Conditions.old`."""
+    """Raise the refusal of `conditions` for a version, if there is one. Also raise Conflict if they demand an old
+    version (`Conditions.old`) and this one is `current`."""
     if conditions is not None and (refusal := conditions.refusal(head)):
         raise refusal
     if conditions is not None and conditions.old and current:

@@ -88,9 +88,9 @@ class Run(NamedTuple):
         return self.start + self.size
 
     def pieces(self, listed: bytes, start: int = 0, first: int = 0) -> Iterator[Piece]:
-        """Yield the chunks in `listed`, which is the content of this run's manifest or else `self.listed`, beginning
-        with the one that holds the object's byte `start`, but not before the number `first`. Raises Corrupt if the list
-        does not fit the run's size."""
+        """Yield this run's chunks, except those that end before the object's byte `start` or have a number below
+        `first`. `listed`: the content of the run's manifest, or `self.listed` if it has none. Raises Corrupt if the
+        list does not fit the run's size."""
         if self.chunk_bytes:
             return self._equal(listed, max((start - self.start) // self.chunk_bytes, first - self.first, 0))
         return self._sized(listed, start, first)
@@ -258,7 +258,8 @@ def too_large(most: int) -> Invalid:
 
 
 def named_in(head: Head) -> list[tuple[bytes, int]]:
-    """Return all names in a head, 32 bytes each, in groups. Each group has the head's kind if it names manifests, else 0."""
+    """Return the names of the chunks that a head names directly, as groups (concatenated names, kind). The kind is the
+    head's if the chunks are manifests, otherwise 0."""
     parts: bytes = (head.more or {}).get(PART_LISTS, b"")
     return [names_in_head(head), (parts, 0)] if parts else [names_in_head(head)]
 

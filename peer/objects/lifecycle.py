@@ -60,7 +60,7 @@ class Rule:
     abort_days: int | None = None
 
     def covers(self, key: bytes, head: Head | None = None) -> bool:
-        """Whether the rule applies to this key, and, if `head` is given, to this version of it."""
+        """Whether the rule is enabled and the key has its prefix. With `head`, tags and size must match as well."""
         if not self.enabled or not key.startswith(self.prefix):
             return False
         if head is None:
@@ -345,10 +345,12 @@ def _contradiction(rule: Rule, told: Any) -> str:
 
 
 def _between(value: int, least: int, most: int) -> str:
+    """What is wrong with a number that must be from `least` to `most`; "" if nothing is."""
     return "" if least <= value <= most else f"must be from {least} to {most}"
 
 
 def _days(value: int) -> str:
+    """What is wrong with a number of days; "" if nothing is."""
     return _between(value, 1, DAYS_MOST)
 
 
@@ -360,6 +362,7 @@ def _length(value: str, most: int) -> str:
 
 
 def _bytes(value: str, most: int) -> str:
+    """What is wrong with a text that must be UTF-8 of up to `most` bytes; "" if nothing is."""
     return "" if _is_text(value) and len(value.encode()) <= most else f"must be UTF-8 of up to {most} bytes"
 
 

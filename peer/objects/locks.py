@@ -58,9 +58,9 @@ class Lock(NamedTuple):
         return None
 
     def change_refusal(self, wanted: Lock, now_us: int, *, bypass: bool) -> Denied | None:
-        """Return why the retention cannot be changed to `wanted`; None if it can. Making it longer in the same mode is
-        always allowed, and a legal hold prevents no change. With `bypass`, the sender may end a retention in governance
-        mode."""
+        """Return why the retention cannot be changed to `wanted`; None if it can. A running retention may only be kept
+        or extended in the same mode. `bypass` allows any change of one in governance mode. A legal hold prevents no
+        change."""
         stricter = wanted.until_us >= self.until_us and wanted.mode == self.mode
         return None if stricter else self._replace(held=False).refusal(now_us, bypass=bypass)
 
@@ -100,7 +100,7 @@ class Default(NamedTuple):
 
 
 def locking(bucket: Bucket, default: Default) -> Bucket:
-    """Return the bucket with locks and this default. Raises Conflict unless the bucket keeps versions."""
+    """Return the bucket with locks and this default. Raises Conflict unless its versioning is ENABLED."""
     if bucket.versioning != ENABLED:
         raise Conflict(
             "only a bucket that keeps versions can have locks; enable versioning first",

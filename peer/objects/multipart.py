@@ -135,8 +135,8 @@ class Multipart:
         self, bucket: str, key: bytes, *, content_type: str, metadata: dict[str, str] | None = None,
         tags: dict[str, str] | None = None, more: dict[str, Any] | None = None,
     ) -> str:  # fmt: skip
-        """Begin an upload, and return its id. `more`: optional fields of the object's head. Raises NotFound,
-        Unavailable, and 501 at format level 1."""
+        """Begin an upload, and return its id. `more`: optional fields of the object's head. Raises Invalid for a
+        malformed key, NotFound, Unavailable, and 501 at format level 1."""
         need(self._replica.epoch, 2)
         upload = self._replica.registers.clock.next()
         record = UploadRecord(
@@ -257,7 +257,7 @@ class Multipart:
     async def parts(
         self, bucket: str, key: bytes, upload: str, *, after: int = 0, limit: int = MAX_LIMIT
     ) -> PartsPage:
-        """Return the stored parts with numbers above `after`. Raises NotFound (NoSuchUpload), Unavailable."""
+        """Return up to `limit` stored parts with numbers above `after`. Raises NotFound (NoSuchUpload), Unavailable."""
 
         async def read(rows: UploadRows) -> PartsPage:
             record = await rows.read()
@@ -324,8 +324,8 @@ class Multipart:
                 start = found.bound + b"\0"
 
     async def parts_of(self, head: Head) -> list[Part]:
-        """Return the parts that a finished object was made of, without ETags; none if it was stored whole. Raises as a
-        read."""
+        """Return the parts that a finished object was made of, without ETags; none if it was stored whole. Raises
+        Corrupt, and as `Chunks.load`."""
         listed, lists = list_in(head)
         for name in split_names(lists):
             listed += await self._writes.chunks.load(name)
@@ -339,13 +339,12 @@ class Multipart:
         own: dict[str, str] | None = None,
     ) -> Head:  # fmt: skip
         """Make the object of these parts, or of all if `wanted` is None. Return its head. If a completion is repeated,
-        through any peer, it returns the same. `least_bytes`: the least size of every part except the last. `seal`:
-        called with the parts, returns an ETag and checksums. `own`: replaces the user's metadata that the upload was
-        begun with.
+        through any peer, it returns that head while `made_by` still finds the version. `least_bytes`: the least size of
+        every part except the last. `seal`: called with the parts, returns an ETag and checksums. `own`: replaces the
+        user's metadata that the upload was begun with.
 
-        Raises Invalid (InvalidPart, InvalidPartOrder, EntityTooSmall, EntityTooLarge), NotFound (NoSuchUpload), Conflict,
-        and as `Objects.put`; the upload and its parts stay then.
-        """
+        Raises Invalid (InvalidPart, InvalidPartOrder, EntityTooSmall, EntityTooLarge), NotFound (NoSuchUpload),
+        Conflict, and as `Objects.put`; the upload and its parts stay then."""
         place = upload_in(upload)
         one = Completion(self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own)
         head = await one.run(wanted)
@@ -385,8 +384,8 @@ class Multipart:
         await self._at(bucket, key, upload_in(upload), remove)
 
     async def tidy(self, known: Bucket, key: bytes, upload: bytes) -> None:
-        """Finish what a dead peer left undone; for upkeep. Removes the parts of an upload that is gone, and an upload whose
-        object is there. Raises Unavailable, GateRefused."""
+        """Finish what a dead peer left undone; for upkeep. Removes the parts of an upload that is gone, and an upload
+        whose abandoned completion (`is_stale`) has made the object. Raises Unavailable, GateRefused."""
         rows = self._rows(known, key, upload)
         record = await rows.read()
         if record is None:

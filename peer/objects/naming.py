@@ -17,8 +17,8 @@ def attempt_named(row: bytes, payload: bytes) -> bytes:
 
 
 def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:
-    """Return the rows of history that may name this attempt, which has chunks. `back` is the row to which their references
-    point back. For an object that is its head, or a row of history. A part or a bucket's key has no rows of history."""
+    """Return the rows of history whose versions may hold the chunks of this attempt. `back`: the row to which the
+    chunks' references point back. Return [] if that is the row of a part or of a bucket's key."""
     if back[0] == HISTORY:
         return [back]
     if back[0] != OBJECT:
@@ -28,8 +28,8 @@ def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:
 
 
 def first_row(back: bytes) -> bytes:
-    """Return the row to read first. For a row of history that is the head of the same key, as the version may be current
-    (VERSION-8)."""
+    """Return the row that garbage collection reads first for the back pointer `back`. That is `back` itself, except for
+    a row of history: then it is the head of the same key, as the version may be current (VERSION-8)."""
     if back[0] != HISTORY:
         return back
     key, _ = unescaped(back[PREFIX_BYTES:])

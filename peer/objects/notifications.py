@@ -91,8 +91,8 @@ CheckTargets = Callable[[Sequence[Rule], bytes], Awaitable[None]]
 async def set_rules(
     epoch: Leveled, buckets: Buckets, name: str, rules: Sequence[Rule], check_targets: CheckTargets | None = None
 ) -> None:  # fmt: skip
-    """Replace all rules of a bucket. When this returns, every peer obeys the new ones. Raises NotFound, Invalid,
-    BucketChanged, Unavailable, and 501 below format level 3."""
+    """Replace all notification rules of a bucket. When this returns, every peer obeys the new ones. Raises NotFound,
+    Invalid, BucketChanged, Unavailable, and 501 below format level 3."""
     need(epoch, LEVEL)
     check(rules)
 

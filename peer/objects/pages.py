@@ -63,7 +63,7 @@ class PageBuilder(Generic[E]):
         return None if not self._limit or (self.end and start >= self.end) else start
 
     def lists(self, key: bytes) -> bool:
-        """Whether a key is listed itself, not as a part of a common prefix."""
+        """Whether a key has the listing's prefix and falls under no common prefix. Always False with the limit 0."""
         return self._limit > 0 and key.startswith(self._prefix) and self.common(key) is None
 
     def resume(self, passed: bytes) -> bytes | None:
@@ -80,8 +80,8 @@ class PageBuilder(Generic[E]):
         return None if self.end and start >= self.end else start
 
     def late_at(self, position: Position) -> bool:
-        """Return whether the page has ended, which it has once `next` is set. If its time (LONGEST_S) is up, first set
-        `next` to `position`."""
+        """If the page's time (LONGEST_S) is up, end it by setting `next` to `position`. Return whether `next` is set,
+        by this call or before."""
         if self._now() >= self._until_s:
             self.next = position
         return self.next is not None

@@ -223,7 +223,7 @@ def decode_parts(listed: bytes, head: Head) -> list[Part]:
 
 
 def list_in(head: Head) -> tuple[bytes, bytes]:
-    """Return where the list of an object's parts is: the list itself if the head holds it, and the names of the chunks
-    that hold it if it is long. The other value is empty. Both are empty for an object that was stored whole."""
+    """Return (encoded list, b"") if the head holds the list of its parts, (b"", chunk names) if chunks hold it, and
+    (b"", b"") for an object that was stored whole."""
     more = head.more or {}
     return more.get(PARTS, b""), more.get(PART_LISTS, b"")

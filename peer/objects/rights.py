@@ -70,8 +70,9 @@ class Rights:
         raise Unavailable(f"the rights in bucket {name!r} keep changing; try again")
 
     async def change(self, name: str, changes: Mapping[str, str | None]) -> None:
-        """Set some of the texts; None removes one. When this returns, every peer obeys the change. The bucket is
-        removed from this request's `JUDGED`. Raises NotFound, Unavailable, and 501 below format level 3."""
+        """Set these entries of a bucket's rights, such as its policy; None removes one, and the others stay. When this
+        returns, every peer obeys the change. The bucket is removed from this request's `JUDGED`. Raises NotFound,
+        Unavailable, and 501 below format level 3."""
         need(self._replica.epoch, LEVEL)
         (JUDGED.get() or {}).pop(name, None)  # so that this request does not fail because of its own change
         for _ in range(TRIES):
@@ -97,4 +98,5 @@ class Rights:
 
 
 def _setting(id: str) -> str:
+    """Return the name of the setting that holds the rights with this id."""
     return f"rights-{id}"

@@ -129,13 +129,14 @@ class Objects:
         tags: dict[str, str] | None = None, seal: Seal | None = None, acl: str = "", lock: Lock = UNLOCKED,
         how: str = PUT, hash_chunk: HashChunk | None = None,
     ) -> Head:  # fmt: skip
-        """Store an object. It is durable on a majority when this returns. `size`: the body's length, None if it is unknown.
+        """Store an object. It is durable on a majority when this returns. `size`: the body's length, None if it is
+        unknown.
 
         First the bytes are stored, then the head is accepted; until then nothing is visible. `operation`, 8 bytes: the
         id of this put. If it was done already, through any peer, it is not done again. `seal` is called when the body
         has ended, and may refuse the object. `how`: as in `HeadChange`. Raises Invalid (a malformed key, or a body that
-        is too large or shorter than `size`), Denied (QuotaExceeded), Conflict, NotFound, Unavailable, UnknownOutcome,
-        Full."""
+        is too large or not of the length `size`), Denied (QuotaExceeded), Conflict, NotFound, Unavailable,
+        UnknownOutcome, Full."""
         check_key(key)
         known = await self.buckets.find(bucket)
         if size is not None and size > self.uploads.largest:
@@ -190,9 +191,9 @@ class Objects:
         """Delete an object. In a bucket that keeps versions, a delete marker hides it. With `version`, that version is
         removed for good. Raises as `put`, and Denied if the version is locked; `bypass`: as in `Lock.refusal`.
 
-        A tombstone is written even if there is no object. A put whose outcome is unknown may have reached a minority of the
-        owners; only a tombstone with a higher ballot keeps it from appearing later.
-        """
+        Without `version`, a tombstone or delete marker is written even if there is no object. A put whose outcome is
+        unknown may have reached a minority of the owners; only a tombstone with a higher ballot keeps it from appearing
+        later."""
         check_key(key)
         if version is not None:
             return await self._remove(bucket, key, version, conditions, bypass)
@@ -244,8 +245,9 @@ class Objects:
         return await self._describe(bucket, key, version, changed, f"{ACL_SET}:{PUT}")
 
     async def set_locks(self, bucket: str, default: Default) -> None:
-        """Allow versions of a bucket to be locked, for good, and set the retention that new versions get. When this returns,
-        every peer obeys. Raises NotFound, Invalid, Conflict, Unavailable, and 501 below format level 3."""
+        """Enable object lock for a bucket, which cannot be undone, and set the retention that new versions get. When
+        this returns, every peer obeys. Raises NotFound, Invalid, Conflict, Unavailable, and 501 below format level
+        3."""
         need(self._replica.epoch, LOCKS_LEVEL)
         default.check()
         found = await self.buckets.find(bucket, fresh=True)
@@ -294,7 +296,8 @@ class Objects:
         return await self.in_bucket(bucket, describe)
 
     async def set_lifecycle(self, bucket: str, lifecycle: Lifecycle | None) -> None:
-        """Replace the lifecycle rules of a bucket; None removes them. Raises NotFound, Invalid, Unavailable.
+        """Replace the lifecycle rules of a bucket; None removes them. Raises NotFound, Invalid, Unavailable, and 501 at
+        format level 1.
 
         `upkeep` reads the rules in the settings. A copy is stored among the bucket's rights, which requests read
         anyway, so that answers can say when an object expires. There is no copy of rules longer than COPIED_MOST, nor
@@ -309,8 +312,9 @@ class Objects:
     async def find(
         self, bucket: str, key: bytes, *, inline: bool = True, version: str | None = None
     ) -> Found:
-        """Return an object's head, and its inline bytes if `inline`; with `version`, those of that version. Raises NotFound
-        (NoSuchBucket, NoSuchKey, NoSuchVersion; DeleteMarker if the object is hidden by one), and Corrupt."""
+        """Return an object's head, and its inline bytes if `inline`; with `version`, those of that version. Raises
+        NotFound (NoSuchBucket, NoSuchKey, NoSuchVersion; DeleteMarker if the object is hidden by one, or `version`
+        names one), Invalid for a malformed key, Unavailable, Corrupt."""
         check_key(key)
 
         async def read(known: Bucket) -> tuple[bytes, Version | None]:
@@ -454,7 +458,7 @@ class Objects:
 
 
 def _is_of(etag: str, data: bytes) -> bool:
-    """Whether an ETag belongs to these bytes. It is Atoll's own, or an MD5."""
+    """Whether an ETag belongs to these bytes. One with a hyphen is checked as Atoll's own, any other as an MD5."""
     return (etag_of(data) if "-" in etag else md5(data, usedforsecurity=False).hexdigest()) == etag
 
 

@@ -239,7 +239,8 @@ class Upkeep(PassWorker):
         return shard_prefix(table, bucket.id, shard, self._power)
 
     def _judge(self, visit: ExaminedBucket, page: Sequence[tuple[bytes, bytes]], jobs: list[Job]) -> bytes:
-        """Add the jobs that these rows may need. Return the row before which no other row needs to be examined."""
+        """Append the jobs that these rows may need to `jobs`. Return a row key below which the scan may skip all rows;
+        b"" if no row was judged."""
         self.detail["rows"] += len(page)
         now_us, passed, job = self.env.wall_us(), b"", None
         for row, stored in page:
@@ -256,7 +257,7 @@ class Upkeep(PassWorker):
     def _judge_head(
         self, visit: ExaminedBucket, row: bytes, payload: bytes, now_us: int
     ) -> tuple[bytes, Job | None]:
-        """Return the row before which no other row needs to be examined, and the job that this head may need."""
+        """Return `row`, and the first job that this head may need: tidying, expiry or encryption; None if none."""
         (bucket, rules), key, head = visit, row[PREFIX_BYTES:], decode_head(payload)
         if self._is_untidy(bucket, key, head):
             return row, partial(self._tidy, bucket, key, head)
@@ -269,8 +270,9 @@ class Upkeep(PassWorker):
     def _judge_other(
         self, visit: ExaminedBucket, row: bytes, payload: bytes, now_us: int
     ) -> tuple[bytes, Job | None]:
-        """Like `_judge_head`, for a row in a table that can have several rows for one key. One job covers all old
-        versions of a key, or all parts of an upload, so the returned row may skip those."""
+        """Judge a row of history, of an upload or of a part. Return a row key below which the scan may skip all rows,
+        and the job that may be needed, or None. One job covers the expiry of all old versions of a key, or all parts of
+        an upload."""
         bucket, rules = visit
         key, rest = unescaped(row[PREFIX_BYTES:])
         end = len(row) - len(rest)
@@ -366,6 +368,7 @@ class Upkeep(PassWorker):
         self._did("expired")
 
     def _did(self, what: str) -> None:
+        """Count a finished job under `detail[what]`."""
         self.detail[what] += 1
         self.did()
 
@@ -408,8 +411,8 @@ class Upkeep(PassWorker):
                 yield row, NO_GATE
 
     def _rows_of(self, space: Space) -> Iterator[tuple[bytes, bytes]]:
-        """Yield all rows of a space for which this peer is responsible. Each pass begins with another shard, as there may be
-        more rows than one pass examines."""
+        """Yield (row key, payload) for the live rows in those shards of a space for which this peer is responsible. It
+        begins with a random shard, as there may be more rows than one pass examines."""
         first = int(self.env.rng.random() * space.shards)
         for shard in range(first, first + space.shards):
             prefix = space.prefix(shard % space.shards)

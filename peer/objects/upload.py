@@ -108,7 +108,7 @@ class Uploads:
 
     @property
     def largest(self) -> int:
-        """The size of the largest object in bytes."""
+        """The size in bytes that no object may exceed."""
         return largest(self.chunk_bytes)
 
     async def store(self, data: bytes, attempt: bytes, back: bytes) -> bytes:
@@ -214,8 +214,8 @@ class Upload:
         return Stored(kind, names, self._size, self._etag.value(), None)
 
     async def _gather(self) -> tuple[bytearray, bool]:
-        """Read the first bytes in small blocks, so that a slow or short body takes no buffer. Return them, and whether
-        more may follow."""
+        """Read into memory, without a buffer of the pool, until there are GATHER_BYTES or a chunk's worth, or the body
+        ends. Return the bytes, and whether more may follow."""
         gathered = bytearray()
         while len(gathered) < min(GATHER_BYTES, self._chunk_bytes):
             piece = await self._body.read()

@@ -67,8 +67,8 @@ class VersionLister:
         self._page: PageBuilder[Listed] = PageBuilder(replica.env, prefix, delimiter, limit)
 
     async def run(self, after_key: bytes, after_version: str) -> VersionsPage:
-        """Return the page that follows the version `after_version` of `after_key`, or all versions of that key if
-        `after_version` is "". Raises Invalid, Unavailable, GateRefused."""
+        """Return a page that begins after the version `after_version` of `after_key`, or after all versions of that key
+        if `after_version` is "". Raises Invalid, Unavailable, GateRefused."""
         page = self._page
         start = page.begin(after_key)
         if after_version and page.lists(after_key):
@@ -143,7 +143,8 @@ class VersionLister:
             rows = [row for _, row in more if head is None or row.place < head.place]
 
     def _add(self, key: bytes, versions: list[Head], latest: Head | None) -> bool:
-        """Add versions of a key to the page. Return False if it was full."""
+        """Add versions of a key to the page. Return False if one did not fit. `latest`: the version to mark as the
+        key's latest."""
         return all(
             self._page.add(key, Listed(key, version, version is latest), version_at(version.place))
             for version in versions

@@ -33,7 +33,8 @@ def user_label(user: bytes) -> bytes:
 
 
 def weigh(row: bytes, value: bytes) -> Weight | None:
-    """Return what the value of a row weighs; None if it weighs nothing, or if this version cannot read it."""
+    """Return the bytes and objects that a row adds to usage, and under which labels; None if it does not count, or if
+    this version cannot read it."""
     table = row[0]
     if table not in (OBJECT, HISTORY, PART):
         return None

@@ -58,6 +58,7 @@ class Writes:
 
     @property
     def power(self) -> int:
+        """The ring's partition power."""
         return self.replica.epoch.partition_power
 
     # --- the bucket
@@ -80,7 +81,8 @@ class Writes:
                     await self.buckets.heal_gates(bucket)
 
     async def allowance(self, known: Bucket, user: bytes) -> Allowance:
-        """Return how much a request of this user may store in a bucket. Raises Unavailable."""
+        """Return the allowance through which a request of this user reserves room in a bucket; UNLIMITED if no quota
+        applies."""
         return UNLIMITED if self.quotas is None else await self.quotas.of(known, user) or UNLIMITED
 
     # --- the head
