@@ -166,8 +166,9 @@ class Credentials:
 
     async def of_pass(self, text: str, path: str = "", *, renews: bool = False) -> Principal:
         """Return the user of the session for which a pass was made, and note the session's use. With `path`, `text` is
-        the signature in the address with that path. With `renews`, accept an expired pass as well, to exchange it for a
-        new one. Raises Denied (401) if the pass is not valid for `path` or the session has ended; Unavailable."""
+        the signature in the address with that path. With `renews`, accept a pass until `passes.RENEWED_S` after its
+        end, to exchange it for a new one. Raises Denied (401) if the pass is not valid for `path` or the session has
+        ended; Unavailable."""
         given = self._passes.open(text, renews=renews)
         found = await self._signed_in(given.row) if given.path == path else None
         if found is None:
@@ -188,7 +189,8 @@ class Credentials:
         return Principal(NOBODY, "a viewer", operator=False, session=given.session, viewer=True)
 
     async def has_same_rights(self, principal: Principal) -> bool:
-        """Whether the sender of a request that is still being answered has the same rights now. Raises Unavailable."""
+        """Whether the credentials of a running request are still valid and give an equal principal. Raises
+        Unavailable."""
         if principal is ROOT:
             return True
         if principal.access_key:

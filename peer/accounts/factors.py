@@ -81,7 +81,7 @@ class Factors:
 
     async def ask(self, user: User, kinds: Sequence[str], origin: Origin) -> SecondFactorRequired:
         """Make a sign-in wait for a code of one of these kinds, and return the error that tells the client. The code is
-        sent at once, unless an app can show one. Raises Denied, Unavailable."""
+        sent at once, unless TOTP is among `kinds`. Raises Denied, Unavailable."""
         sent = [kind for kind in kinds if kind != TOTP] if TOTP not in kinds else []
         code = await self._new_code(user, origin) if sent else ""
         ticket = await self._proofs.begin(user, SIGN_IN, CODE_S, code=code, about=" ".join(kinds))
@@ -98,8 +98,8 @@ class Factors:
         self._send(user, [kind], code)
 
     async def waiting(self, ticket: str) -> tuple[Proof, User]:
-        """Return a sign-in that waits for a code, and its user. Raises Denied, also if the password has changed since or
-        the user was disabled; Unavailable."""
+        """Return a sign-in that waits for a code, and its user. Raises Denied, also if the user's sessions were all
+        ended since, as by a new password (USER-2); Unavailable."""
         proof = await self._proofs.find(SIGN_IN, ticket)
         user = await self._proofs.owner(proof)
         if user.generation != proof.generation:
@@ -136,7 +136,8 @@ class Factors:
         return await self._proofs.use_step(app, step)
 
     def _step(self, proof: Proof, code: str) -> int | None:
-        """Return the time step to which a code of an app belongs; None if the code is wrong."""
+        """Return the time step to which a code of an app belongs; None if it matches none of STEPS around the present
+        one."""
         totp = pyotp.TOTP(self._sealer.open(proof.sealed, proof.key).decode())
         present = self._env.wall_us() // SECOND_US // STEP_S
         for step in STEPS:
@@ -150,7 +151,7 @@ class Factors:
         return f"{secrets.randbelow(1_000_000):06d}"
 
     def _send(self, user: User, kinds: Sequence[str], code: str) -> None:
-        """Send a code in each of these ways."""
+        """Queue a code for sending by mail and by the hook, each if it is among `kinds`."""
         if EMAIL in kinds:
             self._outbox.mail(user.email, self._mails.code(code, CODE_S // 60))
         if HOOK in kinds:

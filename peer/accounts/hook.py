@@ -22,7 +22,7 @@ DEADLINE_S: Final = 20.0
 
 
 def environment() -> dict[str, str]:
-    """The environment of the operators' commands. It lacks the peer's own variables, which may hold secrets."""
+    """The environment of the operators' commands. It lacks the variables `ATOLL_*`, which may hold secrets."""
     return {name: value for name, value in os.environ.items() if not name.startswith("ATOLL_")}
 
 

@@ -69,7 +69,7 @@ class AccessKeys:
         return Issued(key, secret)
 
     async def of(self, user: bytes) -> list[AccessKey]:
-        """All keys of a user."""
+        """The access keys of a user, including expired ones that the sweep has not removed yet."""
         return await self._table.all(user, MOST * 2)
 
     async def get(self, access_key: str) -> AccessKey:

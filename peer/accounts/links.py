@@ -174,9 +174,10 @@ class Links:
         remember(self._proven, proof, None, PROVEN_MOST)
 
     async def count(self, link: Link, network: str, content: bytes, *, continued: bool) -> None:
-        """Count a download, before its first byte (GUEST-2, GUEST-3). `content` names the version of the object;
-        `continued`: the request has a Range. A link without a limit is counted later, and never raises (GUEST-4).
-        Raises NotFound if the limit is reached (410) or the link was revoked (404); Unavailable."""
+        """Count a download, before its first byte (GUEST-2). `content` names the version of the object. `continued`:
+        the request has a Range; it is not counted if this network has recently begun a download of `content` (GUEST-3).
+        Raises NotFound if the limit is reached (410) or the link was revoked (404); Unavailable. For a link without a
+        limit, nothing is raised, and only requests without a Range are counted, later (GUEST-4)."""
         if not link.most:
             if not continued:
                 self._count_later(link)
@@ -272,4 +273,5 @@ def _row_of_id(user: bytes, text: str) -> bytes | None:
 
 
 def _text(secret: bytes) -> str:
+    """The token with these bytes, as it stands in the link's address."""
     return base64.urlsafe_b64encode(secret).decode()

@@ -30,7 +30,7 @@ _PHONE = re.compile(r"\+?[0-9][0-9 ()./-]{3,30}")
 
 
 def folded(name: str) -> bytes:
-    """The form in which names are compared: capitals, and the way accents are encoded, make no difference."""
+    """The form in which names are compared: NFKC, case-folded, as UTF-8."""
     return unicodedata.normalize("NFKC", name).casefold().encode()
 
 

@@ -49,7 +49,7 @@ class Outbox:
 
     @property
     def hooks(self) -> bool:
-        """Whether this peer can send codes in another way."""
+        """Whether this peer has a hook that sends codes, for example by SMS."""
         return self._hook is not None
 
     def mail(self, to: str, mail: Mail) -> None:
@@ -82,7 +82,7 @@ class Outbox:
         self._env.spawn(work, "outbox")
 
     async def _prepare(self, what: str, prepare: Callable[[], Awaitable[None]]) -> None:
-        """Run `prepare`, which makes a message and puts it into the queue. An error is logged and not raised."""
+        """Run `prepare`, which makes a message and puts it into the queue. An AtollError is logged and not raised."""
         try:
             await prepare()
         except AtollError as error:
@@ -91,7 +91,7 @@ class Outbox:
             self._waiting -= 1
 
     async def _send(self, what: str, send: Callable[[], Awaitable[None]]) -> None:
-        """Send something, and try again after each of PAUSES_S. Failures are logged."""
+        """Call `send`. While it raises AtollError, log that and try again after the next of PAUSES_S; then give up."""
         try:
             for pause_s in (*PAUSES_S, None):
                 try:

@@ -36,7 +36,8 @@ class Principal:
         return any(_covers(grant, action, bucket, key) for grant in self.grants)
 
     def knows(self, bucket: str) -> bool:
-        """Whether the sender is not limited by grants, or has one for this bucket, so that it may learn its name."""
+        """Whether the sender's grants let it learn the name of this bucket: it is not limited by grants, or has one for
+        this bucket or for all. The bucket's tenant is not checked."""
         return self.grants is None or any(grant.bucket in ("", bucket) for grant in self.grants)
 
     def need(self, action: str, bucket: str, key: bytes | None = None) -> None:
@@ -72,7 +73,7 @@ class Principal:
             raise Denied(f"only operators may do this, and {self.name} is none; ask an operator")
 
     def need_user(self) -> None:
-        """Raise Denied for the root key, which belongs to no user, and for access keys with grants."""
+        """Raise Denied if the sender is no user, as with the root key, or is limited by grants."""
         if not self.caller.user:
             raise Denied("the root key belongs to no user; sign in as a user", code="NotAUser")
         if self.grants is not None:

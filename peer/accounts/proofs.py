@@ -60,7 +60,7 @@ class Proofs:
         return proof._replace(marks=(self.mark(proof, code),))
 
     def mark(self, proof: Proof, code: str) -> bytes:
-        """The HMAC of a code that is stored in the row (PROOF-2)."""
+        """Return the HMAC that stands for this code in this row (PROOF-2). Nothing is stored."""
         return self._sealer.mark(code, proof.key)
 
     def matches(self, proof: Proof, code: str) -> bool:
@@ -167,4 +167,5 @@ def _unknown(kind: str) -> Denied:
 
 
 def _id(secret: bytes) -> bytes:
+    """The id of the row that a ticket with these bytes names."""
     return hashlib.sha256(secret).digest()[:16]

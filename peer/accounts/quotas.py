@@ -258,9 +258,9 @@ class Quotas:
     async def _ask(
         self, one: LimitedAccount, ledger: Ledger, wanted: Amount, *, tight: bool, exact: bool
     ) -> Amount | None:
-        """Ask all peers whether there is space. If there is, reserve it for the request, fill the block, and return
-        None. Otherwise return what is stored already. With `tight`, all peers first give up what no request uses, and
-        this one reserves nothing beyond `wanted`. `exact`: as for `LimitedAccount.labels`."""
+        """Ask all peers whether `wanted` fits. If so, reserve it, refill this peer's block, and return None. Otherwise
+        return what the account has stored. With `tight`, all peers first release the unused rest of their blocks, and
+        this one's is not refilled. `exact`: as for `Labels`."""
         peers = len(self._replica.epoch.everybody)
         most = Amount(*one.limits)
         block = Amount(
@@ -358,13 +358,13 @@ def exceeded(one: LimitedAccount, held: Amount, wanted: Amount) -> Denied:
 
 
 async def _read(get: Callable[[bytes], Awaitable[Tenant | User | None]], id: bytes) -> Limits:
-    """Read the limits of a tenant or user with `get`; UNLIMITED if it is gone."""
+    """Read the limits of a tenant or user with `get`; UNLIMITED if that returns None."""
     record = await get(id)
     return UNLIMITED if record is None else record.limits
 
 
 def _fixed_labels(*labels: bytes) -> Labels:
-    """Labels that are known without asking."""
+    """Return a `Labels` function that always gives these labels."""
 
     async def known(exact: bool) -> Sequence[bytes]:
         return labels

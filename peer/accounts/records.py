@@ -230,7 +230,8 @@ def encode(record: tuple[Any, ...]) -> bytes:
 
 
 def decode(kind: type[R], payload: bytes) -> R:
-    """Return the record in a payload. Raises Corrupt unless it is a record of this kind in a known format."""
+    """Return the record in a payload. Raises Corrupt for an unknown format or a wrong number of fields; their types are
+    not checked."""
     names: tuple[str, ...] = kind._fields  # type: ignore[attr-defined]
     fields = fields_in(payload, (len(names) + 1,), f"the record of a {kind.__name__.lower()}")
     parts = _PARTS.get(kind, {})

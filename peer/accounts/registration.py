@@ -74,8 +74,8 @@ class Registration:
         return user
 
     async def ask_email(self, user: User, email: str, origin: Origin) -> None:
-        """Mail a code to another address for a user. `confirm` sets the address when it gets the code; until then the
-        former one stays. Raises Invalid."""
+        """Mail a code to the new address that a user wants, in the background. The former address stays until `confirm`
+        gets the code. Raises Invalid if the address is not allowed, or this peer cannot send mails."""
         email = self._allowed(email)
         if not email or not self._outbox.mails:
             raise Invalid(
@@ -111,8 +111,8 @@ class Registration:
         return user
 
     async def _mail(self, user: User, email: str) -> None:
-        """Mail a code that confirms the address. If the address has an account, mail a note about that instead. Raises
-        Denied after MAILS_MOST."""
+        """Mail a code that confirms the address. If the address has an account that is not NEW, mail a note about that
+        instead. Raises Denied after MAILS_MOST."""
         await self._throttles.take("registered", email.casefold().encode(), MAILS_MOST)
         owner = await self._users.of_login(email)
         if owner is not None and owner.state != NEW:

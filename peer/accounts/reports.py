@@ -107,8 +107,8 @@ class Reports:
         return Report((), (), lines, rest, complete)
 
     async def _walk(self) -> AsyncIterator[tuple[list[tuple[Bucket, Amount]], bool]]:
-        """Yield all buckets that the sender may see, page by page: pairs (bucket, usage), and whether the count is
-        complete."""
+        """Yield the active buckets of the caller's tenant, or of all within `unrestricted`, page by page: pairs
+        (bucket, usage), and whether the count is complete."""
         after: str | None = ""
         while after is not None:
             found, after = await self._buckets.list(after, LIST_MOST)

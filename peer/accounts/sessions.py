@@ -65,13 +65,13 @@ class Sessions:
         return NewSession(session, token)
 
     async def _make_room(self, user: bytes) -> None:
-        """Remove the sessions that were not used for the longest time, if the user has too many."""
+        """Remove a user's least recently used sessions, so that one more fits within MOST."""
         known = await self.of(user)
         for old in sorted(known, key=lambda one: one.used_us)[: max(0, len(known) + 1 - MOST)]:
             await self._table.delete(old.user + old.id)
 
     async def of(self, user: bytes) -> list[Session]:
-        """All sessions of a user, void ones included."""
+        """Up to 2 * MOST sessions of a user, void ones included."""
         return await self._table.all(user, 2 * MOST)
 
     async def end(self, user: bytes, session: bytes) -> None:

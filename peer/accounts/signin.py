@@ -73,8 +73,8 @@ class SignIn:
 
     async def _login(self, login: str, user: User | None, password: str, origin: Origin) -> NewSession:
         """Check the password, and begin a session. `user` is None if `login` names no account. Raises as `_prove`.
-        Raises SecondFactorRequired if the user has second factors, or if there is pressure, the network is new, and a
-        code can be mailed (THROTTLE-3)."""
+        Raises SecondFactorRequired if the user has second factors, or if many wrong passwords were tried (THROTTLE-3),
+        the network is new to the user, and a code can be mailed."""
         # The generation is a part of the key, so that a new password resets the tries.
         account = folded(login.strip()) if user is None else user.id + user.generation.to_bytes(8, "big")
         user = await self._prove(account, user, password, origin)
@@ -131,8 +131,9 @@ class SignIn:
         return begun
 
     async def logout(self, principal: Principal, origin: Origin, *, everywhere: bool = False) -> None:
-        """End the session of the request, or with `everywhere` all sessions of its user. It is no error if the session
-        has ended already: the client may repeat a request whose answer was lost. Raises as `Principal.need_user`."""
+        """End the session of the request, or with `everywhere` all sessions of its user. With an access key and without
+        `everywhere`, nothing ends. It is no error if the session has ended already: the client may repeat a request
+        whose answer was lost. Raises as `Principal.need_user`."""
         principal.need_user()
         user = await self._users.get(principal.caller.user)
         if everywhere:

@@ -138,8 +138,8 @@ class Sweep(PassWorker):
         self._turn = (self._turn + 1) % PASSES
 
     def _examine(self, rule: Rule[Any]) -> list[Job]:
-        """Look at the next records of a table, and advance the position of the pass, after the last shard to the next
-        rule. Return the removals that may be needed."""
+        """Look at the next records of a rule's table, and return the removals that may be needed. The position of the
+        pass advances; after the table's last shard it moves to the next rule."""
         jobs: list[Job] = []
         space = rule.table.space
         for _ in range(SHARDS_A_STEP):
@@ -196,5 +196,6 @@ class Sweep(PassWorker):
             self._did()
 
     def _did(self) -> None:
+        """Count a removed record."""
         self.detail["removed"] += 1
         self.did()

@@ -103,7 +103,7 @@ class Table(Generic[R]):
         return None if stands.payload is None else decode(self.kind, stands.payload)
 
     async def delete(self, key: bytes) -> None:
-        """Delete a record, if there is one. Raises Unavailable, UnknownOutcome."""
+        """Delete a record, if there is one. Raises as `change`."""
         await self.change(key, lambda _: None)
 
     async def page(self, prefix: bytes = b"", start: bytes = b"", limit: int = 1000) -> Page[R]:

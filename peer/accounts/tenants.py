@@ -87,8 +87,8 @@ class Tenants:
         return bucket, created
 
     async def create(self, name: str, limits: Limits = UNLIMITED, *, user: User | None = None) -> Tenant:
-        """Create a tenant. With `user`, it is for this user alone and has the id that the user's record names. Raises
-        Conflict if the name is taken; Invalid."""
+        """Create a tenant. With `user`, it is marked as made for this user (MADE_FOR), and has the id that the user's
+        record names. Raises Conflict if the name is taken; Invalid."""
         name = check_name(name)
         tenant = Tenant(
             secrets.token_bytes(ID_BYTES) if user is None else user.tenant,

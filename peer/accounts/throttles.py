@@ -62,7 +62,7 @@ class Throttles:
         await self._table.change(_key(kind, subject), judge)
 
     async def count(self, kind: str, subject: bytes) -> int:
-        """How many tries there were within the hour."""
+        """How many tries `take` has counted in the running hour; 0 once that hour is over."""
         return _current(await self._table.get(_key(kind, subject)), self._env.wall_us())[0]
 
     async def clear(self, kind: str, subject: bytes) -> None:
@@ -76,7 +76,8 @@ class Throttles:
         await self.take("own", account + network.encode(), self._tries)
 
     async def is_pressed(self, account: bytes, network: str) -> bool:
-        """Whether an account, or a network, is under pressure (THROTTLE-3)."""
+        """Whether the account or the network has had PRESSURE times `tries` wrong passwords in its running hour
+        (THROTTLE-3)."""
         counts = self.count("account", account), self.count("network", network.encode())
         return max(await asyncio.gather(*counts)) >= self._tries * PRESSURE
 
@@ -105,7 +106,7 @@ def _key(kind: str, subject: bytes) -> bytes:
 
 
 def knows(user: User, network: str) -> bool:
-    """Whether a network is among the last NETWORKS_MOST from which a user has signed in."""
+    """Whether a network is among the NETWORKS_MOST that a user's record remembers from sign-ins."""
     return _mark(user, network) in (user.more or {}).get(NETWORKS, ())
 
 
@@ -122,4 +123,5 @@ def with_sign_in(user: User, network: str, now_us: int) -> User:
 
 
 def _mark(user: User, network: str) -> bytes:
+    """The hash that stands for a network in this user's record."""
     return hashlib.sha256(user.id + network.encode()).digest()[:8]

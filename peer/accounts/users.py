@@ -95,8 +95,8 @@ class Users:
         return user
 
     async def of_login(self, login: str) -> User | None:
-        """As `find`, but return None if there is no such user. It takes as long then, because the same rows are read.
-        Raises Unavailable."""
+        """As `find`, but return None if there is no such user. It reads as many rows then, so its duration does not
+        reveal that. Raises Unavailable."""
         login = login.strip()
         by_email = "@" in login
         table, key = (
@@ -113,8 +113,8 @@ class Users:
         return await self._tables.users.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[User]:
-        """Return users whose name contains `text`, in the order of names, then those of whom only the e-mail address
-        contains it. `start` and the page are as in `finding.find`. Raises Unavailable."""
+        """Return users whose name contains `text`, in the order of names, then those who match only by their e-mail
+        address. `start` and the page are as in `finding.find`. Raises Unavailable."""
         names = Index(self._tables.names, KIND)
         indexes = [names, Index(self._tables.emails)] if text.strip() else [names]
         hits = await find(indexes, text, start, limit)
@@ -133,9 +133,10 @@ class Users:
     # --- creating
 
     async def create(self, new: NewUser, *, activate: bool = True) -> User:
-        """Create a user: ACTIVE if `activate`, else NEW until `activate` is called. Raises Invalid, or Conflict with the
-        code NameTaken or EmailTaken; then nothing is left of the user. If an earlier request with the same `operation`
-        has created the user, return that one."""
+        """Create a user: ACTIVE if `activate`, else NEW until `Users.activate` is called. It may get a new tenant
+        (`NewUser`). Raises Invalid, Conflict (NameTaken, EmailTaken), NotFound if the given tenant is gone,
+        Unavailable; the creation is then undone as far as possible (`_undo`). If an earlier request with the same
+        `operation` has created the user, return that one."""
         name, email, phone = check_name(new.name), check_email(new.email), check_phone(new.phone)
         check_role(new.role)
         if folded(name) == folded(ROOT.name):  # the audit log names both alike
