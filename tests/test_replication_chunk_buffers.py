@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from peer.buffers import Buffer
 from peer.replication.chunks.put import SEND_S, SILENT_STRAGGLE_S, STRAGGLE_S
 from peer.replication.messages import ADD_REF
 from tests.replication_chunks import (
@@ -69,6 +70,25 @@ def test_a_cancellation_in_the_turn_of_a_result_loses_no_buffer() -> None:
         assert a.lent == 0
 
     simulate_stores(scenario)
+
+
+def test_a_put_cancelled_just_before_its_hash_arrives_releases_once() -> None:
+    """Goal (P8): if the hash arrives after a put was cancelled and before its task resumes, the buffer is released once."""
+
+    async def scenario(world: World, a: Store) -> None:
+        hashing: list[Callable[[bytes], None]] = []
+        released: list[Buffer] = []
+        a.chunks.store.name_of = lambda buffer, length, done: hashing.append(done)  # type: ignore[method-assign]
+        buffer = await a.pool.take(30)
+        put = asyncio.ensure_future(a.chunks.put(buffer, len(LARGE), b"attempt1", b"back", released.append))
+        await until(lambda: bool(hashing))
+        put.cancel()
+        hashing[0](name_of(LARGE))
+        await asyncio.wait([put])
+        assert put.cancelled() and released == [buffer]
+        a.pool.give(buffer)
+
+    simulate_stores(scenario, peers=1)
 
 
 @pytest.mark.parametrize("after_ms", [0, 0.3, 0.9, 1.5, 2.5, 4, 300])

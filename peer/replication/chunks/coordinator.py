@@ -71,11 +71,8 @@ class Chunks:
         """
         self.counts["puts"] += 1
         named = self._env.future()
-        hashing = True
 
         def hashed(name: bytes) -> None:
-            nonlocal hashing
-            hashing = False
             if named.cancelled():
                 release(buffer)
             else:
@@ -85,7 +82,7 @@ class Chunks:
         try:
             name: bytes = await named
         except BaseException:
-            if not hashing:
+            if named.done() and not named.cancelled():  # after a cancelled wait, `hashed` releases it
                 release(buffer)
             raise
         await Put(self._shared, name, attempt, back, buffer, length, release).run()
