@@ -17,6 +17,7 @@ from peer.replication.keys import OBJECT, Space
 from peer.replication.messages import CHUNKS
 from peer.replication.registers.coordinator import Assign
 from peer.replication.workers import Workers
+from ring.changes import joint_of, removed
 from tests.replication_chunks import LARGE, SMALL, Store, name_of, owners_first, simulate_stores
 from tests.replication_world import KEY, POWER, SPACE, World, ballot_at, error_of, ring_of, rot
 from tests.waiting import until
@@ -168,6 +169,30 @@ def test_what_a_silent_coordinator_left_goes_when_it_is_out_of_the_ring() -> Non
         assert not any(peers[store].garbage.queue() for store in rest)
 
     simulate_stores(scenario, peers=5)
+
+
+def test_attempts_stay_open_in_the_joint_epoch_that_removes_their_coordinator() -> None:
+    """Goal (ATTEMPT-2): a member still coordinates in the joint epoch that removes it. The chunks of its put stay while it
+    is out of reach, so the head that it commits after its return names chunks that exist."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        *owners, leaving = collected(*owners_first(stores, name_of(LARGE)))
+        base = leaving.peer.replica.epoch
+        with leaving.peer.replica.attempts.one() as attempt:
+            await leaving.put(LARGE, attempt)
+            await until(lambda: leaving.store.lent == 0)
+            world.isolate(leaving.peer)
+            for one in owners:
+                await one.peer.replica.epochs.install(joint_of(base, removed(base, leaving.peer.id)))
+            await asyncio.sleep(60)
+            waited_for = [one.attempts.silent for one in owners]
+            world.join_up()
+            await leaving.name(attempt)
+        assert await owners[0].peer.get() == attempt
+        assert all(one.holds(LARGE) for one in owners)
+        assert waited_for == [(leaving.peer.member.name,)] * 3
+
+    simulate_stores(scenario, peers=4)
 
 
 def test_replaced_heads_are_dropped_at_once_and_shared_chunks_stay() -> None:

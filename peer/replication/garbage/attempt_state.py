@@ -181,12 +181,12 @@ class AttemptStates:
         answer. Sets `silent`."""
         if self._never_ask:
             return dict.fromkeys(attempts, True)
-        members = {member.id for member in self._cluster.epoch.members}
+        names = {member.id: member.name for member in self._cluster.epoch.everybody}
         over: dict[bytes, bool] = {}
         asked: dict[str, list[bytes]] = {}
         for attempt in sorted(attempts):
             coordinator = coordinator_of(attempt)
-            if coordinator and coordinator not in members:
+            if coordinator and coordinator not in names:
                 over[attempt] = True
             elif coordinator:
                 asked.setdefault(coordinator, []).append(attempt)
@@ -201,8 +201,7 @@ class AttemptStates:
                 for attempt, state in zip(some, states or (), strict=states is not None):
                     if state:
                         over[attempt] = state == OVER
-        known = {member.id: member.name for member in self._cluster.epoch.members}
-        self.silent = tuple(sorted(known.get(one, "") or one for one in silent))
+        self.silent = tuple(sorted(names[one] or one for one in silent))
         return over
 
     async def _decide(self, pair: Pair) -> bool | None:

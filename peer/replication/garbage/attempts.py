@@ -12,7 +12,8 @@ attempt is over and no head names it, its references are garbage.
 
 ATTEMPT-1  Only the coordinator that issued an attempt can say that it is over. Open attempts are in memory only, so all
     attempts of an earlier start of the same member are over: that process is gone.
-ATTEMPT-2  A member that is not in the ring coordinates nothing, so all its attempts are over.
+ATTEMPT-2  A member that is not in the ring coordinates nothing, so all its attempts are over. In a joint epoch the old
+    members are still in the ring: they coordinate, and the change may be aborted.
 ATTEMPT-3  Accepts of an attempt that is over may still be in flight. Only an identity change of the register shows
     whether one of them was chosen. It must begin after the attempt is over, so that its ballot is above all of theirs.
 
