@@ -10,10 +10,11 @@ import pytest
 from peer.errors import Conflict, Full, NotFound, Unavailable, UnknownOutcome
 from peer.replication.ballot import NONE, after
 from peer.replication.keys import OBJECT, Space, gate_key_of
-from peer.replication.messages import ACCEPT, IS_FULL, PREPARE, Accept
+from peer.replication.messages import ACCEPT, IS_FULL, OK, PREPARE, Accept
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.registers.gates import OPEN, gate_payload
+from peer.replication.value import wrap
 from tests.replication_world import KEY, POWER, Peer, World, appended, ballot_at, create, error_of, simulate
 from tests.waiting import until
 
@@ -300,6 +301,46 @@ def test_a_refusal_by_all_owners_does_not_settle_an_earlier_accept() -> None:
         assert type(await error_of(task)) is UnknownOutcome
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("overtaken", [False, True], ids=["older value", "newer value"])
+@pytest.mark.parametrize("keep", [False, True], ids=["refuse", "keep"])
+def test_full_disks_do_not_hide_an_accept_in_doubt(keep: bool, overtaken: bool) -> None:
+    """Goal (REG-3): an accept reached only the first owner, which then falls silent. The two others agree on a value that
+    the judge does not change, and one of them is full. The outcome is certain only if that value has a higher ballot than
+    the accept. The value stays readable in both cases."""
+
+    def judge(current: Current) -> Any:
+        if current.payload is None:
+            return Assign(b"mine")
+        return Keep if keep else Conflict("it is there")
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        first, second, third = world.owners(HEAD)
+        outsider = next(peer for peer in peers if peer not in (first, second, third))
+        await with_room_for_promises(world)
+        await put_head(second, b"theirs")
+        await until(lambda: world.holding(b"theirs", HEAD) == 3)
+        assert await first.ask(ACCEPT, HEAD, world.ballot(), wrap(None, b"", b"a delete"), None, 1) == (OK,)
+        world.network.doubted |= {(outsider.id, third.id)}  # so that it asks the first two
+        with world.lost(ACCEPT, sender=outsider, to=second), world.lost(ACCEPT, sender=outsider, to=third):
+            task = asyncio.ensure_future(outsider.replica.registers.change(HEAD, judge, gate=1))
+            await until(lambda: first.holds(HEAD) == b"mine")
+        world.isolate(first)
+        if overtaken:
+            await put_head(second, b"theirs")
+        third.disk.low = True
+        (outcome,) = await asyncio.gather(task, return_exceptions=True)
+        assert (await second.replica.registers.read(HEAD, gate=1)).payload == b"theirs"
+        third.disk.low = False
+        world.join_up()
+        await asyncio.sleep(FULL_FOR_S)
+        stands = await first.replica.registers.read(HEAD, gate=1)
+        assert stands.payload == (b"theirs" if overtaken else b"mine")
+        certain = Current if keep else Conflict
+        assert type(outcome) is (certain if overtaken else UnknownOutcome)
+
+    simulate(scenario, peers=5)
 
 
 def test_full_disks_do_not_keep_a_majority_from_being_read() -> None:

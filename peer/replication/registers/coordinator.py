@@ -410,7 +410,8 @@ class _Change:
     async def _decide(self, ballot: bytes, member: str, best: Any, chosen: bool) -> Current | None:
         """Call the judge with the value of the highest ballot, and carry out its decision. None means that another
         attempt is needed. Raises the judge's error, and the refusal of owners without room; then nothing has changed. A
-        failed accept raises as `_failed`.
+        failed accept raises as `_failed`. Raises UnknownOutcome if the judge changes nothing, but owners lack the room to
+        replace an earlier accept of this change.
 
         `best` is the PREPARE reply with the highest accepted ballot, and `member` its sender. `chosen`: whether its
         value is known to be chosen.
@@ -429,6 +430,13 @@ class _Change:
         if isinstance(wanted, AtollError) and self.shared.refuse_unchosen:
             raise wanted
         stands = await self._identity(ballot, member, best, chosen and not self.anew)
+        if stands is not None and self.sent and stands.ballot <= self.last_sent:
+            # REG-3: `_identity` skipped its accept, so a minority may still hold this change under a higher ballot
+            self.shared.counts["unknown"] += 1
+            raise UnknownOutcome(
+                "the write may or may not have happened (owners of this key have a full disk);"
+                " read before you repeat it"
+            )
         if stands is not None and isinstance(wanted, AtollError):
             raise wanted
         return stands
