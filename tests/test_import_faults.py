@@ -24,6 +24,7 @@ from tests.s3_inside import ACCESS_KEY, SECRET_KEY, Inside
 from tools.cli.import_command import Import, Wanted
 from tools.importing import places
 from tools.importing.copying import ETAG
+from tools.importing.histories import Version, histories
 from tools.importing.places import Json, Place
 from tools.importing.plan import buckets_of, plan
 
@@ -244,6 +245,57 @@ def test_old_versions_that_the_source_has_removed(old: Store, new: Store) -> Non
     assert moved(old, new, "box") == 0
     found = new.ask("list_object_versions", Bucket="box")["Versions"]
     assert [one["Size"] for one in found] == [4, 3, 2, 1]
+
+
+def _write(store: Store, sizes: str) -> None:
+    """Add a version of box/k for each digit, of that size, and a delete marker for each "-"."""
+    for size in sizes:
+        store.port.run(asyncio.sleep(1))
+        if size == "-":
+            store.ask("delete_object", Bucket="box", Key="k")
+        else:
+            store.put("box", "k", bytes(int(size)))
+
+
+def _history(store: Store) -> list[Version]:
+    return dict(histories(store.place, "box", "k", versions=True))["k"]
+
+
+@pytest.mark.parametrize(
+    ("first", "kept", "added", "of_client", "follow", "code", "expected"),
+    [
+        ("12", 1, "", "", True, 0, "121"),
+        ("12", 0, "1", "", True, 0, "121"),
+        ("1-2", 0, "-", "", True, 0, "1-2-"),
+        ("1-", 1, "", "", True, 0, "1-1"),
+        ("12", 1, "", "3", True, 0, "123"),
+        ("12", 1, "", "-", True, 0, "12-"),
+        ("12", 2, "", "2", True, 0, "122"),
+        ("12", 0, "1", "", False, 0, "121"),
+        ("12", 1, "", "", False, 7, "12"),
+    ],
+)
+def test_a_source_that_rolls_back(
+    old: Store, new: Store, first: str, kept: int, added: str, of_client: str, follow: bool, code: int, expected: str
+) -> None:  # fmt: skip
+    """Goal: if the source returns to an earlier state, that state is added here, once. A client's version stays current.
+    If it is unknown which side has changed, the key is reported."""
+    old.create("box")
+    old.ask("put_bucket_versioning", Bucket="box", VersioningConfiguration={"Status": "Enabled"})
+    old.put("box", "other")
+    _write(old, first)
+    new.port.run(asyncio.sleep(10))
+    with closing(Import(old.place, new.place, 2, None)) as work:
+        assert work.run([("box", "box", "")]) == 0
+        for version in _history(old)[kept:]:
+            old.ask("delete_object", Bucket="box", Key="k", VersionId=version.id)
+        old.port.run(asyncio.sleep(20))
+        _write(old, added)
+        new.port.run(asyncio.sleep(20))
+        _write(new, of_client)
+        for _ in range(2):
+            assert (work.run([("box", "box", "")]) if follow else moved(old, new, "box")) == code
+            assert "".join("-" if one.marker else str(one.size) for one in _history(new)) == expected
 
 
 def test_metadata_without_room(old: Store, new: Store) -> None:

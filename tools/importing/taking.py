@@ -181,21 +181,40 @@ class Taking:
     ) -> list[Version]:
         """The source's versions from the first one that the target lacks. All three lists are oldest first.
 
-        The source's versions are matched in order against the target's. Other versions at the target are skipped, even
-        its current one. `known`: see `Task.known`. Raises Conflict if versions are missing and a client has stored the
-        target's current version.
+        The source's versions are matched in order against the target's. Other versions at the target are skipped. If
+        none is missing but the target has later ones, `_rolled_back` decides. `known`: see `Task.known`. Raises Conflict
+        if versions are missing and a client has stored the target's current version.
         """
         same, is_same = 0, True
         for version in at_target:
             is_same = same < len(at_source) and self._copier.is_same(at_source[same], version)
             same += is_same
         missing = at_source[same:]
+        if not missing and not is_same:
+            return at_source[-1:] if self._rolled_back(at_source[-1], at_target[-1], known) else []
         if missing and not is_same and self._is_of_client(at_target[-1], missing[-1], known):
             raise Conflict(
                 f"{self._bucket.into} has an object of its own, which is kept; to get the source's, "
                 "delete it there and run the command again"
             )
         return missing
+
+    def _rolled_back(self, at_source: Version, at_target: Version, known: str | None) -> bool:
+        """Whether the source's current version, which the target has as an old one, must be copied again to replace the
+        target's current version.
+
+        Raises Conflict if either side may have changed: a client's copy of an imported version has the same metadata.
+        """
+        if at_source.marker == at_target.marker and self._copier.is_copy(at_target, at_source.etag):
+            return False
+        if not self._is_of_client(at_target, at_source, known):
+            return True
+        if self._copier.is_taken_over(at_target):
+            raise Conflict(
+                f"{self._bucket.into} has a later version, which is kept; to get the source's, "
+                "delete that version there by its id"
+            )
+        return False
 
     def _is_of_client(self, at_target: Version, at_source: Version, known: str | None) -> bool:
         """Whether the target's version counts as stored by a client: it is newer than the source's, or no import stored
