@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import base64
+import json
+import os
+import time
+from unittest import mock
+
 import pytest
 from multidict import CIMultiDict
 
+from peer.http.conditions import read_status
 from peer.s3.errors import S3Error
+from peer.s3.forms import check_policy
 from peer.s3.headers import _FREQUENT, check_headers
 from peer.s3.signature import USUAL_HEADERS
 
@@ -41,3 +49,27 @@ def test_frequent_headers_would_pass_the_checks_that_they_skip() -> None:
     """Goal: no header that needs a signature, or that an operation may refuse, is in the sets that are accepted unseen."""
     assert not [name for name in USUAL_HEADERS if name == "host" or name.startswith("x-amz-")]
     check_headers(CIMultiDict(dict.fromkeys([*_FREQUENT, "a-rare-header"], "anything")), ())
+
+
+def form(expiration: str, *conditions: object) -> dict[str, str]:
+    """The fields of a form for the bucket `box` with this policy."""
+    policy = json.dumps({"expiration": expiration, "conditions": conditions})
+    return {"bucket": "box", "policy": base64.b64encode(policy.encode()).decode()}
+
+
+def test_the_policy_of_a_form_must_name_its_bucket() -> None:
+    """Goal: a signed form cannot be sent to the signer's other buckets."""
+    check_policy(form("2030-01-01T00:00:00Z", {"bucket": "box"}), 0)
+    with pytest.raises(S3Error, match="bucket"):
+        check_policy(form("2030-01-01T00:00:00Z", ["content-length-range", 0, 1]), 0)
+
+
+def test_a_date_without_a_zone_is_utc() -> None:
+    """Goal: the time zone of a peer's machine does not change the answer to a conditional request."""
+    headers = CIMultiDict({"If-Modified-Since": "Fri Jan  2 00:00:00 1970"})
+    try:
+        with mock.patch.dict(os.environ, TZ="JST-9"):
+            time.tzset()
+            assert [read_status(headers, "etag", second * 10**6) for second in (86_400, 86_401)] == [304, 200]
+    finally:
+        time.tzset()

@@ -394,3 +394,31 @@ def test_hashes_of_a_body_of_several_chunks(with_usual_chunks: Any, as_part: boo
         assert code_of(refused) == (400, "BadDigest")
     now = s3.list_parts(**where)["Parts"][0] if as_part else s3.head_object(**where)
     assert now["ETag"] == stored["ETag"]
+
+
+@pytest.mark.parametrize("size", [100, 300_000])
+def test_a_copied_part_gets_the_checksum_that_its_upload_names(s3: Any, box: str, size: int) -> None:
+    """Goal: an upload of copied parts can be completed with the checksum of the whole object."""
+    data = random.Random(size).randbytes(size)
+    crc = base64.b64encode(zlib.crc32(data[5:-5]).to_bytes(4, "big")).decode()
+    s3.put_object(Bucket=box, Key="source", Body=data)
+    where = {"Bucket": box, "Key": "copy"}
+    where["UploadId"] = s3.create_multipart_upload(
+        **where, ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT"
+    )["UploadId"]
+    part = s3.upload_part_copy(
+        **where, PartNumber=1, CopySource=f"{box}/source", CopySourceRange=f"bytes=5-{size - 6}"
+    )["CopyPartResult"]
+    done = s3.complete_multipart_upload(
+        **where, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]}, ChecksumCRC32=crc
+    )
+    assert part["ChecksumCRC32"] == done["ChecksumCRC32"] == crc
+
+
+def test_a_lifecycle_filter_names_each_tag_once(s3: Any, box: str) -> None:
+    """Goal: a filter that no object can match is refused, not reduced to one that lets objects expire."""
+    tags = [{"Key": "k", "Value": value} for value in "ab"]
+    rule = {"Status": "Enabled", "Filter": {"And": {"Tags": tags}}, "Expiration": {"Days": 1}}
+    with pytest.raises(ClientError) as refused:
+        s3.put_bucket_lifecycle_configuration(Bucket=box, LifecycleConfiguration={"Rules": [rule]})
+    assert code_of(refused) == (400, "InvalidRequest")

@@ -307,3 +307,27 @@ def test_a_link_of_version_2_allows_no_other_operation(s3: Any, box: str) -> Non
             urlopen(Request(f"{link}&{name}", method="PUT"), timeout=60)
         with error.value as answer:
             assert b"SignatureDoesNotMatch" in answer.read(), name
+
+
+def test_an_acl_lets_others_write_but_not_lock(s3: Any, anybody: Any, box: str) -> None:
+    """Goal: a stranger cannot store an object that the bucket's owner is unable to delete."""
+    put = {"Bucket": f"{box}-locked", "Key": "k"}
+    s3.create_bucket(Bucket=put["Bucket"], ACL="public-read-write", ObjectLockEnabledForBucket=True)
+    anybody.put_object(**put, Tagging="a=b")
+    assert refused(anybody.put_object, **put, ObjectLockLegalHoldStatus="ON") == DENIED
+    assert (
+        refused(
+            anybody.put_object, **put, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate="2099-01-01"
+        )
+        == DENIED
+    )
+
+
+def test_a_policy_can_demand_a_tag_of_puts(s3: Any, anybody: Any, box: str) -> None:
+    """Goal: s3:RequestObjectTag is judged by the tags in the header of a put."""
+    tagged = {"StringEquals": {"s3:RequestObjectTag/kind": "public"}}
+    s3.put_bucket_policy(
+        Bucket=box, Policy=allowing(box, "s3:PutObject", "s3:PutObjectTagging", Condition=tagged)
+    )
+    anybody.put_object(Bucket=box, Key="k", Tagging="kind=public")
+    assert refused(anybody.put_object, Bucket=box, Key="k", Tagging="kind=secret") == DENIED

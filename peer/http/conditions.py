@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import email.utils
 import re
+from datetime import UTC
 from typing import Any
 
 from aiohttp import hdrs
@@ -95,6 +96,7 @@ def _date(header: str | None) -> int | None:
     if header is None:
         return None
     try:
-        return int(email.utils.parsedate_to_datetime(header).timestamp())
+        date = email.utils.parsedate_to_datetime(header)
+        return int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
     except (ValueError, TypeError, OverflowError):
         return None

@@ -175,11 +175,22 @@ class Multipart:
         return await self._take(bucket, key, upload, number, size or 0, begin, check)
 
     async def copy_part(
-        self, source: Found, start: int, stop: int, bucket: str, key: bytes, upload: str, number: int
+        self,
+        source: Found,
+        start: int,
+        stop: int,
+        bucket: str,
+        key: bytes,
+        upload: str,
+        number: int,
+        sums: dict[str, str] | None = None,
     ) -> Part:
         """Store bytes [start, stop) of an object as a part. As a rule only the chunks that the range cuts are stored
         again (`excerpt`). Raises as `put_part`, Invalid (InvalidRange) for a range outside the object, and Unavailable
-        or Corrupt if the source's bytes are gone."""
+        or Corrupt if the source's bytes are gone.
+
+        `sums`: the checksums of these bytes, to be stored with the part.
+        """
         if not 0 <= start <= stop <= source.head.size:
             raise Invalid(
                 f"the object has {source.head.size:,} bytes, which do not include the range",
@@ -193,7 +204,7 @@ class Multipart:
             seals = PartKey(place.key, place.cipher)
             return Excerpt(self._uploads, source, start, stop, place.attempt, place.back, opens, seals)
 
-        return await self._take(bucket, key, upload, number, stop - start, begin, lambda _: Sealed())
+        return await self._take(bucket, key, upload, number, stop - start, begin, lambda _: Sealed(sums=sums))
 
     async def _take(
         self, bucket: str, key: bytes, upload: str, number: int, size: int, begin: Callable[[PartPlace], Storing],
@@ -271,15 +282,16 @@ class Multipart:
 
     async def uploads(
         self, bucket: str, *, prefix: bytes = b"", delimiter: bytes = b"", after_key: bytes = b"", after_upload: str = "",
-        limit: int = MAX_LIMIT, user: bytes | None = None,
+        limit: int = MAX_LIMIT, user: bytes | None = None, shows: Callable[[bytes], bool] = lambda key: True,
     ) -> UploadsPage:  # fmt: skip
         """Return a page of a bucket's unfinished uploads. It begins after the upload `after_upload` of `after_key`, or
         after all uploads of that key if `after_upload` is "". With `user`, it has only those that this user has begun.
-        Raises NotFound, Invalid, Unavailable."""
+        Keys that `shows` refuses appear neither in the page nor in its `next`, so the page passes them even if its time
+        is up. Raises NotFound, Invalid, Unavailable."""
 
         async def page(known: Bucket) -> UploadsPage:
             filling: PageBuilder[UnfinishedUpload] = PageBuilder(self._env, prefix, delimiter, limit)
-            await self._fill(filling, known, after_key, after_upload, user)
+            await self._fill(filling, known, after_key, after_upload, user, shows)
             return UploadsPage(filling.entries, filling.prefixes, filling.next)
 
         return await self._writes.in_bucket(bucket, page)
@@ -291,6 +303,7 @@ class Multipart:
         after_key: bytes,
         after_upload: str,
         user: bytes | None,
+        shows: Callable[[bytes], bool],
     ) -> None:
         """Add uploads to the page until it is full, its time is up, or there are no more. Arguments: as for
         `uploads`."""
@@ -299,12 +312,16 @@ class Multipart:
         start = None if first is None else first_column(first)
         if after_upload and page.lists(after_key):
             start = escaped(after_key) + _place_of(after_upload) + b"\0"
+        hidden = 0  # each read asks for this many more rows, so that few reads pass many hidden keys
         while start is not None:
             found = await self._replica.scans.page(
-                space, start, first_column(page.end), page.left + 1, known.generation
+                space, start, first_column(page.end), page.left + 1 + hidden, known.generation
             )
             for column, payload in found.entries:
                 key, upload = unescaped(column)
+                if not shows(key):
+                    hidden += 1
+                    continue
                 one = UnfinishedUpload(key, version_at(upload), counter_of(upload))
                 if user is not None:
                     record = UploadRecord.decode(payload)
@@ -318,7 +335,7 @@ class Multipart:
             key, upload = unescaped(found.bound)
             if key < page.behind:
                 start = first_column(page.behind)
-            elif page.late_at((key, version_at(upload))):
+            elif shows(key) and page.late_at((key, version_at(upload))):
                 return
             else:
                 start = found.bound + b"\0"

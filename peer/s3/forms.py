@@ -218,7 +218,7 @@ def check_policy(fields: Mapping[str, str], now_s: float) -> Sizes:
     expiration, conditions = _policy(fields["policy"])
     if expiration < now_s:
         raise _refused("Policy expired.")
-    covered = {"bucket"}
+    covered: set[str] = set()
     sizes = Sizes()
     for condition in conditions:
         if isinstance(condition, dict) and len(condition) == 1:

@@ -118,6 +118,8 @@ def _conditions(node: Node) -> dict[str, Any]:
     if prefix := node.get("Prefix"):
         found["prefix"] = prefix
     if tags := {tag.need("Key"): tag.need("Value") for tag in node.all("Tag")}:
+        if len(tags) < len(node.all("Tag")):
+            raise S3Error("InvalidRequest", "Duplicate Tag Keys are not allowed.")
         found["tags"] = tags
     return found
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import aclosing
+from functools import partial
 from typing import NamedTuple
 
 from aiohttp import web
@@ -16,7 +18,7 @@ from peer.errors import NotFound
 from peer.etag import shown_etag
 from peer.http.ranges import Span
 from peer.objects.completion import PartsSeal, RequestedPart
-from peer.objects.heads import ACL
+from peer.objects.heads import ACL, Found
 from peer.objects.parts import PARTS_MOST, Part, UploadRecord
 from peer.objects.upload import Sealed
 from peer.s3 import encryption
@@ -30,6 +32,7 @@ from peer.s3.checksums import (
     USUAL,
     Algorithm,
     algorithm,
+    encoded,
     named_by,
 )
 from peer.s3.context import S3Call
@@ -134,13 +137,17 @@ async def put_part(call: S3Call) -> web.StreamResponse:
 
 
 async def copy_part(call: S3Call) -> web.StreamResponse:
-    """UploadPartCopy: store bytes of another object as a part."""
+    """UploadPartCopy: store bytes of another object as a part. If the upload names a checksum algorithm, they are read
+    to compute the checksum."""
     number = part_number(call)
     named = source_of(call)
     found = await find_source(call, named)
     span = _span(call, found.head.size)
-    part = await call.context.objects.multipart.copy_part(
-        found, span.start, span.stop, call.bucket, call.key, call.query["uploadId"], number
+    multipart, upload = call.context.objects.multipart, call.query["uploadId"]
+    checksum = Checksum.of((await multipart.parts(call.bucket, call.key, upload, limit=1)).upload)
+    sums = None if checksum is None else await _sums_of_span(call, found, span, checksum.algorithm)
+    part = await multipart.copy_part(
+        found, span.start, span.stop, call.bucket, call.key, upload, number, sums
     )
     answer = xml_answer(
         "CopyPartResult",
@@ -150,6 +157,18 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
     )
     answer.headers.update(await source_version(call, named, found))
     return answer
+
+
+async def _sums_of_span(call: S3Call, found: Found, span: Span, wanted: Algorithm) -> dict[str, str]:
+    """Read a range of an object, and return {algorithm: checksum}. Raises as `Objects.read`."""
+    objects, hasher = call.context.objects, wanted.new()
+    async with aclosing(objects.read(found, span.start, span.stop)) as pieces:  # type: ignore[type-var]
+        async for view, release in pieces:
+            try:
+                await objects.uploads.work(len(view), partial(hasher.update, view))
+            finally:
+                release()
+    return {wanted.name: encoded(hasher)}
 
 
 def part_number(call: S3Call) -> int:

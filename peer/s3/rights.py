@@ -50,6 +50,8 @@ BY_BUCKET_ACL: Final = {
 }
 """Action -> the permission in a bucket's ACL that allows it."""
 BY_OBJECT_ACL: Final = frozenset(("GetObject", "GetObjectVersion"))
+LOCKING: Final = frozenset(("PutObjectRetention", "PutObjectLegalHold"))
+"""Actions that no ACL allows, not even as a part of a put, because they keep the owner from deleting an object."""
 ALSO = {
     "x-amz-acl": "PutObjectAcl",
     "x-amz-tagging": "PutObjectTagging",
@@ -72,7 +74,7 @@ async def need(call: S3Call, name: str, *actions: str, key: bytes = b"", version
     the bucket). Raises S3Error (AccessDenied), NotFound, Unavailable. The grants of the access key are not checked.
 
     Actions are named as in S3, without `s3:`. The first one is the operation; an ACL that allows it also allows the
-    others, as parts of it. From now on, the request fails with BucketChanged if the bucket's rights change.
+    others, except LOCKING. From now on, the request fails with BucketChanged if the bucket's rights change.
     `version`: as for `may`.
     """
     for fresh in (False, True):  # cached rights may be outdated, so they are never a reason to refuse
@@ -178,7 +180,7 @@ async def may(
         )
     if said is not None or own:
         return said != DENY
-    return await _by_acl(call, where, part_of or action, key, version)
+    return action not in LOCKING and await _by_acl(call, where, part_of or action, key, version)
 
 
 async def hides(call: S3Call) -> bool:
@@ -253,7 +255,7 @@ def acl_of(head: Head) -> str:
 
 def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None, version: str | None) -> Facts:
     """Return the function that gives the request's value for a condition key. `head` supplies the object's tags;
-    `name`, if given, is the value of `s3:prefix`. For `s3:RequestObjectTag`, the function raises S3Error if the action
+    `name`, if given, is the value of `s3:prefix`. For `s3:RequestObjectTag`, the function raises S3Error if the request
     is PutObjectTagging or the tags are malformed."""
     request = call.request
 
@@ -261,7 +263,7 @@ def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None, ver
         if key.startswith(OBJECT_TAG):
             return None if head is None else (head.tags or {}).get(key[len(OBJECT_TAG) :])
         if key.startswith(REQUEST_TAG):
-            if action == "PutObjectTagging":
+            if action == "PutObjectTagging" and "tagging" in call.query:  # the tags are in the unread body
                 raise S3Error(
                     "NotImplemented", "Atoll does not implement s3:RequestObjectTag for PutObjectTagging."
                 )
