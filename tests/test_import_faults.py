@@ -231,6 +231,35 @@ def test_objects_deleted_here(old: Store, new: Store) -> None:
     assert new.keys("box") == {"anew": 11}
 
 
+@pytest.mark.parametrize("failing", [1, 30])
+def test_objects_deleted_here_at_once(old: Store, new: Store, failing: int) -> None:
+    """Goal: an object that is deleted here right after the pass that copied it stays deleted, also if that pass gave up.
+    Objects that the pass failed to copy are imported, as is one that the source deletes and stores again."""
+    old.create("box")
+    late = [f"late-{number}" for number in range(failing)]
+    for key in ("gone", *late):
+        old.put("box", key)
+
+    def fail(method: str, path: str) -> None:
+        if path.startswith("/box/late"):
+            raise EndpointConnectionError(endpoint_url="http://old")
+
+    old.meddle = fail
+    with closing(Import(old.place, new.place, 1, None)) as work:
+        work.run([("box", "box", "")])
+        assert set(new.keys("box")) == {"gone"}
+        new.ask("delete_object", Bucket="box", Key="gone")
+        old.meddle = lambda method, path: None
+        for _ in range(2):
+            work.run([("box", "box", "")])
+            assert set(new.keys("box")) == set(late)
+        old.ask("delete_object", Bucket="box", Key="gone")
+        work.run([("box", "box", "")])
+        old.put("box", "gone")
+        work.run([("box", "box", "")])
+    assert "gone" in new.keys("box")
+
+
 def test_old_versions_that_the_source_has_removed(old: Store, new: Store) -> None:
     """Goal: new versions of a key are imported, although the source has deleted old ones meanwhile."""
     old.create("box")

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import sqlite3
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from tempfile import TemporaryFile
-from typing import IO, NamedTuple
+from typing import IO, Any, NamedTuple
 
 from peer.errors import AtollError, Conflict
 from tools.cli.differences import merged
@@ -44,11 +46,46 @@ class Task(NamedTuple):
     """The ETag of the source's current version in the last pass, None if the key was not there."""
 
 
+class _Copied:
+    """The keys that were copied since a complete pass listed them, in a temporary database: there may be many millions.
+    Any thread may call the methods. They raise OSError if the database fails."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._database = sqlite3.connect("", isolation_level=None, check_same_thread=False)
+        self._ask("create table copied (key primary key, etag, pass) without rowid")
+
+    def note(self, key: str, etag: str | None, number: int) -> None:
+        """Record that pass `number` has copied the source's version with this ETag. None: it has deleted the key."""
+        self._ask("replace into copied values (?, ?, ?)", json.dumps(key), etag, number)
+
+    def etag(self, key: str) -> str | None:
+        """The ETag that was last recorded for the key; None if there is none."""
+        row = self._ask("select etag from copied where key = ?", json.dumps(key))
+        return row[0] if row else None
+
+    def forget_before(self, number: int) -> None:
+        """Remove the records of the passes before pass `number`."""
+        self._ask("delete from copied where pass < ?", number)
+
+    def close(self) -> None:
+        self._database.close()
+
+    def _ask(self, statement: str, *values: object) -> Any:
+        """Run a statement and return its first row, or None."""
+        try:
+            with self._lock:
+                return self._database.execute(statement, values).fetchone()
+        except sqlite3.OperationalError as error:
+            raise OSError(f"the temporary list of copied keys cannot be used: {error}") from error
+
+
 class Taking:
     """The passes over one bucket.
 
     A temporary file keeps the keys that the last pass saw at the source. By it, the next pass distinguishes keys that were
-    deleted at the source from keys that clients stored at the target.
+    deleted at the source from keys that clients stored at the target. A key is written there before it is copied, so
+    `_Copied` adds which copies succeeded.
     """
 
     def __init__(self, source: Place, target: Place, bucket: Bucket, jobs: int) -> None:
@@ -58,6 +95,8 @@ class Taking:
         self._jobs = jobs
         self._copier = Copier(source, target, bucket.name, bucket.into, locks=bucket.locks)
         self._seen: IO[str] | None = None
+        self._copied = _Copied()
+        self._pass = 0
 
     def run(self, transfers: Transfers, tally: Tally, *, counted: bool = False) -> bool:
         """Run one pass: copy what the target lacks, and delete the copies of keys that the source has deleted since the
@@ -88,6 +127,7 @@ class Taking:
             self._source.stop()
             self._target.stop()
 
+        self._pass += 1
         tasks = self._tasks(same)
         try:
             with closing(run_parallel(tasks, work, workers=self._jobs, stop=stop)) as outcomes:
@@ -98,6 +138,7 @@ class Taking:
             self._target.go_on()
 
     def close(self) -> None:
+        self._copied.close()
         if self._seen is not None:
             self._seen.close()
 
@@ -106,8 +147,8 @@ class Taking:
         only the target has are ignored.
 
         Calls `same` with the source's versions of each key that it skips as unchanged. That includes a key that an
-        earlier pass listed at the target, if it was deleted there and is unchanged at the source. Once exhausted, it
-        replaces `_seen` with the keys of this pass.
+        earlier pass copied or listed at the target, if it was deleted there and is unchanged at the source. Once
+        exhausted, it replaces `_seen` with the keys of this pass.
         """
         name, into, prefix, versions, _ = self._bucket
         source = histories(self._source, name, prefix, versions=versions)
@@ -117,6 +158,8 @@ class Taking:
             for key, (both, last) in merged(merged(source, target), _lines(self._seen)):
                 at_source, at_target = both or (None, None)
                 known, was_here = last or (None, False)
+                if (copied := self._copied.etag(key)) is not None:
+                    known, was_here = copied, True
                 if at_source:
                     is_deleted_here = was_here and not at_target and at_source[-1].etag == known
                     seen.write(
@@ -129,8 +172,10 @@ class Taking:
                 elif at_target and known is not None:
                     yield Task(key, [], at_target, known)
             stack.pop_all()  # the pass is complete
-        self.close()
+        if self._seen is not None:
+            self._seen.close()
         self._seen = seen
+        self._copied.forget_before(self._pass)
 
     def _bring(self, task: Task, progress: Callable[[int], None]) -> int:
         """Run `_copy` and return its result. If the key changes meanwhile, list it again and retry, up to TRIES tries
@@ -167,6 +212,7 @@ class Taking:
             ):
                 return 0
             self._copier.copy(at_target[-1]._replace(marker=True), at_target[-1].etag, progress)
+            self._copied.note(task.key, None, self._pass)
             return 1
         if not self._bucket.versions:
             at_source, at_target = at_source[-1:], at_target[-1:]
@@ -174,6 +220,7 @@ class Taking:
         current = at_target[-1].etag if at_target else ""
         for version in missing:
             current = self._copier.copy(version, current, progress)
+            self._copied.note(task.key, version.etag, self._pass)
         return len(missing)
 
     def _missing(
