@@ -108,8 +108,8 @@ class Acting(Confirm, TellsTroubles):
 
 
 def act(top: Top, name: str, peer: Peer | None) -> None:
-    """Open the dialog of the action `name` for `peer`, or for all peers if it is None. Without a client only write a
-    warning."""
+    """Open the dialog of the action `name` for `peer`. None means all peers, and is valid only for "pause" and
+    "resume". Without a client only write a warning."""
     client = top.source.client()
     if client is None:
         top.say(NO_CLUSTER, "warning")

@@ -64,8 +64,8 @@ ACTIONS: Mapping[str, Action] = {
 
 
 async def ask(client: AsyncClient, action: Action, peer: Peer | None, *, plan: bool) -> Json:
-    """Request the action, or with `plan` only its plan, which changes nothing. Only changes of the ring have a plan,
-    and they need a peer; for other actions `peer` None means all peers. Raises AtollError if the request fails."""
+    """Request the action, or with `plan` only its plan, which changes nothing. A change of the ring needs a `peer`.
+    Other actions have no plan, and go to all peers if `peer` is None. Raises AtollError if the request fails."""
     if action.ring:
         assert peer is not None
         return await client.change_node(peer.id, action.name, plan=plan)

@@ -299,6 +299,7 @@ class TopApp(Top, TellsTroubles):
         return shown if shown.isascii() else binding.key
 
     def action_filter(self) -> None:
+        """Open the line of the filter, unless the page has no filter."""
         if not self.page.PROMPT:
             return
         line = self.query_one("#filter", Input)
@@ -319,6 +320,7 @@ class TopApp(Top, TellsTroubles):
             self.page.set_filter(event.value)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
+        """Enter in the line of the filter: pass the text to the page, and close the line."""
         if event.input.id == "filter":
             self.page.submit_filter(event.value)
             self._close_filter()

@@ -64,7 +64,8 @@ class Beliefs:
 
 
 def beliefs_of(views: Json) -> Beliefs:
-    """The answer as data. Unknown keys are ignored; a state that is not in the API counts as "unknown"."""
+    """Parse the answer of `GET /v1/cluster/views`. Unknown keys are ignored; a state that is not in the API counts as
+    "unknown"."""
     members = tuple(
         (str(one.get("id") or ""), str(one.get("name") or one.get("id") or "?"))
         for one in map(as_mapping, as_list(views.get("members")))
@@ -107,7 +108,8 @@ class Differing:
 
 
 def differing(beliefs: Beliefs) -> Differing:
-    """Compare all opinions. If two states of a member have equally many observers, the better state is the usual one."""
+    """Find the usual state of each member, and the observers that deviate from it. The usual state is the one that most
+    observers report; in a tie, the better one."""
     usual: dict[str, str] = {}
     odd: set[tuple[str, str]] = set()
     disputed: set[str] = set()
@@ -138,7 +140,8 @@ class Summary:
 
 
 def summary(beliefs: Beliefs, found: Differing) -> Summary:
-    """Say whether all agree. If not, say which observers deviate, and what kind of fault usually causes it."""
+    """Say whether the reported views agree. If not, say which observers deviate, and the likely fault. Further
+    sentences are about missing views, and about peers that answer although they are considered gone."""
     reporting = beliefs.reporting
     if not beliefs.members or not reporting:
         return Summary(None, ("no peer has reported its view yet",))
@@ -216,8 +219,8 @@ def _disputes(beliefs: Beliefs, found: Differing) -> list[str]:
 
 
 def _cut_off(beliefs: Beliefs, found: Differing) -> list[Observer]:
-    """Observers that consider two or more members, and most of the others, gone although most observers consider them
-    alive. Empty if half of the observers or more are like that."""
+    """The observers that seem cut off. Each considers members gone whose usual state is "alive": at least two, and more
+    than half of the other members. Empty if that applies to half of the reporting observers or more."""
     reporting = beliefs.reporting
     cut = []
     for one in reporting:
@@ -259,8 +262,8 @@ def _dispute(
 
 
 def _clauses(name: str, parts: Sequence[tuple[str, Sequence[Observer]]]) -> str:
-    """The opinions of the peer `name` in words: "peer-3 considers peer-1 dead, the other 4 alive". `parts` are (state,
-    observers), the smallest group first."""
+    """The opinions about the peer `name` in words: "peer-3 considers peer-1 dead, the other 4 alive". `parts` are
+    (state, observers), the smallest group first."""
     first_state, first = parts[0]
     verb = "considers" if len(first) == 1 else "consider"
     words = [f"{names([one.name for one in first])} {verb} {name} {first_state}"]
@@ -272,8 +275,8 @@ def _clauses(name: str, parts: Sequence[tuple[str, Sequence[Observer]]]) -> str:
 
 
 def _guess(state: str, parts: Sequence[tuple[str, Sequence[Observer]]], name: str) -> str:
-    """The likely cause of the differing opinions of `name`, after a colon; "" if no single cause is likely. `parts` are
-    as for `_clauses`, and `state` is that of the first."""
+    """The likely cause of the differing opinions about `name`, after a colon; "" if no single cause is likely. `parts`
+    are (state, observers), the smallest group first. `state` is that group's opinion."""
     states = {found for found, _ in parts}
     if states <= {"alive", "suspect"}:
         return ": a suspicion, to be confirmed or refuted within seconds"

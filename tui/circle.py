@@ -55,7 +55,7 @@ Drawing = list[list[Cell]]
 
 
 def texture_of(state: str) -> str:
-    """How an arc of a peer in this state is filled."""
+    """How the arc of a peer in this state is filled: "solid", "chequered" or "hollow"."""
     if state in ("alive", "draining", "drained", "leaving"):
         return "solid"
     return "hollow" if state in ("dead", "left") else "chequered"
@@ -176,7 +176,7 @@ def _write_middle(cells: Drawing, lines: Sequence[str]) -> None:
 
 
 def _geometry(width: int, height: int) -> tuple[float, float, float]:
-    """Radius and centre (x, y), in dots."""
+    """(radius, centre x, centre y) of the largest circle in `width` × `height` dots."""
     return min(width, height) / 2 - 0.5, (width - 1) / 2, (height - 1) / 2
 
 

@@ -41,5 +41,6 @@ class NoControls(LineFilter):
 
 
 def _blanked(segment: Segment) -> Segment:
+    """The segment with its unprintable characters replaced by blanks of the same width."""
     text = "".join(char if char.isprintable() else " " * cell_len(char) for char in segment.text)
     return Segment(text, segment.style)

@@ -132,12 +132,14 @@ def _sum(values: Sequence[float | None]) -> float | None:
 
 
 def _count(value: float | None) -> str:
+    """The value as text, with one decimal for a fraction below 10; a dash for None."""
     return (
         DASH if value is None else f"{value:,.0f}" if value >= 10 or value == int(value) else f"{value:.1f}"
     )
 
 
 def _size(value: float | None) -> str:
+    """Bytes as text, with a unit; a dash for None."""
     return size_words(None if value is None else int(value))
 
 

@@ -55,7 +55,8 @@ class Fetching:
             self._worker.cancel()
 
     async def _fetch(self, client: AsyncClient, info: ObjectInfo) -> None:
-        """Ask for the file, download to it and report the result. A download that fails or is cancelled leaves no file."""
+        """Ask for the file, download to it and report the result. A download that fails or is cancelled leaves the
+        target unchanged."""
         chosen = await self._where(info)
         if chosen is None:
             return

@@ -57,7 +57,8 @@ class Found:
 
 
 def found_of(answer: Json) -> Found:
-    """The answer as data. Unknown keys are ignored; missing ones become unknown values."""
+    """Parse the answer of `GET /v1/cluster/ring/lookup`. Unknown keys are ignored; missing ones become unknown
+    values."""
     found = as_mapping(answer.get("object"))
     key = answer.get("key")
     return Found(
@@ -155,6 +156,7 @@ def rows_of(found: Found, peers: Mapping[str, Peer], *, unicode: bool) -> list[F
 
 
 def _copies(row: FoundRow) -> Cell:
+    """The cell "who has it": the row's holders, coloured if the object exists."""
     words = "  ".join(_holder(one, row) for one in row.holders) or DASH
     return words, _colour(row.holders) if row.exists else ""
 
@@ -180,10 +182,12 @@ def _colour(holders: Sequence[Holder]) -> str:
 
 
 def _plain(words: Callable[[FoundRow], str]) -> Callable[[FoundRow], Cell]:
+    """Turn `words` into a column's cell function, without a style."""
     return lambda row: (words(row), "")
 
 
 def _number(value: int | None) -> str:
+    """The value with thousands separators; a dash for None."""
     return DASH if value is None else f"{value:,}"
 
 

@@ -19,8 +19,9 @@ STARTING_S = 10.0
 def view_line(
     title: str, state: State, now: float, *, reported_at: float | None, paused: bool, width: int
 ) -> Text:
-    """The peer that answers, the epoch, and the age of the shown data, which was reported at `reported_at`. Parts that do
-    not fit are left out; the age always has its place."""
+    """The peer that answers, the epoch, and the age of the shown data, which was reported at `reported_at`. The line
+    begins with `title`. Peer and epoch are left out where they would leave no room for the age. All three are missing
+    until the cluster is known."""
     text = Text(title, style="bold", no_wrap=True, overflow="crop")
     if paused:
         text.append("  PAUSED (p goes on)", style="bold yellow")

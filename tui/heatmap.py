@@ -126,7 +126,8 @@ def shares_of(held: Iterable[int], fitted: Fit) -> list[int]:
 
 
 def shade(share: int, of: int, *, unicode: bool) -> str:
-    """A glyph for `share` out of `of` partitions. The first glyph always means none, the last one all."""
+    """A glyph for `share` out of `of` partitions. The lightest shade is used only for none, the darkest only for
+    all."""
     glyphs = SHADES if unicode else PLAIN_SHADES
     if share <= 0 or of <= 0:
         return glyphs[0]

@@ -29,6 +29,7 @@ class HelpScreen(ModalScreen[None]):
             yield Static(self._text)
 
     def on_key(self, event: events.Key) -> None:
+        """Close the help, unless the key scrolls."""
         if event.key not in SCROLLS:
             event.stop()
             self.dismiss()

@@ -104,5 +104,5 @@ class Journal:
         return iter(self._entries)
 
     def newest(self, count: int) -> list[Entry]:
-        """At most `count` entries, oldest first."""
+        """The newest `count` entries, oldest first."""
         return self._entries[-count:] if count > 0 else []

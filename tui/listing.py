@@ -59,7 +59,7 @@ class Listing:
 
     @property
     def has_more(self) -> bool:
-        """Whether another page can be requested."""
+        """Whether there is another page and fewer than KEPT items are loaded."""
         return self.next is not None and len(self.items) < KEPT
 
     def forget(self) -> None:
@@ -124,10 +124,12 @@ def _name(item: Item) -> Cell:
 
 
 def _of_object(words: Callable[[ObjectInfo], str]) -> Callable[[Item], Cell]:
+    """Turn `words` into a column's cell function. The cell is empty if the item is no object."""
     return lambda item: ("" if item.object is None else words(item.object), "")
 
 
 def _of_bucket(words: Callable[[BucketInfo], str]) -> Callable[[Item], Cell]:
+    """Turn `words` into a column's cell function. The cell is empty if the item is no bucket."""
     return lambda item: ("" if item.bucket is None else words(item.bucket), "")
 
 

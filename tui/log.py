@@ -139,9 +139,11 @@ class Log(Page):
         self._show_entry()
 
     def on_log_rows_left(self) -> None:
+        """The user scrolled up: stop following the end."""
         self._follow(False)
 
     def on_log_rows_ended(self) -> None:
+        """The user asked for the end of the table: follow it again."""
         self.action_follow()
 
     def action_follow(self) -> None:

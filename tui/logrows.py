@@ -40,7 +40,8 @@ class LogRow:
 
 
 def found(entries: Iterable[Entry], words: str, levels: Collection[str]) -> list[Entry]:
-    """The entries of these levels that match every word of the filter, in their order. No levels: all of them."""
+    """The entries of these levels that match every word of the filter, in their order. Empty `levels` means any
+    level."""
     if not words.strip() and not levels:
         return list(entries)
     named: list[tuple[Callable[[Entry], str], list[str]]] = []
@@ -100,5 +101,6 @@ def detail_words(entry: Entry | None) -> list[tuple[str, str]]:
 
 
 def _mark(row: LogRow) -> Cell:
+    """The glyph and colour of the entry's level."""
     marks = MARKS.get(row.entry.level, ("?", "?"))
     return marks[0] if row.unicode else marks[1], row.entry.colour

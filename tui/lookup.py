@@ -19,7 +19,7 @@ AGAIN_S = 3.0
 
 
 class Lookup:
-    """A question and the latest answer to it. `age_s`: seconds since that answer."""
+    """A question and the latest answer to it."""
 
     def __init__(self, page: Page, answered: Callable[..., None]) -> None:
         """`answered(first=...)` is called after each answer or failed request; `first` is True if `found` was None
@@ -43,6 +43,7 @@ class Lookup:
 
     @property
     def age_s(self) -> float:
+        """Seconds since `found` was received; meaningless while that is None."""
         return max(0.0, self._page.top.clock() - self._answered_at)
 
     @property
@@ -98,8 +99,8 @@ class Lookup:
 
 
 async def _asked(client: AsyncClient, bucket: str, key: str | None, after: int) -> Mapping[str, Any]:
-    """Look up the owners and the chunks; `after` is 0 or the `next` of the previous answer. An older peer rejects that
-    as invalid; then ask for the owners alone. Raises AtollError."""
+    """Look up the owners and the chunks; `after` is 0 or the `next` of the previous answer. If the peer rejects the
+    request as invalid, which older versions do, ask for the owners alone. Raises AtollError."""
     try:
         return await client.lookup(bucket, key, chunks=True, after=after)
     except NotFound:

@@ -177,7 +177,8 @@ class MapView(Widget, can_focus=True):
         return Strip(segments).adjust_cell_length(self.size.width, surface)
 
     def _label(self, y: int) -> str:
-        """The number of the first partition of the row that begins in this line; blanks if none begins here."""
+        """The number of the first partition of the row at the top of line `y`; blanks if the line above has that label,
+        or if there is no such row."""
         lines = 2 if self.blocks else 1
         row = y * lines // self.fit.zoom_y
         began = y > 0 and (y - 1) * lines // self.fit.zoom_y == row

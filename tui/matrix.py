@@ -41,15 +41,15 @@ class Shown:
 
 
 def labels_of(count: int) -> list[str]:
-    """A character for each member, as in the other tables, if there are enough of them; else numbers of equal width."""
+    """The labels of `count` members: the characters of LABELS if they suffice, else numbers from 1, of equal width."""
     if count <= len(LABELS):
         return list(LABELS[:count])
     return [str(number).rjust(len(str(count))) for number in range(1, count + 1)]
 
 
 def only_differences(beliefs: Beliefs, found: Differing) -> tuple[list[int], list[int]]:
-    """The rows of observers that deviate or whose view is unknown, and the columns of members about which opinions
-    differ."""
+    """The indices (rows, columns) to show. Rows: observers that deviate, or whose view is unknown. Columns: members
+    about which opinions differ."""
     odd = {observer for observer, _ in found.odd}
     rows = [n for n, one in enumerate(beliefs.observers) if one.id in odd or one.believes is None]
     return rows, [n for n, (member, _) in enumerate(beliefs.members) if member in found.disputed]

@@ -161,7 +161,8 @@ def cluster_of(document: Json) -> Cluster:
 
 def _peer(node: Json, index: int, newest: tuple[int, int] | None) -> Peer:
     """One entry of `nodes` as a row. `index`, its position in the table, chooses label and colour. An alive peer takes
-    its state on the ring if that is one of LEAVING. `newest` is the cluster's epoch, by which a peer may be behind."""
+    its state on the ring if that is one of LEAVING. The peer is `behind` if its epoch is older than `newest`, the
+    cluster's."""
     flags = tuple(str(flag) for flag in as_list(node.get("flags")))
     state = str(node.get("state") or "unknown")
     if state == "alive" and node.get("ring") in LEAVING:
@@ -219,7 +220,8 @@ def refreshed(cluster: Cluster, requests: Json) -> Cluster:
 
 
 def _table_order(node: Json) -> tuple[list[tuple[int, str]], str]:
-    """Sorts names by the numbers in them: peer-2 before peer-10. The order is the same whichever peer answers."""
+    """The sort key of a peer: its name in natural order (peer-2 before peer-10), then its id. So the order is the same
+    whichever peer answers."""
     name, digits = str(node.get("name") or ""), ""
     parts: list[tuple[int, str]] = []
     for char in name + "\0":
@@ -305,8 +307,8 @@ def share_words(share: float | None) -> str:
 
 
 def epoch_words(epoch: tuple[int, int] | None, kind: str = "final") -> str:
-    """Generation and number, such as "1.7", followed by the kind unless it is final or unknown: "joint" while owners
-    change. A dash for None."""
+    """Generation and number, such as "1.7", or "1.7 joint" while owners change. The kinds "final" and "unknown" are
+    left out. A dash for None."""
     if epoch is None:
         return DASH
     return f"{epoch[0]}.{epoch[1]}" + ("" if kind in ("final", "unknown") else f" {kind}")

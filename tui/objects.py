@@ -250,6 +250,7 @@ class Objects(Page):
     # --- one object
 
     def on_rows_chosen(self) -> None:
+        """Enter the bucket or prefix under the cursor, or open the details of the object."""
         item = self.table.current
         if item is None:
             return
@@ -261,6 +262,7 @@ class Objects(Page):
             self._go(Listing(self.place.bucket, item.name))
 
     def on_rows_moved(self) -> None:
+        """Request the next page if it is needed. Open details switch to the object under the cursor."""
         self._more()
         item = self.table.current
         if self._details is not None and item is not None and item.object is not None:
@@ -356,8 +358,8 @@ class Objects(Page):
             self.run_worker(self._delete(client, info), group="delete", exit_on_error=False)
 
     async def _delete(self, client: AsyncClient, info: ObjectInfo) -> None:
-        """Delete the object after a yes, unless another version has replaced it since it was shown. Write the result to
-        the journal. After success, remove its row and close its details."""
+        """Delete the object after a yes, on condition that its ETag is still that of `info` (if `info` has one). Write
+        the result to the journal. After success, remove its row and close its details."""
         name = f"{info.bucket}/{clean_name(info.key, unicode=self.unicode)}"
         shown = Text(name, style="bold", overflow="fold")
         lines: list[str | Text] = [

@@ -88,8 +88,8 @@ class Overview(ActsOnPeers):
             self.query_one(Newest).show(state.journal)
 
     def _peers(self, state: State) -> None:
-        """Divide the height between the table of peers and what is above it, and show all peers; where the table has
-        too few rows for them, those with trouble first."""
+        """Set the height of the table of peers, and fill it. If not all peers fit the height meant for it, those in
+        trouble come first."""
         peers = state.cluster.peers if state.cluster is not None else ()
         body, rows = self.query_one("#body"), self.query_one("#overview-peers", Rows)
         height, wide = body.size.height, self.screen.has_class("-wide")

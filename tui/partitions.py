@@ -79,7 +79,8 @@ class Table:
 
 
 def table_of(ring: Json, known: Table | None = None) -> Table:
-    """The answer of `GET /v1/cluster/ring` as data. Returns `known` itself if the answer has not changed since."""
+    """The answer of `GET /v1/cluster/ring` as data. Returns `known` itself if epoch, members and owners are
+    unchanged."""
     epoch = as_mapping(ring.get("epoch"))
     number = as_epoch([epoch.get("generation"), epoch.get("number")])
     kind = str(epoch.get("kind") or "unknown")
@@ -231,9 +232,9 @@ def counts_of(ranks: bytes) -> Counts:
 
 
 def agreed(counts: Counts, cluster: Cluster | None) -> tuple[Counts, int]:
-    """The counts corrected by those of the peer that answers, wherever these are worse, and how many partitions fewer
-    are full than the map shows. The peer knows of some faults that it does not report by partition. Returns (`counts`,
-    0) if the peer reports another total, or none."""
+    """Return the map's `counts` corrected by those of `cluster` where these are worse, and by how much that lowers the
+    count of full partitions. The peer knows of some faults that it does not report by partition. Returns (`counts`, 0)
+    if the peer reports another total, or none."""
     reported = cluster.partitions if cluster is not None else {}
     total = sum(counts.values())
     if reported.get("total") != total:

@@ -117,7 +117,7 @@ def _title(name: str) -> str:
 
 
 def _load(load: Json) -> list[Fact]:
-    """The rates of the peer's clients, by kind of request."""
+    """The peer's requests, errors and bytes a second, then its requests a second by kind."""
     named = {"all": "requests", "errors": "errors", "bytes_in": "bytes in", "bytes_out": "bytes out"}
     facts = [(label, _words(name, load[name])) for name, label in named.items() if name in load]
     kinds = load.get("per_second")

@@ -48,6 +48,7 @@ def _state(row: PeerRow) -> Cell:
 
 
 def _name(row: PeerRow) -> Cell:
+    """The peer's name; bold and marked with "<" for the peer whose view is shown."""
     mark = " <" if row.peer.is_self else ""
     return row.peer.name + mark, "bold" if row.peer.is_self else ""
 
@@ -68,6 +69,7 @@ def _plain(
 
 
 def _used(peer: Peer) -> str:
+    """Used bytes and capacity, such as "1.5 GiB/12 GiB"."""
     return f"{size_words(peer.used_bytes)}/{size_words(peer.capacity_bytes)}"
 
 
@@ -77,10 +79,12 @@ def _behind(peer: Peer) -> str:
 
 
 def _number(value: int | None) -> str:
+    """The value as text; a dash for None."""
     return DASH if value is None else str(value)
 
 
 def _whole(peer: Peer) -> str:
+    """Whether the peer counts as a copy in the verdict: "yes", "NO", or a dash if that is unknown."""
     return DASH if peer.whole is None else "yes" if peer.whole else "NO"
 
 
@@ -237,7 +241,8 @@ class Peers(ActsOnPeers):
         self.query_one("#peer-body" if self._opened else "#peers").focus()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Whether a key works now: those for sorting in the table, Escape on the page of a peer."""
+        """Whether a key works now. Sorting needs the table, Escape the page of a peer. Actions on peers are off if the
+        UI is read-only."""
         if action in ("sort", "backwards"):
             return not self._opened
         if action == "back":
@@ -252,6 +257,7 @@ class Peers(ActsOnPeers):
         self._sorted(by[(by.index(self._by) + 1) % len(by)], backwards=False)
 
     def action_backwards(self) -> None:
+        """Reverse the order of the table."""
         self._sorted(self._by, backwards=not self._backwards)
 
     def _sorted(self, by: str, *, backwards: bool) -> None:

@@ -50,7 +50,7 @@ class PeerView(Container, TellsTroubles):
             yield Static(id="peer-facts")
 
     def open(self, peer_id: str) -> None:
-        """Show this peer from now on; "" closes the page."""
+        """Show this peer from now on; "" for none. The caller shows or hides the widget."""
         if peer_id != self._peer_id:
             self._peer_id, self._fields, self._problem = peer_id, {}, ""
             self._asked_at = self._answered_at = None
@@ -58,7 +58,7 @@ class PeerView(Container, TellsTroubles):
         self.query_one(VerticalScroll).scroll_home(animate=False)
 
     def show(self, state: State) -> None:
-        """Draw what is known. Request newer data if ASK_EVERY_S has passed."""
+        """Draw what is known. Request newer data if ASK_EVERY_S has passed and no request is running."""
         now = self._top.clock()
         if not self._asking and (self._asked_at is None or now - self._asked_at >= ASK_EVERY_S):
             self._ask(now)
@@ -115,8 +115,8 @@ class PeerView(Container, TellsTroubles):
         self.run_worker(self._answer(self._peer_id), group="peer", exclusive=True, exit_on_error=False)
 
     async def _answer(self, peer_id: str) -> None:
-        """Request the peer's data, keep it or the error, and draw the page. Both are dropped if another peer was opened
-        in the meantime."""
+        """Request the peer's data, keep it or the error, and draw the page. The result is dropped if another peer was
+        opened in the meantime."""
         client = self._top.source.client()
         assert client is not None
         try:

@@ -9,8 +9,8 @@ BY_ITSELF = "It heals by itself."
 
 
 def remedies(cluster: Cluster, *, paused: bool) -> list[str]:
-    """What to do, the most pressing first; empty if there is nothing to do. `paused`: whether a worker of repair is
-    paused. If none is, and the verdict has reasons but none with a remedy, the list begins with BY_ITSELF."""
+    """The reported remedies, the most pressing first. PAUSED is appended if a worker of repair is `paused`. Otherwise
+    BY_ITSELF is put first if the verdict has reasons and none of them has a remedy."""
     found = list(cluster.summary.remedies.values())
     if paused:
         found.append(PAUSED)

@@ -87,7 +87,8 @@ class RepairPage(Page):
         self.action_unfold()
 
     def action_unfold(self) -> None:
-        """Show or hide the peers of a worker. On the row of a peer, hide them."""
+        """Show or hide the peers of a worker. On the row of a peer, the cursor moves to the worker's row. While a
+        filter is set, the peers stay visible."""
         line = self.line
         if line is None or not line.worker:
             return
@@ -109,6 +110,8 @@ class RepairPage(Page):
             yield SystemCommand(verb.label.capitalize(), does, partial(self.action_command, verb.verb))
 
     def action_command(self, verb: str) -> None:
+        """Begin the dialog of `verb`, a key of VERBS, for the row under the cursor. Without a selected worker or a
+        client, only write a warning."""
         line = self.line
         if line is None or not line.worker:
             self.top.say("no worker is selected", "warning")

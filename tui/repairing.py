@@ -44,4 +44,5 @@ def in_short(repair: Json | None) -> tuple[str, str]:
 
 
 def _names(entries: Iterable[Json]) -> str:
+    """The distinct names of these workers, sorted and separated by commas."""
     return ", ".join(sorted({clean(str(one.get("worker"))) for one in entries}))

@@ -255,6 +255,7 @@ class Ring(Page):
             self.top.say("every partition has all its live replicas")
 
     def action_digits(self) -> None:
+        """Switch the map between coloured blocks and the numbers of live replicas."""
         view = self.query_one(MapView)
         view.digits = not view.digits
         view.relay()

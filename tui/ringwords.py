@@ -31,7 +31,7 @@ SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)
 
 def legend(counts: Counts, fewer: int, *, blocks: bool) -> Text:
     """Each class with its count and its sign, or with `blocks` a block of its colour. Empty classes are left out,
-    except those of SHOWN_ALWAYS. `fewer`: how many partitions fewer are full than the map shows."""
+    except those of SHOWN_ALWAYS. `fewer`: how many partitions the map shows as full although they are not."""
     text = Text()
     for number, name in enumerate(CLASSES):
         if not counts[name] and number not in SHOWN_ALWAYS:

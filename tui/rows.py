@@ -188,7 +188,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         return bool(getattr(self.app, "unicode", True))
 
     def _cut(self, words: str, room: int) -> str:
-        """The words padded to `room` cells, or cut to them, with a sign at the end that says so."""
+        """The words padded or cut to `room` cells. Cut words end with "…" ("~" in ASCII)."""
         if cell_len(words) <= room:
             return set_cell_size(words, room)
         return set_cell_size(words, room - 1) + ("…" if self._unicode else "~")

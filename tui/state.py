@@ -67,8 +67,8 @@ class State:
         return None if self.reported_at is None else max(0.0, now - self.reported_at)
 
     def recent(self, rate: str, count: int) -> list[float | None]:
-        """The last `count` values of `rate`, one of RATES, oldest first. There is one a second; None was not
-        reported."""
+        """The last `count` values of `rate`, one of RATES, oldest first. There is one a second; None stands for a value
+        that was not reported."""
         values = self.history[rate]
         return list(islice(values, max(0, len(values) - count), None))
 

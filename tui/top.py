@@ -42,7 +42,7 @@ class Top(App[None]):
         raise NotImplementedError
 
     def action_filter(self) -> None:
-        """Open the line of the filter."""
+        """Open the line of the filter, unless the page has no filter."""
         raise NotImplementedError
 
     def action_escape(self) -> None:

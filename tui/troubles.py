@@ -20,6 +20,7 @@ class TellsTroubles(DOMNode):
     first."""
 
     def on_worker_state_changed(self, event: Worker.StateChanged) -> None:
+        """If the worker ended with an error, write that to the journal."""
         if event.state is WorkerState.ERROR:
             what = event.worker.name.strip("_") or "what was asked for"
             top = cast("Top", self.app)

@@ -128,6 +128,7 @@ class Views(Page):
         self._draw_pair()
 
     def action_differences(self) -> None:
+        """Switch between the whole matrix and only its differences."""
         self._only = not self._only
         self.top.redraw_page()
 

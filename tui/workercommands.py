@@ -97,5 +97,5 @@ def _peers(answer: Repair) -> str:
 
 
 def _more(count: int) -> str:
-    """The words for how many of `count` peers are beyond the NAMED_MOST that are named; "" if none is."""
+    """The ending " and N more" for a list of `count` peers that names only NAMED_MOST; "" if it names all."""
     return f" and {count - NAMED_MOST:,} more" if count > NAMED_MOST else ""

@@ -90,7 +90,8 @@ class Line:
 
 
 def repair_of(answer: Json | None) -> Repair:
-    """The answer as data. Invalid entries are left out, invalid values become unknown."""
+    """Parse the answer of GET /v1/cluster/workers, or of a command to workers. Invalid entries are left out, invalid
+    values become unknown."""
     answer = as_mapping(answer)
     reports = [_report(entry) for entry in as_mappings(answer.get("workers"))]
     silent = [
@@ -159,7 +160,7 @@ def total(values: Iterable[float | None]) -> float | None:
 
 
 def oldest(reports: Iterable[WorkerReport]) -> float | None:
-    """The longest time, in seconds, that an item has waited in one of these queues; None if none was reported."""
+    """Seconds that the oldest item now in these queues has waited; None if none was reported."""
     return max((one.oldest_s for one in reports if one.oldest_s is not None), default=None)
 
 
@@ -232,7 +233,8 @@ def rate_words(rate: float | None) -> str:
 
 
 def limits(reports: Iterable[WorkerReport]) -> str:
-    """The configured limit of the rate, "" for none. If the peers' limits differ: the lowest and the highest."""
+    """The configured limit of the rate, "" for none. If the peers' limits differ: a range such as "5-20", or "none-20"
+    if some have no limit."""
     found = {one.per_second or 0.0 for one in reports}
     if found <= {0.0}:
         return ""
@@ -248,7 +250,7 @@ def _name(line: Line) -> Cell:
 
 
 def _state(line: Line) -> Cell:
-    """The worst state, and on how many of the peers the worker is in it, unless it is on all."""
+    """The worst state of the row's reports. If only some peers are in it, their number comes first: "2 failing"."""
     look = line.look
     glyph = look.glyph if line.unicode else look.plain
     same = sum(one.state == look.word for one in line.reports)
@@ -257,7 +259,8 @@ def _state(line: Line) -> Cell:
 
 
 def _error(line: Line) -> Cell:
-    """The last error, preferably of a worker that is failing now. For a peer that did not answer: the reason."""
+    """The last error of the first failing report that has one, else of the first report that has one. For a peer that
+    did not answer: the reason."""
     failing = next((one for one in line.reports if one.last_error and one.state == "failing"), None)
     shown = failing or next((one for one in line.reports if one.last_error), None)
     if shown is None:
@@ -292,10 +295,12 @@ WORKER_COLUMNS: Sequence[Column[Line]] = (
 
 
 def _count(number: int, what: str) -> str:
+    """The number with its noun: "1 peer", "2 peers"."""
     return f"{number:,} {what}{'' if number == 1 else 's'}"
 
 
 def _many(number: float | None) -> str:
+    """The number rounded, with thousands separators; a dash for None."""
     return DASH if number is None else f"{number:,.0f}"
 
 
