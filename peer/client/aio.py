@@ -172,7 +172,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
     ) -> Stored:
         """Store an object; as `Client.put`. `data` may also be an asynchronous iterable of blocks.
 
-        Files are read in threads. An iterable that is not asynchronous is read on the event loop.
+        Files are read in threads. A synchronous iterable is read on the event loop, or with `parts` in threads.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)

@@ -93,6 +93,7 @@ class Connector(aiohttp.TCPConnector):
         self._process = os.getpid()
 
     def __del__(self, *arguments: Any) -> None:
+        """Close the connections, except in a forked process: they are the parent's."""
         if self._process == os.getpid():
             super().__del__(*arguments)
 

@@ -109,7 +109,8 @@ class AsyncDownload(DownloadBase):
                 raise
 
     async def _accept(self, response: aiohttp.ClientResponse) -> None:
-        """Keep a 200 or 206 answer as the source of the next bytes. Raises as `Download._accept`."""
+        """Keep a 200 or 206 answer as the source of the next bytes, unless `Incoming.accept` raises. For any other
+        status, raises AttemptError if a retry may help, else the answer's AtollError."""
         headers = lower(response.headers)
         if response.status in (200, 206):
             try:
@@ -161,7 +162,7 @@ class AsyncDownload(DownloadBase):
         return b""
 
     def _finish(self) -> None:
-        """End the last attempt, and release its connection. Raises Corrupt as `Incoming.finish`."""
+        """End the last attempt, and release its connection. Raises Corrupt if the bytes do not match the ETag."""
         response, self._response = self._response, None
         if response is not None:
             response.release()

@@ -42,7 +42,8 @@ class AsyncUploading(UploadBase):
         self._run_steps = run_steps
 
     async def run(self) -> Stored | Source | AsyncSource:
-        """Send the body. Returns what was stored, or a source to put with one request, as `Uploading.run`."""
+        """Send the body, and return what was stored. Returns a source instead if the body has to be put with one
+        request: it is a short stream, or the peers are too old to take parts."""
         pieces = self._every()
         first = await anext(pieces, None)
         if first is None:
@@ -99,7 +100,8 @@ class AsyncUploading(UploadBase):
         return await self._run_steps(self._complete())
 
     async def _send_one(self, piece: Piece, turns: asyncio.Semaphore) -> None:
-        """As `Uploading._send_one`. In any case it also releases `turns`, which the caller has acquired."""
+        """Send one part, unless the peers have it already, and record it for the completion. Raises Corrupt if the peer
+        stored other bytes. In any case closes `piece` and releases `turns`, which the caller has acquired."""
         try:
             if await asyncio.to_thread(self._assembly.has, piece):
                 self._note(piece.size)

@@ -96,7 +96,7 @@ class Assembly:
         return found[: -COMPARED - 1 : -1]
 
     def state_of(self, upload: str, after: int) -> Call[Begun]:
-        """Get the headers of an upload, and a page of its parts with numbers above `after`."""
+        """The call that gets the headers of an upload, and a page of its parts with numbers above `after`."""
         request = self._request("GET", {"upload": upload, "after": after})
 
         def parse(status: int, headers: Headers, body: bytes) -> Begun:
@@ -107,12 +107,12 @@ class Assembly:
         return Call(request, parse)
 
     def begin(self) -> Call[str]:
-        """Begin a new upload. The result is its id."""
+        """The call that begins a new upload. Its result is the id, to be passed to `adopt`."""
         request = self._request("POST", {}, headers=self._kept | {CUT: RULE})
         return Call(request, lambda status, headers, body: str(parse_json(body, self.what)["upload"]))
 
     def put(self, number: int) -> Call[Part]:
-        """Send a part. Its body is passed separately."""
+        """The call that sends a part. Its body is passed separately."""
         query = {"upload": self.upload, "part": number}
         request = self._request("PUT", query, silence_s=wire.UPLOAD_SILENCE_S)
 
@@ -123,8 +123,8 @@ class Assembly:
         return Call(request, parse)
 
     def complete(self) -> Call[Stored]:
-        """Complete the upload, which makes the object. If the request is repeated, peers give the same answer again,
-        even if it has conditions."""
+        """The call that makes the object from the parts recorded by `has` and `stored`. If the request is repeated,
+        peers give the same answer again, even if it has conditions."""
         parts = [{"number": number, "etag": f'"{etag}"'} for number, etag in sorted(self._etags.items())]
         fields: dict[str, object] = {"parts": parts}
         if self._renamed:
@@ -148,7 +148,7 @@ class Assembly:
     # the parts that peers have
 
     def is_empty_of_file(self, begun: Begun) -> bool:
-        """Whether an upload was begun for a file and has no parts yet."""
+        """Whether an upload has no parts yet, and has the metadata `mtime`, which `atoll put` adds for a file."""
         return not begun.parts and _OF_FILE in begun.headers
 
     @property
@@ -308,4 +308,5 @@ def is_gone(error: AtollError) -> bool:
 
 
 def _megabytes(size: int) -> str:
+    """A size in bytes as text, in decimal megabytes: "1.5 MB"."""
     return f"{size / 1e6:,.{0 if size >= 1e7 else 1}f} MB"

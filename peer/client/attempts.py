@@ -105,7 +105,7 @@ class Attempts:
     @property
     def in_doubt(self) -> bool:
         """Whether this is a write that an earlier attempt may have applied: its answer was lost, or was UnknownOutcome.
-        Always False for requests with Repeat.FREELY."""
+        Can be True only for requests with Repeat.SAME_RESULT."""
         return self._doubt
 
     @property
@@ -213,9 +213,12 @@ class Attempts:
         )
 
     def _final(self, failure: AttemptError) -> AtollError:
-        """Return the error of a request that is not retried any more: UnknownOutcome if it is `in_doubt`, else the
-        AtollError of the last attempt if it has one, else NoPeerAnswers if no peer accepted a connection, else
-        Unavailable. If this process is out of file descriptors, Unavailable takes the place of NoPeerAnswers."""
+        """Return the error of a request that is not retried any more.
+
+        It is UnknownOutcome if the request is `in_doubt`, else the AtollError of the last attempt if it has one.
+        Otherwise it is NoPeerAnswers if no peer accepts connections (`_quiet`), and Unavailable for any other cause,
+        including a lack of file descriptors in this process.
+        """
         what = self._request.what
         if self._doubt:
             return UnknownOutcome(

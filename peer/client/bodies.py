@@ -41,7 +41,8 @@ class Source(Protocol):
     """In bytes; None if it is not known before the end."""
 
     def can_repeat(self) -> bool:
-        """Whether `blocks` may be called, also for a second time."""
+        """Whether another call of `blocks` would now yield all bytes from the beginning. Can become False while a
+        stream is read."""
 
     def blocks(self) -> Iterator[Bytes]:
         """All bytes from the beginning. A block is valid only until the next one is read."""
@@ -254,7 +255,8 @@ class BodyError(Exception):
 
 @contextmanager
 def body_errors() -> Iterator[None]:
-    """Raise BodyError for errors within the `with` block, which reads from a source."""
+    """Wrap an exception of the `with` block, which reads from a source, in BodyError. StopIteration passes
+    unchanged."""
     try:
         yield
     except StopIteration:

@@ -68,8 +68,8 @@ class BucketOperations:
     def set_lock(self, name: str, *, mode: str = "", days: int = 0, years: int = 0) -> Call[BucketInfo]:
         """Allow versions in a bucket to be locked. This cannot be undone.
 
-        If `mode` is "governance" or "compliance", each new version is locked for this number of days or years. Raises
-        Conflict if the bucket does not keep versions.
+        If `mode` is "governance" or "compliance", each new version is locked for `days` or `years`. Raises Conflict if
+        the bucket does not keep versions.
         """
         body = {"mode": mode, "days": days, "years": years}
         return _change(name, "lock", f"set the object lock of {name}", body)

@@ -56,9 +56,11 @@ class ClusterOperations:
 
     @Operation
     def encryption(self, *, new_buckets: bool | None = None) -> Call[dict[str, Any]]:
-        """Whether new buckets are encrypted, with which master key, and which peers have that key, in the JSON of the API.
+        """Whether new buckets are encrypted, with which master key, and which peers have that key, in the JSON of the
+        API.
 
-        `new_buckets` first sets whether new buckets are encrypted. Raises Conflict if a peer does not have the master key.
+        If `new_buckets` is given, that setting is changed first. Turning it on raises Conflict if a peer does not have
+        the master key.
         """
         path, what = "/v1/cluster/encryption", "encryption"
         if new_buckets is None:
@@ -100,8 +102,8 @@ class ClusterOperations:
         self, verb: str, worker: str = "all", *, node: str | None = None, per_second: float | None = None
     ) -> Call[dict[str, Any]]:
         """Control background workers, on every peer or only on `node`. `worker`: the name of one, or "all". `verb` is
-        "pause", "resume", "start" or "throttle", which limits them to `per_second` items. `failed` in the result names
-        the peers that did not answer or could not execute the command. Raises NotFound."""
+        "pause", "resume", "start" or "throttle", which limits them to `per_second` items a second (0: no limit).
+        `failed` in the result names the peers that did not answer or could not execute the command. Raises NotFound."""
         query = wire.query({"node": node, "per_second": per_second})
         path = f"/v1/cluster/workers/{quote(worker, safe='')}/{quote(verb, safe='')}{query}"
         return send("POST", path, f"{verb} {worker}", None, dict[str, Any])
@@ -151,6 +153,8 @@ class ClusterOperations:
 
 
 def cluster(patience_s: float | None = None) -> Call[ClusterInfo]:
+    """The call for the state of the cluster, for operators. `patience_s`: how long it is retried; None: the client's
+    default."""
     return read("/v1/cluster", "cluster", ClusterInfo.from_json, patience_s)
 
 

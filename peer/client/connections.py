@@ -46,6 +46,7 @@ class _Response(http.client.HTTPResponse):
     metadata. So it gets all header lines at once, as if they were one line."""
 
     def begin(self) -> None:
+        """Read the status line and the headers, without http.client's limit of 100 headers."""
         file, lines = self.fp, _lines(self.fp)
         joined: Any = SimpleNamespace(readline=lambda limit: next(lines), close=file.close)
         self.fp = joined

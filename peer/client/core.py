@@ -103,9 +103,11 @@ class Core:
         return self._clock() >= self._learn_at
 
     def failed(self, failure: AttemptError, request: Request, body: Metered | None) -> bool:
-        """Set `failure.moved` and `failure.whole` from how much of the body the attempt has sent. Returns whether to
-        refresh the list of peers at once: the result of `look_again` if the connection was lost or there is a `body`,
-        else False."""
+        """Set `failure.moved` and `failure.whole` from how much of the body the attempt has sent.
+
+        Returns whether to refresh the list of peers at once. `look_again` decides that if the connection was lost or
+        there is a `body`; otherwise it is False.
+        """
         # If a proxy answered instead of a peer, the bytes of the body did not arrive: that is no progress.
         lost = failure.fate is Fate.LOST and not isinstance(failure.cause, AtollError)
         failure.moved = lost and body is not None and body.hasher.size >= PROGRESS_BYTES
@@ -142,6 +144,7 @@ class Core:
 
     @property
     def knows_cluster(self) -> bool:
+        """Whether `learn` has been called at least once."""
         return self._learned
 
     def learn(self, cluster: ClusterInfo) -> None:
@@ -160,7 +163,7 @@ class Core:
     def wants_owners(self, size: int | None, prefer_owner: bool | None) -> bool:
         """Whether to ask which peers own a key, to send the request to one of them. `prefer_owner` decides if it is
         given, else whether `size` is known and above OWNER_LOOKUP_BYTES. Always False if the client is pinned, does not
-        know the cluster yet, or if every peer owns every key."""
+        know the cluster yet, or knows no more peers than `replicas`."""
         if self.book.pinned or not self._learned or len(self.book.urls()) <= max(self.replicas, 1):
             return False
         return prefer_owner if prefer_owner is not None else (size or 0) > OWNER_LOOKUP_BYTES
@@ -179,7 +182,7 @@ class Core:
     # requests
 
     def attempts(self, request: Request, preferred: Collection[str] = ()) -> Attempts:
-        """The attempts of a request, of which the first go to the `preferred` peers."""
+        """The retry state of a new request. Among healthy peers, the `preferred` ones are tried first."""
         return Attempts(
             self.book,
             request,

@@ -156,8 +156,8 @@ class Download(DownloadBase):
         """Read the next bytes into `room`. Returns their number, 0 after the last one. Reports progress, and goes on at
         another peer if the connection breaks.
 
-        Raises Corrupt with the last bytes if the ETag does not match, ValueError if the download was closed early, and
-        the errors of `_open`.
+        Raises Corrupt after reading the last bytes if the ETag does not match, ValueError if the download was closed
+        early, and the errors of `_open`.
         """
         while not self._incoming.complete:
             if self._closed:
@@ -186,7 +186,7 @@ class Download(DownloadBase):
         return 0
 
     def _finish(self) -> None:
-        """End the last attempt, and release its connection. Raises Corrupt as `Incoming.finish`."""
+        """End the last attempt, and release its connection. Raises Corrupt if the bytes do not match the ETag."""
         answer, self._answer = self._answer, None
         if answer is not None:
             answer.read_into(memoryview(bytearray(1)))  # lets the connection be reused

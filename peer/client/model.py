@@ -100,7 +100,7 @@ class ObjectInfo:
 
     @property
     def described(self) -> dict[str, str]:
-        """The HTTP headers that were given to `put`, keyed by the names of the fields of this class."""
+        """The fields of DESCRIBED that are not None, keyed by field name. `content_type` is not among them."""
         return {name: value for name in DESCRIBED if (value := getattr(self, name)) is not None}
 
     def to_json(self) -> dict[str, Any]:

@@ -47,7 +47,8 @@ class ObjectOperations:
     def delete(
         self, bucket: str, key: str, *, if_match: str | None = None, version: str | None = None
     ) -> Call[Deleted]:
-        """Remove an object. It is no error if there is none, unless `if_match` is given; then Conflict is raised.
+        """Remove an object. It is no error if there is none. With `if_match`, raises Conflict unless the object exists
+        and has this ETag.
 
         In a bucket that keeps versions, the object stays as an older version behind a delete marker. With `version`,
         that version is removed for good. The result does not say whether the object existed (`existed` is None).
@@ -68,8 +69,9 @@ class ObjectOperations:
         """Remove many objects, up to 1,000 with one request. Returns a result for each, in no particular order.
 
         An object that could not be removed has an `error` in its result. A pair of a key and a version's id removes
-        that version for good. At peers of older versions the objects are removed one by one. Raises NotFound if there
-        is no such bucket. After an error, objects that were deleted before stay deleted.
+        that version for good. If the peers are too old for this request, plain keys are removed one by one, and pairs
+        raise the peer's error. Raises NotFound if there is no such bucket. After an error, objects that were deleted
+        before stay deleted.
         """
         found: list[Deleted] = []
         for page in pages(bucket, keys):
@@ -129,9 +131,11 @@ class ObjectOperations:
         if_match: str | None = None,
         if_none_match: str | None = None,
     ) -> Call[Moved]:
-        """Move an object to another key or bucket. It is copied, then removed; after a crash in between, both are there.
+        """Move an object to another key or bucket. It is copied, then removed; after a crash in between, both are
+        there.
 
-        Conditions and errors are those of `copy`.
+        A source that was replaced meanwhile stays (`Moved.removed` is False). Conditions and errors are those of
+        `copy`.
         """
 
         def parse(answer: Mapping[str, Any]) -> Moved:
@@ -153,7 +157,8 @@ class ObjectOperations:
     def set_tags(
         self, bucket: str, key: str, tags: Mapping[str, str], *, version: str | None = None
     ) -> Call[None]:
-        """Replace all tags of an object: up to 10, names of 128 characters, values of 256. Raises NotFound, Invalid."""
+        """Replace all tags of an object: at most 10, with names of up to 128 characters and values of up to 256. Raises
+        NotFound, Invalid."""
         path = wire.object_path(bucket, key, version, route="tags")
         return Call(json_request("PUT", path, f"tag {bucket}/{key}", {"tags": dict(tags)}), nothing)
 
@@ -298,6 +303,8 @@ def kept_headers(
 
 
 def stat(name: str, key: str, version: str | None = None) -> Call[ObjectInfo]:
+    """The call that describes an object in the bucket `name`, with a HEAD request."""
+
     def parse(status: int, headers: Headers, body: bytes) -> ObjectInfo:
         return ObjectInfo.from_headers(name, key, headers, int(headers.get("content-length", "0")))
 

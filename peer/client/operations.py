@@ -84,8 +84,11 @@ class ClientBase:
         )
 
     def on_trouble(self, tell: Callable[[str], None]) -> None:
-        """Call `tell` with a message for the user when a request has to wait or is sent again, every 2 s at most.
-        Messages about resumed and unfinished uploads go there, too. A Client can call it from any thread."""
+        """Register `tell` for messages to the user, in place of an earlier one. A Client may call it from any thread.
+
+        It is called when a retry has to pause or a write in doubt is sent again, every 2 s at most; retries of
+        downloads are not reported. It also gets the messages about resumed and unfinished uploads.
+        """
         self._core.on_trouble = tell
 
 
@@ -93,6 +96,7 @@ class BlockingClient(ClientBase):
     """A client whose operations are methods that block."""
 
     def __init_subclass__(cls, **options: Any) -> None:
+        """Turn the operations of the subclass's direct bases into blocking methods."""
         super().__init_subclass__(**options)
         _add_methods(cls, _blocking)
 
@@ -101,6 +105,7 @@ class CoroutineClient(ClientBase):
     """A client whose operations are coroutines."""
 
     def __init_subclass__(cls, **options: Any) -> None:
+        """Turn the operations of the subclass's direct bases into coroutine methods."""
         super().__init_subclass__(**options)
         _add_methods(cls, _coroutine)
 

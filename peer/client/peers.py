@@ -116,7 +116,7 @@ class PeerBook:
             return [peer.url for peer in self._peers.values()]
 
     def promising(self) -> set[str]:
-        """The peers that are not known to be dead, suspected, gone or silent; all peers if there are none."""
+        """The peers that are not known to be dead, suspected, gone or silent; all peers if that leaves none."""
         with self._lock:
             usable = {peer.url for peer in self._peers.values() if peer.usable and not peer.silent}
             return usable or set(self._peers)

@@ -427,8 +427,8 @@ class AccountOperations:
     ) -> Call[KeyInfo]:
         """Create an access key, with which a program can act for you. Only this result has its secret.
 
-        `grants`: all that the key allows; None: everything that you may do. Operators can create a key for another
-        user. Raises Invalid, Conflict.
+        `grants`: all that the key allows; None: everything that you may do. `expires` needs a time zone. Operators can
+        create a key for another user. Raises Invalid, Conflict.
         """
         if expires is not None and expires.tzinfo is None:
             raise Invalid("expires needs a time zone, as in datetime.now(UTC) + timedelta(days=90)")
@@ -501,4 +501,5 @@ def _signed_in(status: int, headers: Headers, body: bytes) -> str | Challenge:
 
 
 def _token(status: int, headers: Headers, body: bytes) -> str:
+    """The session's token in the answer to a successful sign-in."""
     return str(parse_json(body, "sign in")["token"])

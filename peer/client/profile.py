@@ -77,7 +77,8 @@ class Profiles:
 
 
 def read_profiles(path: Path | None = None) -> Profiles:
-    """Read all profiles; there are none without a file. Raises Invalid if the file itself is malformed."""
+    """Read all profiles; there are none without a file. Profiles with a mistake are returned in `broken`. Raises
+    Invalid if the file itself is malformed or cannot be read."""
     path = path or config_path()
     content = parse_config(path, text_of_config(path))
     usable: dict[str, Profile] = {}

@@ -77,7 +77,8 @@ class Waiting:
         self._pulse.note(self, waits=False, heard=False)
 
     def queue_left_s(self) -> float:
-        """How many seconds the request may still wait for a free connection (STUCK_S)."""
+        """Seconds that the request may still wait for a free connection; 0 or less once the time is up. The limit is
+        STUCK_S, and restarts whenever any peer sends or takes something."""
         return max(self._queued_s, self._pulse.heard_s) + STUCK_S - self._pulse.clock()
 
     def unqueue(self) -> None:

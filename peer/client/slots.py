@@ -34,9 +34,9 @@ class Slots:
             self._free.put(None)
 
     def take(self, waiting: Waiting) -> bool:
-        """Wait for a slot, take it and return True; the caller must `give` it back. Returns False if none comes free,
-        and no peer sends anything, for STUCK_S. Then unread downloads hold all slots, and the caller opens one more
-        connection."""
+        """Wait for a slot, take it and return True; the caller must `give` it back. Returns False after STUCK_S in
+        which no slot came free and no peer sent or took anything. Then unread downloads hold all slots, and the caller
+        opens one more connection."""
         with suppress(queue.Empty):
             self._free.get_nowait()
             return True

@@ -134,8 +134,9 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
 
         `if_none_match="*"` stores it only if there is no object of this key, `if_match=ETAG` only if there is one with
         this ETag. Raises Conflict otherwise. The client checks that the peer has stored the bytes that were sent, and
-        raises Corrupt if not. After other errors than UnknownOutcome and Corrupt the object is unchanged, except that
-        an older peer may store it without its `tags` (AtollError, status 501). A body that can be read only once (an
+        raises Corrupt if not. After other errors than UnknownOutcome and Corrupt the object is unchanged, with two
+        exceptions. An older peer may store it without its `tags` (AtollError, status 501). And an attempt whose answer
+        was lost may have stored it before the retry was refused, as with Full. A body that can be read only once (an
         iterator, a pipe) can be sent again after a failure only if at most 4 MiB were read.
 
         `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its readers. They do
@@ -192,10 +193,10 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     ) -> Download:
         """Open an object for reading. The Download that is returned delivers its bytes.
 
-        `span=(start, stop)` reads a part, as a slice does, and `(-n, None)` the last n bytes. If the peer fails,
-        another one delivers the rest, of the same version. The bytes of a whole object are compared with its ETag, if
-        the client can compute that (`Download.verified`). `size_hint` is the object's size, if you know it: large
-        objects are read directly from an owner. `prefer_owner`: as for `put`.
+        `span=(start, stop)` reads the bytes from `start` to before `stop` (None: to the end), and `(-n, None)` the last
+        n bytes. If the peer fails, another one delivers the rest, of the same version. The bytes of a whole object are
+        compared with its ETag, if the client can compute that (`Download.verified`). `size_hint` is the object's size,
+        if you know it: large objects are read directly from an owner. `prefer_owner`: as for `put`.
 
         Raises NotFound, Invalid if `span` begins after the last byte, and Conflict if a condition does not hold (with
         the code NotModified for `if_none_match`).
@@ -272,9 +273,9 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     ) -> Iterator[ObjectInfo | Prefix]:
         """Every object whose key begins with `prefix`, fetched page by page.
 
-        With a delimiter, all keys that are the same up to its next occurrence are returned as one Prefix. `metadata` as
-        for `list_page`. `after`: only keys that sort after this one. `page_limit`: the most entries of one request, not
-        of the whole listing.
+        Keys that contain `delimiter` after the prefix are grouped: one Prefix stands for all that are equal up to that
+        delimiter. `metadata` as for `list_page`. `after`: only keys that sort after this one. `page_limit`: the most
+        entries of one request, not of the whole listing.
         """
         while True:
             page = self.list_page(

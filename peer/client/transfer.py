@@ -114,7 +114,8 @@ class Incoming:
         return f"get {self.bucket}/{self.key}"
 
     def request(self) -> Request:
-        """The next request: for everything, or for the bytes that are missing after an earlier answer."""
+        """The next request: at first for the wanted span (a HEAD if that is empty). After an answer it is for the
+        missing bytes, with If-Match on that answer's ETag."""
         headers = self._first
         if self.info is not None:
             start = self._offset + self.received
@@ -162,6 +163,7 @@ class Incoming:
 
     @property
     def complete(self) -> bool:
+        """Whether all bytes of the download have arrived; False before the first answer."""
         return self.info is not None and self.received >= self.length
 
     @property

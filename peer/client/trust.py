@@ -75,7 +75,7 @@ def fetch_authority(url: str, fingerprint: str, deadline_s: float = 10.0) -> byt
 
     The certificate must have this SHA-256 fingerprint (64 hex digits, with or without colons). No credentials are sent.
     Raises Invalid for a malformed fingerprint or address, Denied (CertificateNotTrusted) if the certificate has another
-    fingerprint, NotFound if the peer has none, and Unavailable.
+    fingerprint, NotFound for any answer but 200, and Unavailable if there is no answer.
     """
     wanted = fingerprint.lower().removeprefix("sha256:").replace(":", "")
     if len(wanted) != 64 or set(wanted) - set("0123456789abcdef"):

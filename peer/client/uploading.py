@@ -66,8 +66,8 @@ class UploadBase:
         return None if isinstance(self._source, AsyncSource) else pieces_of(self._source)
 
     def _begin(self, first: Piece) -> Steps[bool]:
-        """Resume an unfinished upload of the same bytes, or begin a new one. Returns False if the peers are too old to take
-        parts. `first` is the first part of the body."""
+        """Resume an unfinished upload that matches (`Assembly.find`) if `resume` allows it, or begin a new one. Returns
+        False if the peers are too old to take parts. `first` is the first part of the body."""
         try:
             if not (self._resume and (yield from self._assembly.find(first, self._pieces, self._tell))):
                 self._assembly.adopt((yield self._assembly.begin()), ())
@@ -100,7 +100,7 @@ class UploadBase:
         return stored
 
     def _note(self, moved: int) -> None:
-        """Count transferred bytes, and report them to the caller."""
+        """Count transferred bytes, and report them to `progress`. A negative number takes progress back."""
         self._moved += moved
         if self._progress is not None:
             self._progress(moved)
@@ -184,7 +184,8 @@ class Uploading(UploadBase):
             piece.close()
 
     def _note(self, moved: int) -> None:
-        """Count transferred bytes, and report them to the caller. Raises Unavailable if another part has failed."""
+        """Count transferred bytes, and report them to `progress`. Raises Unavailable instead if `moved` is positive and
+        another part has failed."""
         if self._stopped and moved > 0:
             raise Unavailable(f"{self._assembly.what}: stopped, because another part failed")
         with self._lock:
@@ -192,7 +193,7 @@ class Uploading(UploadBase):
 
 
 def _taken(pending: set[Future[None]]) -> set[Future[None]]:
-    """Wait until a future has ended, and raise its error if it failed. Returns the futures that are left."""
+    """Wait until at least one future has ended, and return those that have not. Raises the error of one that failed."""
     done, rest = wait(pending, return_when=FIRST_COMPLETED)
     for future in done:
         future.result()

@@ -95,7 +95,8 @@ def text(what: str, given: object) -> str:
 def check_bucket(bucket: str) -> str:
     """Return `bucket` if it is a valid name. Raises Invalid otherwise.
 
-    The rules are those of S3: 3 to 63 characters of a-z, 0-9, "-" and ".", and not an IP address.
+    A name has 3 to 63 characters of a-z, 0-9, "-" and ".", and is not an IP address. Each part between dots begins and
+    ends with a letter or digit.
     """
     if not _BUCKET.fullmatch(text("a bucket's name", bucket)) or _IPV4.fullmatch(bucket):
         raise Invalid(
@@ -188,8 +189,9 @@ def operation_header() -> dict[str, str]:
 def metadata_headers(
     metadata: Mapping[str, str] | None, described: Mapping[str, str | None] | None = None
 ) -> dict[str, str]:
-    """The headers that a peer stores with an object: user metadata, and those in `described` that are not None. Values
-    may be any text without control characters. Raises Invalid for a name or a value that cannot be sent."""
+    """The headers that a peer stores with an object: user metadata, and those in `described` that are not None. A value
+    must have no control characters but tabs, and no blanks or tabs at its ends. Raises Invalid for a name or a value
+    that cannot be sent."""
     headers: dict[str, str] = {}
     if metadata is not None and not isinstance(metadata, Mapping):
         raise Invalid(f"metadata is a dict of names and values, not {type(metadata).__name__}")
@@ -347,7 +349,8 @@ def is_unknown(error: AtollError) -> bool:
 
 
 def retry_after_s(headers: Mapping[str, str]) -> float:
-    """The seconds to wait that an answer asks for (Retry-After), at most 5; 0 if it asks for none."""
+    """The seconds to wait that an answer asks for (Retry-After), at most 5; 0 if the header is missing or no whole
+    number."""
     value = headers.get("retry-after", "")
     return min(float(value), 5.0) if value.isascii() and value.isdigit() else 0.0
 
