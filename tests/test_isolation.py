@@ -17,6 +17,7 @@ import secrets
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
+from urllib.parse import urlencode
 
 import pytest
 from botocore.auth import S3SigV4Auth
@@ -26,6 +27,7 @@ from botocore.credentials import Credentials
 from peer.api.routes import ROUTES
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
 from tests.cluster_world import Answer, ClusterWorld
+from tests.webhook_world import Hook
 
 PASSWORD = "correct horse"
 OPEN, OPERATORS, OWN, CONTENTS = "open", "for operators", "one's own", "contents of a bucket"
@@ -394,6 +396,79 @@ def _expected(who: str, one: Try, name: str) -> tuple[int, ...]:
     if one.kind == CONTENTS:
         return (409,) if name == CREATES else (404,)
     return ()
+
+
+# --- cursors
+
+
+@pytest.fixture(scope="module")
+def paged(cluster: ClusterWorld) -> Scene:
+    """A tenant with the buckets `a` to `e`, and uploads of the keys `a` to `e` in three of them. The narrowed key may read
+    the keys `b` and `d` in the buckets `b` and `d`."""
+    mark, scene = secrets.token_hex(5), Scene(cluster)
+    scene.owner = _user(scene, f"pia-{mark}")
+    scene.real = {letter: f"paged-{mark}-{letter}" for letter in "abcde"}
+    for letter, bucket in scene.real.items():
+        scene.made("PUT", f"/v1/buckets/{bucket}", {"shards": 1})
+        for name in "abcde" if letter in "abd" else "":
+            scene.made("POST", f"/v1/buckets/{bucket}/uploads/{name}", "")
+    grants = [{"bucket": scene.real[one], "prefix": name, "read": True} for one in "bd" for name in "bd"]
+    key = scene.made("POST", "/v1/keys", {"grants": grants})
+    scene.others = {
+        "a narrowed key": Sender(f"{key['access_key']}:{key['secret_key']}"),
+        "an operator": Sender(":".join(cluster.credentials)),
+    }
+    return scene
+
+
+def _pages(scene: Scene, path: str, sender: Sender, **first: str) -> Iterator[Any]:
+    """Yield the pages of a listing with the limit 1. `first`: the arguments of the first request."""
+    following: Any = first
+    while following is not None:
+        query = following if isinstance(following, dict) else {"after": following}
+        page = scene.made("GET", f"{path}?limit=1&{urlencode(query)}", sender=sender)
+        yield page
+        following = page["next"]
+
+
+@pytest.mark.parametrize("path", ["/v1/buckets", "/v1/usage"])
+def test_cursors_name_no_hidden_bucket(paged: Scene, path: str) -> None:
+    """Goal: `next` names no bucket outside of the sender's grants or tenant, and no page stands for such a bucket."""
+    pages = _pages(paged, path, paged.others["a narrowed key"])
+    b, d = paged.real["b"], paged.real["d"]
+    told = [([one["name"] for one in page["buckets"]], page["next"]) for page in pages]
+    assert told == [([b], b), ([d], None)]
+    # The operators' tenant has no index, so its listing passes the buckets of all tenants.
+    assert next(_pages(paged, path, paged.others["an operator"], after=b))["next"] not in paged.real.values()
+
+
+def test_cursors_name_no_hidden_upload(paged: Scene) -> None:
+    """Goal: `next` names no bucket or key outside of the sender's grants, even if the request begins in such a bucket."""
+    sender, known = paged.others["a narrowed key"], [paged.real["b"], paged.real["d"]]
+    pages = list(_pages(paged, "/v1/uploads", sender))
+    told = [[(one["bucket"], one["key"]) for one in page["uploads"]] for page in pages]
+    assert told == [[(bucket, key)] for bucket in known for key in "bd"]
+    for page in pages[:-1]:
+        assert page["next"]["bucket"] in known and page["next"].get("after") in ("b", None)
+    for more in ({}, {"after": "c", "after_upload": "malformed"}):
+        assert list(_pages(paged, "/v1/uploads", sender, bucket=paged.real["a"], **more)) == pages
+
+
+def test_cursors_name_no_hidden_target(paged: Scene) -> None:
+    """Goal: `next` names no target that serves only another tenant."""
+    root = paged.others["an operator"]
+    with Hook() as hook:
+        for letter, name in paged.real.items():
+            target = {"name": name, "url": hook.url, "local": True}
+            paged.made(
+                "POST", "/v1/targets", target | ({} if letter in "bd" else {"tenant": "operators"}), root
+            )
+        pages = list(_pages(paged, "/v1/targets", paged.owner))
+        for name in paged.real.values():
+            paged.made("DELETE", f"/v1/targets/{name}", sender=root)
+    listed = [one["name"] for page in pages for one in page["targets"]]
+    assert [name for name in listed if name in paged.real.values()] == [paged.real["b"], paged.real["d"]]
+    assert {bytes.fromhex(page["next"]).decode().rstrip("\0") for page in pages[:-1]} <= set(listed)
 
 
 # --- S3

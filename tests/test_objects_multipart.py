@@ -14,6 +14,7 @@ import pytest
 
 from peer.errors import AtollError, Conflict, Invalid, NotFound
 from peer.etag import etag_of
+from peer.objects import pages
 from peer.objects.commit import Cancelled
 from peer.objects.completion import Completion, RequestedPart, cancel
 from peer.objects.conditions import Conditions
@@ -191,6 +192,20 @@ def test_uploads_are_listed_by_key_then_by_age() -> None:
         await it.a.multipart.abort(BUCKET, KEY, it.upload)
         rest = await it.a.multipart.uploads(BUCKET, prefix=b"a/")
         assert rest.uploads == []
+
+    simulate(scenario)
+
+
+def test_a_late_page_of_uploads_ends_at_no_hidden_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: a page whose time is up passes hidden keys, so that its `next` does not name one."""
+    monkeypatch.setattr(pages, "LONGEST_S", 0.0)
+
+    async def scenario(it: Uploading) -> None:
+        for key in (b"b", b"c", b"d", b"y", b"z"):
+            await it.a.multipart.begin(BUCKET, key, content_type="x/y")
+        page = await it.c.multipart.uploads(BUCKET, limit=1, shows=lambda key: key >= b"y")
+        assert [one.key for one in page.uploads] == [b"y"]
+        assert page.next == (b"y", page.uploads[0].id)
 
     simulate(scenario)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final, NamedTuple
 
 from peer.accounts.principal import Principal
@@ -53,11 +53,8 @@ class Reports:
         page also that of the tenant and the user. An access key with grants gets only the buckets that it may know.
         Raises Unavailable."""
         caller = principal.caller
-        page = await self._page(after, limit)
-        if principal.grants is not None:
-            known = [(tenant, line) for tenant, line in page.buckets if principal.knows(line.name)]
-            return page._replace(buckets=known)
-        if after:
+        page = await self._page(after, limit, principal.knows)
+        if after or principal.grants is not None:
             return page
         total, complete = NOTHING, page.complete
         async for held, whole in self._walk():
@@ -96,9 +93,9 @@ class Reports:
         """Return a tenant. If it is gone, return a placeholder whose name is the id in hex."""
         return await self._tenants.fresh.get(id) or Tenant(id, id.hex(), 0, limits=UNLIMITED)
 
-    async def _page(self, after: str, limit: int) -> Report:
-        """Report what the buckets after `after` hold, `limit` buckets at most."""
-        found, rest = await self._buckets.list(after, limit)
+    async def _page(self, after: str, limit: int, knows: Callable[[str], bool] = lambda name: True) -> Report:
+        """Report the usage of one page of buckets. The arguments are those of `Buckets.list`."""
+        found, rest = await self._buckets.list(after, limit, knows)
         held, complete = await self._held(found)
         lines = [
             (bucket.tenant, UsageLine(bucket.name, amount, limits_of(bucket)))

@@ -44,8 +44,8 @@ async def list_buckets(call: Call) -> web.StreamResponse:
             found, rest = await buckets.list(after, limit)
         known = [entry_of(bucket) | {"tenant": tenant.name} for bucket in found]
     else:
-        found, rest = await buckets.list(after, limit)
-        known = [entry_of(bucket) for bucket in found if call.principal.knows(bucket.name)]
+        found, rest = await buckets.list(after, limit, call.principal.knows)
+        known = [entry_of(bucket) for bucket in found]
     return web.json_response({"buckets": known, "next": rest})
 
 

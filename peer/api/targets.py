@@ -10,6 +10,7 @@ from typing import Any
 from aiohttp import web
 
 from peer.accounts.records import FOUNDERS
+from peer.accounts.tables import Page
 from peer.api.arguments import Fields, read_json
 from peer.api.context import Call
 from peer.api.users import next_of, page_of
@@ -23,13 +24,23 @@ async def list_targets(call: Call) -> web.StreamResponse:
     that serve their tenant."""
     call.only("after", "limit")
     start, limit = page_of(call)
-    page = await call.context.targets.page(start, limit)
     if call.principal.operator:
+        page = await call.context.targets.page(start, limit)
         found = [await _entry(call, target) for target in page.records]
     else:
-        tenant = call.principal.caller.tenant
-        found = [{"name": target.name} for target in page.records if target.serves(tenant)]
+        page = await _serving(call, start, limit)
+        found = [{"name": target.name} for target in page.records]
     return web.json_response({"targets": found, "next": next_of(page.next)})
+
+
+async def _serving(call: Call, start: bytes, limit: int) -> Page[Target]:
+    """Return a page of the targets that serve the sender's tenant. Its `next` names no other target."""
+    found: list[Target] = []
+    rest: bytes | None = start
+    while rest is not None and len(found) <= limit:
+        targets, rest = await call.context.targets.page(rest)
+        found += [target for target in targets if target.serves(call.principal.caller.tenant)]
+    return Page(found[:limit], found[limit].name.encode() if len(found) > limit else None)
 
 
 async def create_target(call: Call) -> web.StreamResponse:

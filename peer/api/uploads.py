@@ -6,6 +6,7 @@ completes that upload.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -42,15 +43,18 @@ BUCKETS_MOST = 50
 async def own_uploads(call: Call) -> web.StreamResponse:
     """List the uploads that the sender's user has begun and not finished, bucket by bucket.
 
-    A page ends after BUCKETS_MOST buckets, so it may be empty although more follow.
-    """
+    A page ends after BUCKETS_MOST buckets, so it may be empty although more follow. Buckets and keys that the grants of
+    an access key hide are skipped, and `next` never names them."""
     call.only("bucket", "after", "after_upload", "limit")
     limit = parse_int(call.argument("limit", str(MAX_LIMIT)), "limit", 1, MAX_LIMIT)
     objects, first = call.context.objects, call.argument("bucket")
     after_key, after_upload = call.argument("after").encode(), call.argument("after_upload")
-    listed, rest = await objects.buckets.list(first, BUCKETS_MOST)
-    names = [first] if first else []
-    names += [one.name for one in listed if one.name != rest and call.principal.knows(one.name)]
+    listed, rest = await objects.buckets.list(first, BUCKETS_MOST, call.principal.knows)
+    names = [one.name for one in listed if one.name != rest]
+    if first and call.principal.knows(first):
+        names.insert(0, first)
+    elif first:
+        after_key, after_upload = b"", ""  # they are a position in the bucket that is skipped
     found: list[dict[str, Any]] = []
     following: dict[str, str] | None = None if rest is None else {"bucket": rest}
     for name in names:
@@ -60,17 +64,13 @@ async def own_uploads(call: Call) -> web.StreamResponse:
         try:
             page = await objects.multipart.uploads(
                 name, after_key=after_key, after_upload=after_upload, limit=limit - len(found),
-                user=call.principal.caller.user,
+                user=call.principal.caller.user, shows=partial(call.principal.may, READ, name),
             )  # fmt: skip
         except NotFound:
             continue  # deleted meanwhile
         finally:
             after_key, after_upload = b"", ""
-        found += [
-            {"bucket": name, **_begun(one), "metadata": split(one.metadata)[1]}
-            for one in page.uploads
-            if call.principal.may(READ, name, one.key)
-        ]
+        found += [{"bucket": name, **_begun(one), "metadata": split(one.metadata)[1]} for one in page.uploads]
         if page.next is not None:
             key, upload = page.next
             following = {"bucket": name, "after": key.decode("utf-8", "replace"), "after_upload": upload}

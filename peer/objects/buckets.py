@@ -280,16 +280,25 @@ class Buckets:
         self.forget(bucket.name)
         return None
 
-    async def list(self, after: str = "", limit: int = LIST_MOST) -> tuple[list[Bucket], str | None]:
-        """Return those of the next `limit` buckets after the name `after` that are active and visible to the caller; and the
-        `after` of the next page, None at the end. Raises Unavailable."""
+    async def list(
+        self, after: str = "", limit: int = LIST_MOST, knows: Callable[[str], bool] = lambda name: True
+    ) -> tuple[list[Bucket], str | None]:
+        """Return the first `limit` active buckets after the name `after` that the caller may see and whose names
+        `knows` accepts; and the `after` of the next page, None at the end. That is the name of the last bucket
+        returned, so it reveals no hidden one. Raises Unavailable."""
         caller = CALLER.get()
-        if caller is None or caller.tenant == OPERATORS:
-            found, rest = await self.page(after, limit)
-        else:
-            found, rest = await self.page_of(caller.tenant, after, limit)
-        seen = [bucket for bucket in found if caller is None or bucket.tenant == caller.tenant]
-        return [bucket for bucket in seen if bucket.state == ACTIVE], rest
+        found: list[Bucket] = []
+        rest: str | None = after
+        rows = limit + 1
+        while rest is not None and len(found) <= limit:
+            if caller is None or caller.tenant == OPERATORS:
+                page, rest = await self.page(rest, rows)
+            else:
+                page, rest = await self.page_of(caller.tenant, rest, rows, knows)
+            seen = [bucket for bucket in page if caller is None or bucket.tenant == caller.tenant]
+            found += [bucket for bucket in seen if bucket.state == ACTIVE and knows(bucket.name)]
+            rows = min(4 * rows, LIST_MOST)  # so that few reads pass many hidden buckets
+        return found[:limit], found[limit - 1].name if len(found) > limit else None
 
     async def ids_of(self, tenant: bytes, exact: bool) -> Sequence[bytes]:
         """Return the ids of a tenant's buckets, including those that are being deleted. Unless `exact`, they come from
@@ -309,10 +318,13 @@ class Buckets:
                 found += [id for _, id in entries]
         return found
 
-    async def page_of(self, tenant: bytes, after: str, limit: int) -> tuple[Sequence[Bucket], str | None]:
-        """Like `page`, for the buckets of one tenant other than the operators'."""
+    async def page_of(
+        self, tenant: bytes, after: str, limit: int, knows: Callable[[str], bool] = lambda name: True
+    ) -> tuple[Sequence[Bucket], str | None]:
+        """Like `page`, for the buckets of one tenant other than the operators'. Buckets whose names `knows` refuses are
+        left out, but the `after` of the next page may name one."""
         entries, rest = await self._listed(tenant, after, limit)
-        names = [name for name, _ in entries]
+        names = [name for name, _ in entries if knows(name)]
         found: list[Bucket] = []
         for at in range(0, len(names), READS_AT_ONCE):
             reads = [self._env.spawn(self._read(name), "bucket") for name in names[at : at + READS_AT_ONCE]]
