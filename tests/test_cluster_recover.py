@@ -36,7 +36,8 @@ OBJECTS = {
 
 
 def fill(world: ClusterWorld) -> None:
-    """Create a bucket with objects that were overwritten once and a deleted one, and an empty bucket."""
+    """Create a bucket with objects that were overwritten once and a deleted one, an empty bucket, and one whose only key
+    has a delete marker."""
     assert world.call("PUT", "/v1/buckets/kept").status == 201
     assert world.call("PUT", "/v1/buckets/empty-one").status == 201
     for key, (number, _) in OBJECTS.items():
@@ -45,6 +46,10 @@ def fill(world: ClusterWorld) -> None:
         assert put(world, key, number, size, {"Content-Type": "text/x", "x-atoll-meta-a": "b"}) == 200
     assert put(world, "deleted", 20, 30_000) == 200
     assert world.call("DELETE", "/v1/buckets/kept/objects/deleted").status == 204
+    assert world.call("PUT", "/v1/buckets/versioned").status == 201
+    assert world.call("PUT", "/v1/buckets/versioned/versioning", b'{"versioning": "enabled"}').status == 200
+    assert world.call("PUT", "/v1/buckets/versioned/objects/marked", b"old").status == 200
+    assert world.call("DELETE", "/v1/buckets/versioned/objects/marked").status == 204
 
 
 def put(

@@ -96,7 +96,7 @@ class Export:
         return found
 
     def objects(self) -> Iterator[Found | str]:
-        """Yield the current version of every key, even if it is a delete marker, in the order of row keys, not of
+        """Yield the current version of every key, unless it is a delete marker, in the order of row keys, not of
         names. If a head cannot be decoded, yield a sentence that says so instead. An object without an intact row is
         only noted in `problems`. A bucket without a readable record is named `bucket-` and its id in hex."""
         names = self.buckets()
@@ -105,7 +105,9 @@ class Export:
                 continue
             bucket = names.get(key[3:11], f"bucket-{key[3:11].hex()}")
             try:
-                yield Found(bucket, key[PREFIX_BYTES:], Head.decode(payload), key, held)
+                head = Head.decode(payload)
+                if not head.is_marker:
+                    yield Found(bucket, key[PREFIX_BYTES:], head, key, held)
             except Corrupt as error:
                 yield f"{bucket}/{key[PREFIX_BYTES:].decode(errors='replace')}: {error}"
 
