@@ -276,9 +276,13 @@ class Upload:
     def _start_put(self, buffer: Buffer, length: int) -> None:
         """Put a chunk in a task of its own. The buffer is given back when both the put and the hash have ended."""
         hashing = None if self._hash_chunk is None else self._hash_chunk(buffer.payload(length))
-        handed_over = False
+        handed_over = released = False
 
         def release(_: Buffer) -> None:
+            nonlocal released
+            # The pool cannot notice this once it has lent the buffer again, and two uploads would then share it.
+            assert not released, "a buffer was released twice"
+            released = True
             if hashing is None or hashing.done():
                 self._pool.give(buffer)
             else:
