@@ -331,3 +331,17 @@ def test_a_policy_can_demand_a_tag_of_puts(s3: Any, anybody: Any, box: str) -> N
     )
     anybody.put_object(Bucket=box, Key="k", Tagging="kind=public")
     assert refused(anybody.put_object, Bucket=box, Key="k", Tagging="kind=secret") == DENIED
+
+
+def test_a_key_that_only_writes_cannot_publish_an_object(cluster: ClusterWorld, box: str) -> None:
+    """Goal: an access key without a grant to read cannot get at an object by making it public."""
+    name = f"user-of-{box}"
+    assert (
+        cluster.call("POST", "/v1/users", json.dumps({"name": name, "role": "operator"}).encode()).status
+        == 201
+    )
+    asked = {"user": name, "grants": [{"bucket": box, "actions": ["write"]}]}
+    made = cluster.call("POST", "/v1/keys", json.dumps(asked).encode()).json
+    writer = boto(cluster, key=(made["access_key"], made["secret_key"]))
+    writer.put_object(Bucket=box, Key="new")
+    assert refused(writer.put_object_acl, Bucket=box, Key="site/a", ACL="public-read") == DENIED

@@ -54,6 +54,8 @@ def _check_key(call: S3Call, operation: Operation) -> None:
     action = READ if call.method in ("GET", "HEAD") else WRITE
     if call.key:
         principal.need(action, call.bucket, call.key)
+        if operation.action == "PutObjectAcl":  # a key that can publish an object can read it
+            principal.need(READ, call.bucket, call.key)
     elif action == READ and ("prefix" in operation.takes):
         principal.need(READ, call.bucket, call.query.get("prefix", "").encode("utf-8", "surrogateescape"))
     elif action == WRITE and operation.action not in ("PutObject", "DeleteObject"):
