@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import io
 import itertools
 import json
 import shutil
+import sqlite3
 import subprocess
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -16,10 +19,14 @@ from urllib.parse import quote
 
 import pytest
 
+from peer.errors import Corrupt
 from peer.objects.heads import bucket_names
+from peer.recovery.override import write_ring
+from peer.replication import meta
 from peer.replication.keys import partition_in
 from tests.cluster_tools import content
 from tests.cluster_world import ClusterWorld
+from tests.replication_world import member, ring_of
 from tests.test_cluster_kills import wait_same
 from tests.test_cluster_ring import audit
 from tests.waiting import wait_until
@@ -199,6 +206,19 @@ def test_export_refuses_what_is_no_peer(filled: ClusterWorld, tmp_path: Path) ->
     done = run(filled, "export", "--data", str(tmp_path / "empty"), str(tmp_path / "out"))
     assert done.returncode == 3 and "not a peer's data directory" in done.stderr
     assert not (tmp_path / "out").exists()
+
+
+def test_a_ring_for_a_damaged_database(tmp_path: Path) -> None:
+    """Goal: damage that only the commit finds is raised."""
+    path, ring = tmp_path / "atoll.db", ring_of(member(1))
+    asyncio.run(write_ring(path, ring, []))
+    with closing(sqlite3.connect(path)) as database:
+        database.execute("pragma wal_checkpoint(truncate)")
+    with path.open("r+b") as file:
+        file.seek(32)  # the first page of the free list, and the number of free pages
+        file.write((10**6).to_bytes(4, "big") + (1).to_bytes(4, "big"))
+    with pytest.raises(Corrupt, match="commit"):
+        asyncio.run(asyncio.wait_for(write_ring(path, ring, [meta.write(b"large", bytes(64 * KIB))]), 30))
 
 
 def test_epoch_after_the_majority_is_lost(tmp_path: Path) -> None:

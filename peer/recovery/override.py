@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from peer.errors import Conflict, Corrupt, Invalid
+from peer.errors import AtollError, Conflict, Corrupt, Invalid
 from peer.recovery.disks import Disk
 from peer.replication import meta
 from peer.replication.agreement.epochs import store
@@ -106,12 +106,18 @@ def write(disk: Path, override: Override) -> None:
 
 async def write_ring(database: Path, epoch: Epoch, more: Sequence[Write]) -> None:
     """Store a ring, and the writes `more`, durably in a database that no peer uses. The database is created if it is
-    missing. Raises Full or ReadOnly, and Corrupt or StartupError if the database cannot be opened."""
+    missing. Raises Full or ReadOnly, Corrupt if the database is damaged, StartupError if it cannot be opened."""
     loop = asyncio.get_running_loop()
-    rows = SqliteRows(database, loop)
+    done: asyncio.Future[AtollError | None] = loop.create_future()
+
+    def end(error: AtollError | None) -> None:
+        if not done.done():
+            done.set_result(error)
+
+    # A commit that finds damage calls only `damaged`.
+    rows = SqliteRows(database, loop, damaged=lambda why: loop.call_soon_threadsafe(end, Corrupt(why)))
     try:
-        done = loop.create_future()
-        store(rows, epoch, more, done.set_result)
+        store(rows, epoch, more, end)
         if error := await done:
             raise error
     finally:
