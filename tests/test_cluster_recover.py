@@ -12,6 +12,7 @@ import sqlite3
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -21,9 +22,12 @@ import pytest
 
 from peer.errors import Corrupt
 from peer.objects.heads import bucket_names
-from peer.recovery.override import write_ring
+from peer.recovery.override import Override, plan, write_ring
 from peer.replication import meta
 from peer.replication.keys import partition_in
+from ring.changes import joint_of
+from ring.epoch import Epoch
+from ring.placement import place
 from tests.cluster_tools import content
 from tests.cluster_world import ClusterWorld
 from tests.replication_world import member, ring_of
@@ -219,6 +223,31 @@ def test_a_ring_for_a_damaged_database(tmp_path: Path) -> None:
         file.write((10**6).to_bytes(4, "big") + (1).to_bytes(4, "big"))
     with pytest.raises(Corrupt, match="commit"):
         asyncio.run(asyncio.wait_for(write_ring(path, ring, [meta.write(b"large", bytes(64 * KIB))]), 30))
+
+
+def planned(disk: Path, epoch: Epoch, *lost: str) -> Override:
+    """The plan on the disk of member 1, which knows this epoch."""
+    (disk / "rows").mkdir(exist_ok=True)
+    asyncio.run(write_ring(disk / "rows" / "atoll.db", epoch, [meta.write(b"member", member(1).id.encode())]))
+    return plan(disk, lost)
+
+
+def test_a_plan_while_replicas_are_added(tmp_path: Path) -> None:
+    """Goal: in a joint epoch the loss of a partition's only previous owner counts, although most new owners survive."""
+    three = ring_of(*map(member, (1, 2, 3)))
+    one = replace(three, replicas=1, table=place(None, three.members, 1, three.partition_power))
+    override = planned(tmp_path, joint_of(one, three), "p3")
+    owned = sum(member(3).id in owners for owners in one.table.all_owners)
+    assert override.in_doubt == override.gone == owned > 0
+
+
+@pytest.mark.parametrize("lost", [("p2",), ("p2", "p3")])
+def test_a_plan_while_a_member_is_replaced(tmp_path: Path, lost: tuple[str, ...]) -> None:
+    """Goal: a dead member that a joint epoch replaces is no survivor, whether or not it is named as lost."""
+    joint = joint_of(ring_of(*map(member, (1, 2, 3))), ring_of(*map(member, (1, 2, 4))))
+    override = planned(tmp_path, joint, *lost)
+    assert (override.in_doubt, override.gone) == (override.total, 0)
+    assert override.new.members == (member(1), member(4))
 
 
 def test_epoch_after_the_majority_is_lost(tmp_path: Path) -> None:

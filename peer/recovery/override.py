@@ -65,9 +65,8 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
             f"{disk} belongs to one of the lost peers: give the data directory of a survivor",
             code="InvalidArgument",
         )
-    owners = [epoch.table.owners(partition) for partition in range(1 << epoch.partition_power)]
-    left = [sum(owner not in ids for owner in some) for some in owners]
-    in_doubt = sum(count < len(some) // 2 + 1 for count, some in zip(left, owners, strict=True))
+    members = tuple(member for member in epoch.members if member.id not in ids)
+    in_doubt, without_owner = _losses(epoch, {member.id for member in members})
     voters = epoch.voters()
     if not in_doubt and sum(voter not in ids for voter in voters) > len(voters) // 2:
         raise Conflict(
@@ -75,20 +74,34 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
             " remove the lost peers from the running cluster",
             code="NotNeeded",
         )
-    members = tuple(member for member in epoch.members if member.id not in ids)
     table = place(epoch.table, members, epoch.replicas, epoch.partition_power)
     new = replace(
         epoch, generation=epoch.generation + 1, number=epoch.number + 1, kind="final", members=members, table=table,
-        previous=None,
+        previous=None, previous_members=(),
     )  # fmt: skip
-    return Override(epoch, new, gone, len(owners), in_doubt, sum(count == 0 for count in left))
+    return Override(epoch, new, gone, 1 << epoch.partition_power, in_doubt, without_owner)
+
+
+def _losses(epoch: Epoch, survivors: set[str]) -> tuple[int, int]:
+    """`Override.in_doubt` and `Override.gone` if only the members with these ids go on.
+
+    In a joint epoch a partition needs a majority in both tables, and only its previous owners are known to hold its data.
+    """
+    previous = epoch.table if epoch.previous is None else epoch.previous
+    in_doubt = gone = 0
+    for old, new in zip(previous.all_owners, epoch.table.all_owners, strict=True):
+        in_doubt += any(len(survivors.intersection(owners)) <= len(owners) // 2 for owners in (old, new))
+        gone += survivors.isdisjoint(old)
+    return in_doubt, gone
 
 
 def _members(epoch: Epoch, names: Sequence[str]) -> tuple[Member, ...]:
-    """The members of the ring with these names or ids. Raises Invalid for an unknown or ambiguous name."""
+    """The members of the ring with these names or ids, or else the previous members of a joint epoch. Raises Invalid
+    for an unknown or ambiguous name."""
     found = []
     for name in dict.fromkeys(names):
         match = [member for member in epoch.members if name in (member.id, member.name)]
+        match = match or [member for member in epoch.previous_members if name in (member.id, member.name)]
         if len(match) != 1:
             known = ", ".join(member.name for member in epoch.members)
             what = "is no member of this ring" if not match else "names several members: give the id"
