@@ -74,6 +74,15 @@ def signed_in(atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.MonkeyPat
     return name
 
 
+def test_logout_everywhere_needs_a_session(atoll: Atoll, cluster: ClusterWorld, signed_in: str) -> None:
+    """Goal: a session that has ended cannot end the others, and `logout --everywhere` says so."""
+    token = {"Authorization": f"Bearer {load_profile().token}"}
+    assert cluster.call("POST", "/v1/auth/logout", headers=token).status == 204
+    refused = atoll("logout", "--everywhere", "--endpoint", cluster.api_url(0))
+    assert refused.code == 4 and "other sessions" in refused.err and "atoll login" in refused.err
+    assert atoll("logout").code == 0
+
+
 def test_top_uses_the_session(atoll: Atoll, signed_in: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: the client of `top` acts for the user who has signed in."""
     assert atoll("mb", signed_in).code == 0

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import sys
-from contextlib import suppress
 from dataclasses import replace
 from urllib.parse import urlsplit
 
@@ -45,7 +44,7 @@ def login(user: str | None, password_file: str | None) -> None:
 
 
 @click.command()
-@click.option("--everywhere", is_flag=True, help="End all sessions of this user.")
+@click.option("--everywhere", is_flag=True, help="End all sessions of this user. Needs a valid session.")
 @connects
 def logout(everywhere: bool) -> None:
     """End the session that is stored in the profile. Commands then use the keys of the profile again, if it has any."""
@@ -57,8 +56,13 @@ def logout(everywhere: bool) -> None:
         found.endpoints, token=found.token, pin=settings.endpoint is not None, tls=found.tls_context()
     ) as client:
         client.on_trouble(note)
-        with suppress(Denied, NotFound):  # the session has ended already
+        try:
             client.sign_out(everywhere=everywhere)
+        except (Denied, NotFound) as problem:  # the session has ended already
+            if everywhere:
+                raise Denied(
+                    f"other sessions may still be valid: {problem}", code=problem.code, status=problem.status
+                ) from None
     profiles.set_token(found.name, None)
 
 
