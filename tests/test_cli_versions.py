@@ -83,6 +83,18 @@ def test_locked_versions(atoll: Atoll, bucket: str) -> None:
     assert atoll("cat", f"{bucket}/k").out == "kept"
 
 
+def test_enabling_the_lock_again(atoll: Atoll, bucket: str) -> None:
+    """Goal: --enable keeps the default retention, and --no-default removes it without ever enabling the lock."""
+    atoll("bucket", "versioning", bucket, "--enable")
+    lock = ("bucket", "lock", bucket, "-o", "name")
+    untouched = atoll(*lock, "--no-default")
+    assert atoll(*lock, "--enable").lines == ["on, no default"]
+    atoll(*lock, "--mode", "governance", "--days", "3")
+    assert atoll(*lock, "--enable").lines == ["governance, 3 days"]
+    assert atoll(*lock, "--no-default", "--mode", "governance", "--days", "3").code == 2
+    assert atoll(*lock, "--no-default").lines == ["on, no default"] and untouched.lines == ["off"]
+
+
 class Lossy:
     """A client whose first `lost` answers do not arrive. `does`: whether those requests took effect."""
 

@@ -94,20 +94,27 @@ def versioning(name: str, enable: bool | None) -> None:
 )  # fmt: skip
 @click.option("--days", type=click.IntRange(1), help="Days to lock them for.")
 @click.option("--years", type=click.IntRange(1), help="Years to lock them for.")
+@click.option("--no-default", is_flag=True, help="Stop locking new versions. Locked versions stay locked.")
 @lists
 @connects
-def lock(name: str, enable: bool, mode: str | None, days: int | None, years: int | None) -> None:
+def lock(
+    name: str, enable: bool, mode: str | None, days: int | None, years: int | None, no_default: bool
+) -> None:
     """Show or set the object lock of a bucket. A locked version cannot be removed before its retention ends.
 
     The bucket must keep versions. S3 clients can also lock single versions, or put them on legal hold.
     """
     if (mode is None) != (days is None and years is None) or (days and years):
         raise click.UsageError("give --mode together with either --days or --years")
+    _at_most_one(mode is not None, no_default)
     with connect() as client:
-        if enable or mode is not None:
-            info = client.set_lock(name, mode=mode or "", days=days or 0, years=years or 0)
+        if mode is not None:
+            info = client.set_lock(name, mode=mode, days=days or 0, years=years or 0)
         else:
             info = client.bucket(name)
+            # Without a mode, `set_lock` both enables the lock and removes the default retention.
+            if (enable and info.lock is None) or (no_default and info.lock is not None):
+                info = client.set_lock(name)
     emit_one({"lock": info.lock}, _lock_text(info.lock), [("lock", _lock_text(info.lock))])
 
 
