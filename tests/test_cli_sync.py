@@ -249,6 +249,23 @@ def test_what_is_left_out(atoll: Atoll, cluster: FakeCluster) -> None:
     assert "old.tmp" in stored(cluster) and ".git/config" in stored(cluster)
 
 
+@pytest.mark.parametrize(
+    ("pattern", "kept"),
+    [
+        ("cache/", {"cache/x", "b/cache/x"}),
+        ("b/ca*/", {"b/cache/x"}),
+        ("./cache/", {"cache/x"}),
+        ("/cache", {"cache/x"}),
+    ],
+)
+def test_slashes_in_patterns(atoll: Atoll, cluster: FakeCluster, pattern: str, kept: set[str]) -> None:
+    """Goal: a pattern that ends in `/` excludes only folders. One that begins with `/` or `./` starts at the top."""
+    for name in ("cache/x", "b/cache/x", "file/cache"):
+        atoll("put", "-", f"box/p/{name}", stdin=b"x")
+    assert atoll("sync", "--delete", "src", "box/p", "--exclude", pattern).code == 0
+    assert set(stored(cluster)) == set(tree(atoll.home / "src")) | kept
+
+
 def test_marks_of_folders(atoll: Atoll, cluster: FakeCluster) -> None:
     """Goal: the empty objects that S3 tools create for folders become folders. --delete keeps those that have a folder in
     the source."""

@@ -39,9 +39,16 @@ class Manner:
 
     def leaves_out(self, entry: Entry) -> bool:
         """Whether a pattern matches the entry's path, its name, or the path or name of a folder above it."""
-        parts = entry.name.rstrip("/").split("/")
-        names = {*parts, *("/".join(parts[:count]) for count in range(1, len(parts) + 1))}
-        return any(fnmatchcase(name, pattern) for pattern in self.exclude for name in names)
+        return any(_matches(entry.name, pattern) for pattern in self.exclude)
+
+
+def _matches(path: str, pattern: str) -> bool:
+    """Whether one pattern excludes a path. With `/` at its end, it matches only folders. With `/` or `./` at its start,
+    it matches only from the top of the tree."""
+    parts = path.split("/")[:-1] if pattern.endswith("/") else path.rstrip("/").split("/")
+    paths = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
+    from_top = [top + one for top in ("/", "./") if pattern.startswith(top) for one in paths]
+    return any(fnmatchcase(name, pattern.rstrip("/")) for name in {*parts, *paths, *from_top})
 
 
 @click.command()
@@ -54,7 +61,8 @@ class Manner:
     "--exclude",
     metavar="PATTERN",
     multiple=True,
-    help="Leave out files and folders of this name or path on both sides, as in '*.tmp'. Can be given several times.",
+    help="Leave out files and folders of this name or path on both sides, as in '*.tmp'. 'cache/' matches only "
+    "folders, '/cache' only at the top. Can be given several times.",
 )
 @click.option(
     "--links",
