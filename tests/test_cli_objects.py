@@ -647,3 +647,13 @@ def test_a_reader_that_leaves(atoll: Atoll) -> None:
     finally:
         os.close(writing)
     assert ran.code == 1 and "box/k: the reader closed the pipe" in ran.err
+
+
+def test_progress_before_anything_is_done(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Goal: while no object is done, the line about the progress has no estimate of the time left."""
+    monkeypatch.setattr(progress, "SAY_EVERY_S", 0)
+    progress.Steps("removed", 5).advance(0)
+    said = capsys.readouterr().err
+    assert "removed 0 of 5 objects" in said and "left" not in said

@@ -234,7 +234,7 @@ class Steps(_Screen):
         if self._bars is not None and self._task is not None:
             self._bars.update(self._task, completed=self.done, count=done, rate=f"{rate_text(rate)}/s")
         elif self._line_due():
-            left = f", {seconds_text(((self._total or 0) - self.done) / rate)} left" if known else ""
+            left = f", {seconds_text(((self._total or 0) - self.done) / rate)} left" if known and rate else ""
             self.say(f"{self.verb} {done} objects ({rate_text(rate)}/s{left})")
 
     def summary(self, failed: int = 0) -> None:
