@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from peer import logs
 from peer.errors import Refused, StartupError, Unavailable
 from peer.replication.messages import OK
 from peer.runtime import join
 from peer.runtime.join import JOIN_FOR_S, SEED_CALL_S, LeftOut, check_membership
-from peer.runtime.settings import PeerConfig
+from peer.runtime.peer import Peer
+from peer.runtime.settings import MAX_CHUNK_BYTES, PeerConfig
+from peer.storage.datadir import DataDir
 from ring.epoch import Epoch
 from ring.members import LEAVING
 from tests.replication_world import World, grown, member, ring_of, simulate
@@ -143,3 +147,24 @@ def test_a_refusal_names_an_ipv6_seed_as_it_is_given(tmp_path: Path) -> None:
         assert str(error) == "[fd00::7]:7402 refused this peer: another ring"
 
     simulate(scenario, 0, founded=False)
+
+
+@pytest.mark.parametrize(("found", "size"), [(False, MAX_CHUNK_BYTES), (True, 1 << 16)])
+def test_buffers_before_the_first_epoch(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, found: bool, size: int
+) -> None:
+    """Goal: only a founder sizes its buffers by --chunk-size. Those of a joining peer hold the chunks of any cluster."""
+    for name in ("name", "id"):  # a peer sets them for the whole process
+        monkeypatch.setattr(logs.PEER, name, "")
+
+    async def scenario() -> None:
+        config = PeerConfig(
+            data=tmp_path, found=found, join=() if found else (PLACES[0],), chunk_bytes=1 << 16
+        )
+        with closing(DataDir.open(tmp_path)) as directory:
+            directory.write_cluster_key(bytes(32))
+            peer = Peer(config, directory, asyncio.get_running_loop())
+            await peer.stop()
+        assert {pool.chunk_bytes for pool in (*peer._parts.sources.pools, peer._parts.bulk.seals)} == {size}
+
+    asyncio.run(scenario())

@@ -52,7 +52,7 @@ from peer.runtime.mail import carrier_of, hook_of
 from peer.runtime.masterkeys import masters_of
 from peer.runtime.network import Network
 from peer.runtime.realenv import DiskThreads, LoopEnv
-from peer.runtime.settings import ACCOUNTS, PeerConfig
+from peer.runtime.settings import ACCOUNTS, MAX_CHUNK_BYTES, PeerConfig
 from peer.s3.context import S3Context
 from peer.s3.routes import KINDS as S3_OPERATIONS
 from peer.s3.server import S3Server
@@ -159,7 +159,9 @@ class Assembly:
         self.network.connect(self.replica, self.peers)
         self.replica.serve(messages.Join, self._on_join, votes=False)
         epoch = self.replica.epochs.current
-        size = epoch.chunk_bytes if epoch is not None else config.chunk_bytes
+        # A joining peer learns the cluster's chunk size only when it is admitted. Untouched pages take no memory.
+        first_size = config.chunk_bytes if config.found else MAX_CHUNK_BYTES
+        size = epoch.chunk_bytes if epoch is not None else first_size
         self.client_pool = BufferPool(CLIENT_BUFFERS, name="client", chunk_bytes=size)
         self.replica_pool = BufferPool(REPLICA_BUFFERS, name="replica", chunk_bytes=size)
         self.serve_pool = BufferPool(SERVE_BUFFERS, name="serve", chunk_bytes=size)
