@@ -247,6 +247,18 @@ def test_from_the_command_line(
     assert atoll("bucket", "lifecycle", box, "-o", "json").json["rules"][0]["expire"] == {"days": 3}
 
 
+def test_a_public_prefix_has_no_wildcards(
+    cluster: ClusterWorld, box: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: --public refuses a prefix that would also open keys that do not begin with it."""
+    atoll = Atoll(tmp_path, monkeypatch)
+    atoll.use_real(cluster, 0)
+    for prefix in ("*/site/", "what?"):
+        refused = atoll("bucket", "policy", box, "--public", prefix)
+        assert refused.code == 2 and "wildcards" in refused.err
+    assert atoll("bucket", "policy", box).code == 3
+
+
 def test_a_first_policy_binds_the_owner_on_all_peers_at_once(
     cluster: ClusterWorld, s3: Any, box: str
 ) -> None:
