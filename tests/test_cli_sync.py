@@ -239,6 +239,29 @@ def test_many_differences(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytes
     assert tree(atoll.home / "back") == tree(atoll.home / "src")
 
 
+def test_a_source_that_becomes_empty(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: --delete also asks if the source is empty only when the trees are compared again."""
+    atoll("sync", "src", "box/p")
+    source, delete = atoll.home / "src", sync._Sync._delete
+    (source / "a").unlink()
+
+    def unmount_then_delete(run: sync._Sync) -> None:
+        source.rename(atoll.home / "away")
+        source.mkdir()
+        delete(run)
+
+    monkeypatch.setattr(sync, "MOST_KEPT", 0)
+    with monkeypatch.context() as patch:
+        patch.setattr(sync._Sync, "_delete", unmount_then_delete)
+        refused = atoll("sync", "--delete", "src", "box/p")
+    assert refused.code == 6 and "src is empty" in refused.err and len(stored(cluster)) == 5
+    asked: list[str] = []
+    monkeypatch.setattr(sync, "confirm", asked.append)
+    assert atoll("sync", "--delete", "src", "box/p").code == 0 and len(asked) == 1 and not stored(cluster)
+
+
 def test_what_is_left_out(atoll: Atoll, cluster: FakeCluster) -> None:
     """Goal: sync neither stores nor deletes an excluded name and everything below it."""
     write(atoll.home / "src", {"b/x.tmp": "1", ".git/config": "2", "deep/b/c": "3"})

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
+from itertools import chain, islice
 from pathlib import Path
 
 import click
@@ -151,7 +152,9 @@ class _Sync:
         self._found: list[_Step] = []
         self._found_all = True
         """Whether `_found` has all differences. If there are too many, each use compares the trees again."""
-        self._sources = 0
+        self._source_empty = False
+        """Whether the latest comparison found no usable entry in the source."""
+        self._confirmed = False
         self._surplus = 0
         self._deleted = 0
         self._unmapped = 0
@@ -162,9 +165,8 @@ class _Sync:
         self._compare()
         if self._manner.dry_run:
             return self._tell()
-        if self._surplus and not self._sources:
-            with self._transfers.paused():
-                confirm(f"{self._way.origin} is empty. Delete everything ({self._surplus:,}) in the target?")
+        if self._surplus:
+            self._confirm_if_empty(f"everything ({self._surplus:,})")
         blocked = self._move(self._steps(), self._tally)
         if self._surplus and self._tally.failed:
             self._transfers.say("atoll: nothing was deleted, as some files could not be transferred")
@@ -178,6 +180,13 @@ class _Sync:
         deleted = f", deleted {self._deleted:,}" if self._deleted else ""
         self._transfers.summary(self._tally.failed + self._unmapped, same + deleted)
         return PARTLY if self._unmapped else self._tally.exit_code(partly=self._transfers.same > 0)
+
+    def _confirm_if_empty(self, what: str) -> None:
+        """If the source is empty, ask whether to delete `what`, at most once a run. Raises UnsafeRefusal."""
+        if self._source_empty and not self._confirmed:
+            with self._transfers.paused():
+                confirm(f"{self._way.origin} is empty. Delete {what} in the target?")
+            self._confirmed = True
 
     # finding
 
@@ -204,7 +213,7 @@ class _Sync:
         the source has something unusable at or above them.
 
         Calls `refused` for each source entry that cannot be transferred, and `unchanged` for each that need not be.
-        Adds the number of usable source entries to `_sources`.
+        Sets `_source_empty` before it yields the first difference.
         """
         protected = Protected()
 
@@ -215,8 +224,9 @@ class _Sync:
         leaves_out = self._manner.leaves_out
         source = (entry for entry in readable(self._way.source(), refuse) if not leaves_out(entry))
         target = (entry for entry in self._way.target() if not leaves_out(entry))
-        for new, old in pairs(source, target):
-            self._sources += new is not None
+        first = list(islice(source, 1))
+        self._source_empty = not first
+        for new, old in pairs(chain(first, source), target):
             if new is None and old is not None:
                 if self._manner.delete and not protected.covers(old.place) and not self._way.has_folder(old):
                     yield _Step(None, old)
@@ -278,13 +288,18 @@ class _Sync:
         return same if same is not None else same_time(step.new.modified_ns, step.old.modified_ns)
 
     def _delete(self) -> None:
-        """Delete from the target what the source does not have, many entries with each request."""
-        surplus = pages(step for step in self._steps() if step.new is None)
+        """Delete from the target what the source does not have, many entries with each request. Raises UnsafeRefusal
+        if a new comparison finds the source empty, and deleting is not confirmed."""
+
+        def surplus() -> Iterator[Sequence[_Step]]:
+            for page in pages(step for step in self._steps() if step.new is None):
+                self._confirm_if_empty("everything")
+                yield page
 
         def remove(page: Sequence[_Step]) -> Sequence[Exception | None]:
             return self._way.remove([step.old for step in page if step.old is not None])
 
-        with closing(run_parallel(surplus, remove, workers=self._jobs, stop=self._stop)) as outcomes:
+        with closing(run_parallel(surplus(), remove, workers=self._jobs, stop=self._stop)) as outcomes:
             for outcome in outcomes:
                 errors = outcome.result or [outcome.error] * len(outcome.job)
                 going = [self._deleted_one(*one) for one in zip(outcome.job, errors, strict=True)]
