@@ -12,6 +12,7 @@ from peer.client.model import Stored
 from peer.errors import Conflict, NotFound, UnknownOutcome
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
+from tools.cli import versions
 from tools.cli.versions import TRIES, _bring_back
 
 
@@ -49,6 +50,22 @@ def test_what_was_deleted_comes_back(atoll: Atoll, bucket: str) -> None:
     left = atoll("rb", bucket)
     assert left.code == 6 and "--versions" in left.err
     assert atoll("rm", "-r", "--versions", "--yes", bucket).code == 0 and atoll("rb", bucket).code == 0
+
+
+def test_restore_keeps_a_newer_object(atoll: Atoll, bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: restoring a deleted object does not replace one that was stored after the versions were listed."""
+    atoll("bucket", "versioning", bucket, "--enable")
+    atoll("put", "-", f"{bucket}/k", stdin=b"old")
+    atoll("rm", f"{bucket}/k")
+    of_object = versions._of_object
+
+    def list_then_store(client: Any, bucket: str, key: str) -> object:
+        found = of_object(client, bucket, key)
+        client.put(bucket, key, b"new")
+        return found
+
+    monkeypatch.setattr(versions, "_of_object", list_then_store)
+    assert atoll("restore", f"{bucket}/k").code == 6 and atoll("cat", f"{bucket}/k").raw == b"new"
 
 
 def test_old_versions_are_told_apart(atoll: Atoll, bucket: str) -> None:

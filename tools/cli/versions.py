@@ -99,7 +99,9 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
             version = _last(older)
             if version is None:
                 raise NotFound(f"{target}: no version is left", code="NoSuchVersion")
-        stored = client.copy(bucket, key, bucket, key, version=version)
+            stored = _bring_back(client, bucket, key, version)
+        else:
+            stored = client.copy(bucket, key, bucket, key, version=version)
     records = Records()
     records.add(stored.to_json(), stored.key)
     records.end()
