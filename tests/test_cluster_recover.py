@@ -21,7 +21,8 @@ from urllib.parse import quote
 import pytest
 
 from peer.errors import Corrupt
-from peer.objects.heads import bucket_names
+from peer.objects.heads import DELETE_MARKER, INLINE, Head, bucket_names
+from peer.recovery.export import Export
 from peer.recovery.override import Override, plan, write_ring
 from peer.replication import meta
 from peer.replication.keys import partition_in
@@ -47,8 +48,7 @@ OBJECTS = {
 
 
 def fill(world: ClusterWorld) -> None:
-    """Create a bucket with objects that were overwritten once and a deleted one, an empty bucket, and one whose only key
-    has a delete marker."""
+    """Create a bucket with objects that were overwritten once and a deleted one, and an empty bucket."""
     assert world.call("PUT", "/v1/buckets/kept").status == 201
     assert world.call("PUT", "/v1/buckets/empty-one").status == 201
     for key, (number, _) in OBJECTS.items():
@@ -57,10 +57,6 @@ def fill(world: ClusterWorld) -> None:
         assert put(world, key, number, size, {"Content-Type": "text/x", "x-atoll-meta-a": "b"}) == 200
     assert put(world, "deleted", 20, 30_000) == 200
     assert world.call("DELETE", "/v1/buckets/kept/objects/deleted").status == 204
-    assert world.call("PUT", "/v1/buckets/versioned").status == 201
-    assert world.call("PUT", "/v1/buckets/versioned/versioning", b'{"versioning": "enabled"}').status == 200
-    assert world.call("PUT", "/v1/buckets/versioned/objects/marked", b"old").status == 200
-    assert world.call("DELETE", "/v1/buckets/versioned/objects/marked").status == 204
 
 
 def put(
@@ -174,6 +170,14 @@ def test_export_lists_exact_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     """Goal: the list has a key with a control character as it is, also if stdout is a terminal."""
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
     assert export_one(tmp_path, "a\tb", b"x")["key"] == "a\tb"
+
+
+def test_export_skips_delete_markers() -> None:
+    """Goal: a delete marker that was not yet moved to the key's history is not exported. An empty object is."""
+    empty = Head(0, "", 0, "", None, bytes(16), INLINE, b"")
+    rows = [(bytes(20), b"", head.encode(), ()) for head in (empty, empty._replace(flags=DELETE_MARKER))]
+    (found,) = Export.objects(Mock(buckets=dict, _registers=lambda *_: rows))
+    assert not isinstance(found, str) and not found.head.is_marker
 
 
 def test_export_puts_together_what_is_left(filled: ClusterWorld, tmp_path: Path) -> None:
