@@ -352,8 +352,23 @@ def test_a_key_that_only_writes_cannot_publish_an_object(cluster: ClusterWorld, 
         cluster.call("POST", "/v1/users", json.dumps({"name": name, "role": "operator"}).encode()).status
         == 201
     )
-    asked = {"user": name, "grants": [{"bucket": box, "actions": ["write"]}]}
+    asked = {"user": name, "grants": [{"bucket": box, "read": False, "write": True}]}
     made = cluster.call("POST", "/v1/keys", json.dumps(asked).encode()).json
     writer = boto(cluster, key=(made["access_key"], made["secret_key"]))
     writer.put_object(Bucket=box, Key="new")
     assert refused(writer.put_object_acl, Bucket=box, Key="site/a", ACL="public-read") == DENIED
+
+
+def test_settings_are_changed_by_the_present_rights(
+    cluster: ClusterWorld, s3: Any, anybody: Any, box: str
+) -> None:
+    """Goal: a peer that has cached a bucket's rights obeys their change through another peer at once."""
+    s3.put_bucket_policy(Bucket=box, Policy=allowing(box, "s3:GetObject", "s3:PutBucketAcl"))
+    anybody.head_object(Bucket=box, Key="site/a")
+    s3.delete_bucket_policy(Bucket=box)
+    assert refused(anybody.put_bucket_acl, Bucket=box, ACL="public-read-write") == DENIED
+    other = boto(cluster, 1)
+    s3.put_public_access_block(Bucket=box, PublicAccessBlockConfiguration={"BlockPublicAcls": True})
+    assert refused(other.put_bucket_acl, Bucket=box, ACL="public-read") == DENIED
+    s3.delete_public_access_block(Bucket=box)
+    other.put_object(Bucket=box, Key="k", ACL="public-read")

@@ -33,6 +33,8 @@ async def check_access(call: S3Call, operation: Operation) -> None:
         if call.bucket:
             principal.need(WRITE, call.bucket)
         return
+    if action and call.method not in ("GET", "HEAD") and _needs_present_rights(call):
+        await find_where(call, call.bucket, fresh=True)  # renews the cache
     if action and enter_own(call):
         return
     JUDGED.set({})
@@ -46,6 +48,12 @@ async def check_access(call: S3Call, operation: Operation) -> None:
         await enter(call, *actions)
     else:
         call.where = await find_where(call, call.bucket, fresh=True)
+
+
+def _needs_present_rights(call: S3Call) -> bool:
+    """Whether a write must not be judged by cached rights. For an object, its owners notice outdated rights (RIGHTS-2).
+    But a change of the bucket itself does not reach them, and an ACL can be refused before they are asked."""
+    return not call.key or "acl" in call.query or call.headers.get("x-amz-acl", "private") != "private"
 
 
 def _check_key(call: S3Call, operation: Operation) -> None:
