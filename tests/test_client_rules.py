@@ -3,11 +3,13 @@ means."""
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import inspect
 import io
 import json
 import os
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from random import Random
 from typing import get_type_hints
@@ -20,7 +22,7 @@ from hypothesis import strategies as st
 from peer.client import AsyncClient, Client, KeyInfo, objects
 from peer.client.assembly import is_gone
 from peer.client.attempts import PATIENCE_S, AttemptError, Attempts, Fate
-from peer.client.bodies import source_of
+from peer.client.bodies import KEPT_BYTES, AsyncSource, source_of
 from peer.client.core import Core
 from peer.client.model import ClusterInfo, NodeInfo, ObjectInfo, Page, Prefix, name_of
 from peer.client.peers import PeerBook, normal_url
@@ -491,3 +493,34 @@ def test_the_answer_to_an_upload_may_take_long() -> None:
 
     assert silence_s(None) > 2 * 12 * 2**20 / 500_000
     assert silence_s("*") == STREAM_SILENCE_S
+
+
+@pytest.mark.parametrize("first", [1, KEPT_BYTES + 1])
+def test_an_iterable_may_be_readable_only_once(first: int) -> None:
+    """Goal: an iterable that hides a stream is repeated from its beginning, or not at all. A list is always repeated."""
+    blocks = [bytes(first), b"rest"]
+
+    class Once:
+        def __init__(self) -> None:
+            self.left = iter(blocks)
+
+        def __iter__(self) -> Iterator[bytes]:
+            yield from self.left
+
+        async def __aiter__(self) -> AsyncIterator[bytes]:
+            for block in self.left:
+                yield block
+
+    for data, repeats in [(Once(), first == 1), (blocks, True)]:
+        source = source_of(data)
+        next(source.blocks())
+        assert source.can_repeat() == repeats
+        assert not repeats or list(source.blocks()) == blocks
+
+    async def scenario() -> None:
+        source = AsyncSource(Once())
+        await anext(source.blocks())
+        assert source.can_repeat() == (first == 1)
+        assert first > 1 or [block async for block in source.blocks()] == blocks
+
+    asyncio.run(scenario())

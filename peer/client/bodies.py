@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Any, Protocol, runtime_checkable
@@ -142,14 +142,14 @@ class FileSource:
 
 
 class IterableSource:
-    """Blocks of bytes of unknown total length. They can be sent again if they are few, or if the iterable is not an
-    iterator."""
+    """Blocks of bytes of unknown total length. They can be sent again if they are few, or if the iterable is a
+    sequence. Any other iterable may hide a stream, so it is read only once."""
 
     size: int | None = None
 
     def __init__(self, blocks: Iterable[Bytes]) -> None:
-        self._blocks = blocks
-        self._one_shot = isinstance(blocks, Iterator)
+        self._one_shot = not isinstance(blocks, Sequence)
+        self._blocks = (block for block in blocks) if self._one_shot else blocks
         self._beginning = Beginning()
 
     def can_repeat(self) -> bool:
@@ -170,20 +170,18 @@ class AsyncSource:
     size: int | None = None
 
     def __init__(self, blocks: AsyncIterable[Bytes]) -> None:
-        self._blocks = blocks
-        self._one_shot = isinstance(blocks, AsyncIterator)
+        self._blocks = (block async for block in blocks)
         self._beginning = Beginning()
 
     def can_repeat(self) -> bool:
-        return not self._one_shot or self._beginning.whole
+        return self._beginning.whole
 
     async def blocks(self) -> AsyncIterator[Bytes]:
         for block in tuple(self._beginning.blocks):
             yield block
         async for taken in self._blocks:
             if _checked(taken):
-                if self._one_shot:
-                    self._beginning.keep(taken)
+                self._beginning.keep(taken)
                 yield taken
 
 
