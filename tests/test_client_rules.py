@@ -20,6 +20,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.client import AsyncClient, Client, KeyInfo, objects
+from peer.client.aio_download import AsyncMetered
 from peer.client.assembly import is_gone
 from peer.client.attempts import PATIENCE_S, AttemptError, Attempts, Fate
 from peer.client.bodies import KEPT_BYTES, AsyncSource, source_of
@@ -522,5 +523,31 @@ def test_an_iterable_may_be_readable_only_once(first: int) -> None:
         await anext(source.blocks())
         assert source.can_repeat() == (first == 1)
         assert first > 1 or [block async for block in source.blocks()] == blocks
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("kind", ["generator", "pipe"])
+def test_a_stream_is_not_repeated_after_an_interrupted_read(kind: str) -> None:
+    """Goal: if an attempt ends while it waits for the next block of a stream, no further attempt sends a part of it."""
+
+    async def slow() -> AsyncIterator[bytes]:
+        yield b"first"
+        await asyncio.Event().wait()
+
+    async def scenario() -> None:
+        out, into = os.pipe()
+        with io.FileIO(out) as reader, io.FileIO(into, "w") as writer:
+            writer.write(b"first")
+            body = AsyncMetered(source_of(reader) if kind == "pipe" else AsyncSource(slow()), 1000, None)
+            attempt = body.stream(lambda: None)
+            assert await anext(attempt) == b"first" and body.can_repeat()
+            reading = asyncio.ensure_future(anext(attempt))
+            await asyncio.sleep(0)
+            reading.cancel()
+            await asyncio.wait([reading])
+            assert not body.can_repeat()
+            with pytest.raises(Unavailable, match="cannot be read again"):
+                await anext(body.stream(lambda: None))
 
     asyncio.run(scenario())

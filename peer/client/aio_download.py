@@ -19,7 +19,7 @@ from peer.client.files import output_file, write_all
 from peer.client.pulse import Waiting
 from peer.client.transfer import DownloadBase, Incoming
 from peer.client.wire import Request
-from peer.errors import AtollError
+from peer.errors import AtollError, Unavailable
 
 BROKEN = (aiohttp.ClientError, OSError, TimeoutError)
 """The errors that aiohttp raises if a connection fails."""
@@ -177,22 +177,31 @@ class AsyncMetered(Metered):
     def __init__(self, source: Source | AsyncSource, chunk_bytes: int, progress: Progress | None) -> None:
         super().__init__(_Never() if isinstance(source, AsyncSource) else source, chunk_bytes, progress)
         self._any = source
+        self._reading = False
+        """Whether a read of a stream has begun and not returned. If it is cancelled, bytes are lost: a generator ends,
+        and a thread goes on to take the next block from a pipe."""
         self.error: Exception | None = None
         """The error that reading the source has raised. aiohttp raises another one instead."""
 
     def can_repeat(self) -> bool:
-        return self._any.can_repeat()
+        return not self._reading and self._any.can_repeat()
 
     async def stream(self, alive: Any) -> AsyncIterator[Bytes]:
         """Begin a new attempt, and yield the blocks of the body, counted and hashed. Calls `alive()` after the
         connection has taken a block. An error of the source is kept in `error`, and raised."""
         self.restart()
         try:
+            if not self.can_repeat():  # the last attempt may have read on after the retry was decided
+                raise Unavailable("the connection broke, and the body cannot be read again; put it again")
+            self._reading = self.size is None
             async for block in self._blocks():
+                self._reading = False
                 self.passed(block)
                 # A copy: aiohttp may still hold the block when the source fills its buffer again.
                 yield bytes(block)
                 alive()
+                self._reading = self.size is None
+            self._reading = False
             self.ended = True
         except Exception as problem:
             self.error = problem
