@@ -551,3 +551,13 @@ def test_a_stream_is_not_repeated_after_an_interrupted_read(kind: str) -> None:
                 await anext(body.stream(lambda: None))
 
     asyncio.run(scenario())
+
+
+def test_an_answer_without_a_length_is_not_an_empty_object() -> None:
+    """Goal: if a proxy drops Content-Length, the length comes from Content-Range, or the download fails."""
+    incoming = Incoming("box", "k", span=None, if_match=None, if_none_match=None, chunk_bytes=1000)
+    with pytest.raises(Unavailable, match="Content-Length"):
+        incoming.accept(200, {})
+    incoming = Incoming("box", "k", span=(2, 5), if_match=None, if_none_match=None, chunk_bytes=1000)
+    incoming.accept(206, {"content-range": "bytes 2-4/9"})
+    assert incoming.length == 3

@@ -128,8 +128,9 @@ class Incoming:
     def accept(self, status: int, headers: Mapping[str, str]) -> None:
         """Check the head of an answer (200 or 206). The first one sets `info` and `length`.
 
-        Raises Unavailable for a 206 without a valid Content-Range. For later answers, raises Conflict if the ETag has
-        changed, and Unavailable if they do not have exactly the missing bytes.
+        Raises Unavailable for a 206 without a valid Content-Range, and for a 200 to a GET without Content-Length. For
+        later answers, raises Conflict if the ETag has changed, and Unavailable if they do not have exactly the missing
+        bytes.
         """
         length = int(headers.get("content-length", "0"))
         start, total = 0, length
@@ -138,6 +139,11 @@ class Incoming:
             if not match:
                 raise Unavailable(f"{self.what}: a partial answer does not say which part it is")
             start, total = int(match[1]), int(match[3])
+            length = int(match[2]) + 1 - start
+        elif "content-length" not in headers and not self._empty:
+            raise Unavailable(
+                f"{self.what}: the answer has no Content-Length; a proxy must pass that header on"
+            )
         info = ObjectInfo.from_headers(self.bucket, self.key, headers, total)
         if self.info is None:
             self.info, self.length, self._offset = info, 0 if self._empty else length, start
