@@ -561,3 +561,14 @@ def test_an_answer_without_a_length_is_not_an_empty_object() -> None:
     incoming = Incoming("box", "k", span=(2, 5), if_match=None, if_none_match=None, chunk_bytes=1000)
     incoming.accept(206, {"content-range": "bytes 2-4/9"})
     assert incoming.length == 3
+
+
+@pytest.mark.parametrize("buffering", [0, -1])
+def test_a_pipe_without_data_has_not_ended(buffering: int) -> None:
+    """Goal: a non-blocking pipe that has no data yet fails the put, instead of ending its body early."""
+    out, into = os.pipe()
+    os.set_blocking(out, False)
+    with open(out, "rb", buffering=buffering) as reader, open(into, "wb", buffering=0) as writer:
+        writer.write(b"part")
+        with pytest.raises(Invalid, match="non-blocking"):
+            list(source_of(reader).blocks())

@@ -195,12 +195,15 @@ def _checked(block: Bytes) -> int:
 
 def read_blocks(file: Any, size: int | None, name: str) -> Iterator[Bytes]:
     """Yield `size` bytes of a file in blocks, from its present position; None: until its end. Each block is valid only
-    until the next one is read. Raises Invalid, with `name` in the message, if the file ends early."""
+    until the next one is read. Raises Invalid, with `name` in the message, if the file ends early, or is non-blocking
+    and has no data yet."""
     room = memoryview(bytearray(min(BLOCK_BYTES, size or BLOCK_BYTES)))
     left = size
     while left is None or left > 0:
         want = len(room) if left is None else min(left, len(room))
         got = _read_into(file, room[:want])
+        if got is None:
+            raise Invalid(f"the file ({name}) is non-blocking and has no data yet; open it in blocking mode")
         if not got:
             if left:
                 raise Invalid(
@@ -212,11 +215,15 @@ def read_blocks(file: Any, size: int | None, name: str) -> Iterator[Bytes]:
         yield room[:got]
 
 
-def _read_into(file: Any, room: memoryview) -> int:
-    """Read into `room`, also from files that have only `read`. Returns the number of bytes."""
+def _read_into(file: Any, room: memoryview) -> int | None:
+    """Read into `room`, also from files that have only `read`. Returns the number of bytes; None if a non-blocking
+    file has none yet."""
     if hasattr(file, "readinto"):
-        return file.readinto(room) or 0
+        got: int | None = file.readinto(room)
+        return got
     block = file.read(len(room))
+    if block is None:
+        return None
     room[: len(block)] = block
     return len(block)
 
