@@ -15,6 +15,7 @@ from peer.objects import upkeep
 from peer.objects.ciphers import BucketCipher
 from peer.objects.completion import RequestedPart
 from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Head
+from peer.objects.lifecycle import SETTING, Lifecycle
 from peer.objects.masters import Masters, MissingMaster, fingerprint_of, masters_in
 from peer.objects.naming import NAMING
 from peer.objects.store import Objects
@@ -478,3 +479,22 @@ def test_master_keys_are_read_from_lines() -> None:
         with pytest.raises(AtollError) as refused:
             masters_in(text, "the file k")
         assert "the file k" in str(refused.value) and "secret" not in str(refused.value)
+
+
+def test_old_versions_that_a_rule_keeps_are_encrypted() -> None:
+    """Goal: upkeep encrypts versions that are old enough to expire, but are kept."""
+
+    async def scenario(it: Encrypted) -> None:
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        for _ in range(5):
+            await it.put(b"key", SHORT)
+        rules = Lifecycle.parse({"rules": [{"expire_old": {"days": 1, "keep": 2}}]})
+        await it.a.settings.set("bucket", SETTING, rules.encode())
+        await it.b.buckets.encrypt("bucket")
+        await asyncio.sleep(30)
+        for one, objects in zip(it.stores, it.all, strict=True):
+            await complete(Upkeep(one.peer.replica, one.peer.rows, objects, day_s=10.0))
+        left = [await it.a.find("bucket", key, version=version) for key, version in await versions(it)]
+        assert [bool(one.head.key_number) for one in left] == [True] * 3
+
+    simulate(scenario, switched_on=False)

@@ -279,7 +279,7 @@ class Upkeep(PassWorker):
         if row[0] == HISTORY:
             head = Head.decode(payload)
             if rules.may_be_expired(key, head, now_us):
-                return prefix_end(row[:end]), partial(self._expire_old, visit, key)
+                return prefix_end(row[:end]), partial(self._expire_and_encrypt, visit, key, row[:end], row)
             return row, partial(self._encrypt, bucket, key, head) if is_plain(bucket, head) else None
         upload = rest[:BALLOT_BYTES]
         end += BALLOT_BYTES
@@ -342,6 +342,17 @@ class Upkeep(PassWorker):
         """Remove the rows that are left of a completed or aborted upload (`Multipart.tidy`)."""
         await self._objects.multipart.tidy(bucket, key, upload)
         self._did("tidied")
+
+    async def _expire_and_encrypt(
+        self, visit: ExaminedBucket, key: bytes, prefix: bytes, start: bytes
+    ) -> None:
+        """Remove the expired old versions of a key. Then encrypt the plain ones that remain in the rows which the scan
+        skips: those with `prefix`, from `start` on."""
+        await self._do(partial(self._expire_old, visit, key))
+        if visit.bucket.key_number:
+            for _, payload in self._own.live(prefix, start):
+                if is_plain(visit.bucket, head := Head.decode(payload)):
+                    await self._do(partial(self._encrypt, visit.bucket, key, head))
 
     async def _expire_old(self, visit: ExaminedBucket, key: bytes) -> None:
         """Remove the old versions of a key that have expired and are not locked (UPKEEP-2). Also remove an expired
