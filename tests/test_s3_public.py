@@ -247,16 +247,15 @@ def test_from_the_command_line(
     assert atoll("bucket", "lifecycle", box, "-o", "json").json["rules"][0]["expire"] == {"days": 3}
 
 
-def test_a_public_prefix_has_no_wildcards(
+def test_wildcards_in_a_public_prefix_are_pointed_out(
     cluster: ClusterWorld, box: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: --public refuses a prefix that would also open keys that do not begin with it."""
+    """Goal: --public says so if a prefix also opens keys that do not begin with it."""
     atoll = Atoll(tmp_path, monkeypatch)
     atoll.use_real(cluster, 0)
     for prefix in ("*/site/", "what?"):
-        refused = atoll("bucket", "policy", box, "--public", prefix)
-        assert refused.code == 2 and "wildcards" in refused.err
-    assert atoll("bucket", "policy", box).code == 3
+        done = atoll("bucket", "policy", box, "--public", prefix)
+        assert done.code == 0 and "stands for any text" in done.err
 
 
 def test_a_first_policy_binds_the_owner_on_all_peers_at_once(

@@ -143,10 +143,6 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
       atoll bucket policy demo --public site/     # a website's files
     """
     _at_most_one(public is not None, source is not None, remove)
-    if public is not None and ("*" in public or "?" in public):
-        raise click.UsageError(
-            "--public: * and ? are wildcards in a policy; give a prefix without them, or a policy with --set FILE"
-        )
     place = _s3(f"bucket policy {name}", f"policy of {name}")
     if remove:
         place.ask("delete_bucket_policy", Bucket=name)
@@ -158,6 +154,8 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
         place.ask("put_bucket_policy", Bucket=name, Policy=json.dumps(document))
     if public is not None:
         what = f"objects of {name} whose keys begin with {public}" if public else f"all objects of {name}"
+        if "*" in public or "?" in public:
+            what += " (* stands for any text, ? for any character)"
         note(f"everybody may read {what}: {place.urls[0]}/{name}/{public}")
         return
     note(f"the policy of {name} was {'removed' if remove else 'set'}")
@@ -253,7 +251,7 @@ def _s3(command: str, about: str) -> Place:
 
 def _public(name: str, prefix: str | None) -> Json:
     """A policy that lets everybody read the objects of the bucket `name` whose keys begin with `prefix`; None: all.
-    `prefix` must have no wildcards, as a policy cannot escape them."""
+    `*` and `?` in it are wildcards."""
     read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
     return {
         "Version": "2012-10-17",
