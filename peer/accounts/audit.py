@@ -98,5 +98,5 @@ class Audit:
 
 
 def is_about(row: Audited, who: str) -> bool:
-    """Whether `who` made the change that a row records, or was changed by it."""
+    """Whether `who` is the name of the row's actor or of its target. Case is ignored."""
     return folded(who) in (folded(row.who), folded(row.about))

@@ -159,7 +159,9 @@ class Tenants:
         return Page([one for one, hit in known if one and folded(one.name) == hit.name], hits.next)
 
     async def delete(self, tenant: Tenant) -> None:
-        """Delete a tenant, and free its name. Callers check first that it has no users and buckets."""
+        """Delete a tenant's record, then free its name. If the tenant may be in use, the caller must first mark it
+        DELETING and then check that it has no users or buckets (TENANT-1). Raises as `Table.change`; the call can be
+        repeated."""
         await self._tables.tenants.delete(tenant.id)
         name = folded(tenant.name)
         await release(self._tables.names, KIND + name, tenant.id, partial(self._holds, name))

@@ -88,7 +88,8 @@ class ClusterOperations:
 
     @Operation
     def log(self, limit: int = 1000) -> Call[dict[str, Any]]:
-        """The newest entries in the journals of all peers, oldest first, in the JSON of the API."""
+        """Return the newest `limit` journal entries (1 to 1000) of the peers that answer. `events` holds them, oldest
+        first. `failed` names the peers whose entries are missing. Only operators see entries about mails."""
         return read(f"/v1/cluster/log?limit={limit}", "log", dict[str, Any])
 
     @Operation

@@ -53,6 +53,7 @@ class _Md5:
         self._md5.update(data)
 
     def etag(self) -> str:
+        """The MD5 of the bytes so far, in hex, without quotes."""
         return self._md5.hexdigest()
 
 

@@ -72,7 +72,7 @@ class Rights:
     async def change(self, name: str, changes: Mapping[str, str | None]) -> None:
         """Set these entries of a bucket's rights, such as its policy; None removes one, and the others stay. When this
         returns, every peer obeys the change. The bucket is removed from this request's `JUDGED`. Raises NotFound,
-        Unavailable, and 501 below format level 3."""
+        Unavailable, and 501 below format level 3. After Unavailable the change may have taken effect."""
         need(self._replica.epoch, LEVEL)
         (JUDGED.get() or {}).pop(name, None)  # so that this request does not fail because of its own change
         for _ in range(TRIES):

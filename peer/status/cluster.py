@@ -223,8 +223,9 @@ class ClusterView:
         return self.views_of(self.snapshot())
 
     def views_of(self, snapshot: Snapshot) -> dict[str, Any]:
-        """The answer of /v1/cluster/views, from a snapshot. In each view, `believes` names the members that a peer does
-        not believe alive; it is null for a peer that did not answer just now, or whose older version does not say."""
+        """The answer of /v1/cluster/views: `members`, and one entry in `views` for each. `believes` maps each member
+        that the peer does not believe alive to its gossip state, or to "unknown". It is null if the peer did not answer
+        just now, or is too old to report it."""
         members = in_order(snapshot.epoch.members)
         answering = {member.id for member in snapshot.answering}
         views = []
