@@ -93,7 +93,7 @@ class Journal:
         return True
 
     def say(self, at: datetime, message: str, level: str = "info") -> None:
-        """Add a message of this program itself."""
+        """Add a message from the TUI itself. `at` is in UTC. `level`: as in `Entry`."""
         self._said += 1
         self.add(Entry(at, f"{LOCAL}-{self._said}", LOCAL, level, "view", "", _sentence(message)))
 

@@ -133,6 +133,8 @@ class Views(Page):
         self.top.redraw_page()
 
     def commands(self) -> Iterable[SystemCommand]:
+        """Yield this page's command for the palette. It switches between the whole matrix and only the views that
+        differ from most."""
         yield SystemCommand(
             "Differences only", "only views that deviate from most, or all (d)", self.action_differences
         )

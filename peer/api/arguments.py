@@ -107,7 +107,8 @@ class Fields:
         return None if value is None else Fields(value, name)
 
     def texts(self, name: str) -> dict[str, str] | None:
-        """An object whose values are texts, None if the field is missing or null."""
+        """Consume the field and return it as a dict of strings; None if it is missing or null. Raises Invalid for any
+        other value."""
         value: dict[str, str] | None = self._take(name, dict, "an object")
         if value is not None and not all(type(one) is str for one in value.values()):
             raise Invalid(f"{self._what}: the values in {name} are texts", code="InvalidArgument")

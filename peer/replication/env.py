@@ -91,7 +91,10 @@ class Env(Protocol):
 class Network(Protocol):
     """Calls between peers. `done` runs exactly once with the reply list or an AtollError."""
 
-    def call(self, member_id: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None: ...
+    def call(self, member_id: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
+        """Send a message. `done` runs after this has returned, within about `deadline_s` from now. After Unavailable the
+        member may or may not have acted on the message."""
+
     def may_be_alive(self, member_id: str) -> bool:
         """False if gossip believes the member dead; True for an unknown member. It only decides which members are asked
         first; a quorum is needed in any case."""

@@ -301,6 +301,8 @@ class S3List(_Source):
         return [self._signed("GET", f"/{self.heads.bucket}", self._token + self._query, endpoint)]
 
     def judge(self, status: int, length: int, body: bytes) -> str:
+        """Return what is wrong with a page; "" if nothing is. Also advance the listing, so call it once for each
+        answer."""
         if status != 200:
             return f"status {status}"
         token = TOKEN.search(body)

@@ -188,7 +188,8 @@ class Runner:
 
     async def _run_large(self, workload: Workload) -> list[Round]:
         """Warm up, then measure a workload of large bodies in all rounds of the plan. The speed of the warm-up sets the
-        objects per round, so that a round lasts about `plan.seconds`. A cold round reads each stored object once."""
+        objects per round, so that a round lasts about `plan.seconds`. A cold round reads each stored object once.
+        Objects to read must have been prepared."""
         clients = self.clients_of(workload)
         self._progress(f"{workload.name}: warming up")
         first = await self._large_round(workload, clients, 1)

@@ -80,7 +80,8 @@ class Machines:
         return Client(urls, access_key=access, secret_key=secret, pin=len(peers) == 1, patience_s=patience_s)
 
     def credentials(self) -> tuple[str, str]:
-        """The root's (access key, secret key), read from the first peer's data directory."""
+        """The root's (access key, secret key), read from the first peer's data directory. Raises DevError if
+        `root.json` cannot be read."""
         return root_credentials(self.directory(0) / "root.json")
 
     # --- life

@@ -44,12 +44,12 @@ def below(name: str) -> Below:
 
 
 def resolve(client: Client, source: str, target: str) -> tuple[Path | Below, Path | Below]:
-    """Decide for `source` and `target` whether each is a local folder or a place in a bucket. Asks the cluster whether
-    the buckets exist. At most one result is a folder.
+    """Return `source` and `target`, each as a local path or a place in a bucket. At most one is local. Asks the cluster
+    whether the buckets exist.
 
-    Raises UsageError if the names are ambiguous, both are folders, both are the same, or one matches only a local file.
-    Raises NotFound if a name is neither a folder nor in an existing bucket.
-    """
+    An explicit path (`/x`, `./x`, `../x`, `~/x`) is not checked. Any other name must be an existing folder or lie in an
+    existing bucket; otherwise this raises UsageError for a local file, and NotFound for the rest. Also raises
+    UsageError if a name is empty, the pair is ambiguous, both are local, or both are the same."""
     found = {name: _readings(client, name) for name in (source, target)}
     readings = [
         (one, other)
