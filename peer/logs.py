@@ -39,6 +39,7 @@ class TextLines(logging.Formatter):
         super().__init__("%(asctime)s %(levelname)s %(name)s %(message)s")
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
+        """Format the line, and append the id of the current request, if any."""
         line = super().formatMessage(record)
         request_id = CURRENT.get()
         return f"{line} [request {request_id}]" if request_id else line
@@ -52,6 +53,7 @@ class JsonLines(logging.Formatter):
         self._who = who
 
     def format(self, record: logging.LogRecord) -> str:
+        """The record as one line of JSON, with the peer, the request id and the traceback where there are any."""
         at = datetime.fromtimestamp(record.created, UTC)
         line = {
             "time": at.isoformat(timespec="milliseconds").replace("+00:00", "Z"),

@@ -24,6 +24,7 @@ class Mails:
         self._host = urlsplit(public_url).netloc or "Atoll"
 
     def code(self, code: str, minutes: int) -> Mail:
+        """Compose the mail with a one-time code that is valid for `minutes`."""
         return self._mail(
             f"{code} is your code for {self._host}",
             f"Your code is {code}. It is good for {minutes} minutes, once.",
@@ -31,6 +32,7 @@ class Mails:
         )
 
     def confirm(self, name: str, code: str, hours: int) -> Mail:
+        """Compose the mail that asks to confirm the address of the account `name` within `hours`."""
         return self._mail(
             f"Confirm your address for {self._host}",
             f"Somebody has given this address for the account {name}. If that was you, confirm it within {hours} hours"
@@ -48,6 +50,7 @@ class Mails:
         )
 
     def reset(self, name: str, code: str, minutes: int) -> Mail:
+        """Compose the mail with a password-reset code that is valid for `minutes`."""
         return self._mail(
             f"A new password for {self._host}",
             f"Somebody has asked for a new password for your account {name}. Set it within {minutes} minutes"
@@ -67,4 +70,5 @@ class Mails:
         return f"at\n\n{self._url}/#/~{what}/{code}\n\nor with this code: {code}"
 
     def _mail(self, subject: str, *paragraphs: str) -> Mail:
+        """Compose a mail of these paragraphs, with the cluster's URL as the last one."""
         return Mail(subject, "\n\n".join([*paragraphs, self._url]) + "\n")

@@ -60,9 +60,12 @@ class Argon2:
         return await self._run(lambda: self._hasher.hash(normal(password)))
 
     async def matches(self, hashed: str, password: str) -> bool:
+        """Whether the password has this hash. With "" as `hashed`, return False after as long as for a wrong
+        password."""
         return await self._run(lambda: self._matches(hashed, normal(password)))
 
     def _matches(self, hashed: str, password: str) -> bool:
+        """Blocking check; False also for a malformed hash. For "" it checks a dummy hash, to take the usual time."""
         if not hashed and not self._nobodys:
             self._nobodys = self._hasher.hash("nobody's")
         try:

@@ -123,6 +123,7 @@ class Ledger:
         return total
 
     def _release_settled(self, now_s: float) -> None:
+        """Drop the reservations whose settling time has ended by `now_s`."""
         while self._settling and self._settling[0][0] <= now_s:
             self._settling.popleft()
 
@@ -196,6 +197,7 @@ class Quotas:
 
     @property
     def now_s(self) -> float:
+        """Monotonic seconds."""
         return self._env.now()
 
     # --- reservations

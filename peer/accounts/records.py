@@ -158,6 +158,7 @@ class Proof(NamedTuple):
 
     @property
     def key(self) -> bytes:
+        """The key of this record in its table: user, kind and id."""
         return self.user + self.kind.encode() + b"\0" + self.id
 
 

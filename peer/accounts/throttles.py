@@ -102,6 +102,7 @@ def _current(known: Tries | None, now_us: int) -> tuple[int, int]:
 
 
 def _key(kind: str, subject: bytes) -> bytes:
+    """A 16-byte hash of kind and subject."""
     return hashlib.sha256(kind.encode() + b"\0" + subject).digest()[:16]
 
 

@@ -376,6 +376,7 @@ class Users:
 
 
 def _is_called(user: User, name: bytes) -> bool:
+    """Whether the user has this name, which must already be `folded`."""
     return folded(user.name) == name
 
 

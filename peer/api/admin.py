@@ -30,6 +30,7 @@ async def change_node(call: Call, name: str, action: str) -> web.StreamResponse:
 
 
 async def set_replicas(call: Call) -> web.StreamResponse:
+    """Change the number of copies that the cluster keeps; a dry run with `plan=true`."""
     plan = _plan(call)
     wanted = await read_json(call)
     with _noted(call, "replicas", plan):

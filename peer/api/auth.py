@@ -259,6 +259,7 @@ def _secret_answer(content: Mapping[str, Any]) -> web.Response:
 
 
 def _registered(user: User) -> dict[str, Any]:
+    """The JSON answer to a registration: the user's name and state."""
     return {"user": user.name, "state": user.state}
 
 

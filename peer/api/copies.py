@@ -124,6 +124,7 @@ def _kept(headers: CIMultiDict[str], own: dict[str, str]) -> dict[str, str]:
 
 
 def _encoded(text: str) -> bytes:
+    """The text as UTF-8. Lone surrogates are encoded too, without an error."""
     return text.encode("utf-8", "surrogatepass")
 
 

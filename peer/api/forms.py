@@ -214,11 +214,13 @@ class ReadAhead:
         return self._ended
 
     async def read(self, *, few: bool = False) -> bytes:
+        """Return the pieces read in advance (ignoring `few`), then the rest of the body; b"" at the end."""
         if self._pieces:
             return self._pieces.popleft()
         return b"" if self._ended else await self._source.read(few=few)
 
     def holds_buffer(self, yes: bool) -> None:
+        """Tell the source whether the upload is filling a buffer, unless the whole body was read in advance."""
         if not self._ended:
             self._source.holds_buffer(yes)
 

@@ -10,6 +10,7 @@ from peer.objects.notifications import parse, rules_of, set_rules
 
 
 async def get_notifications(call: Call, bucket: str) -> web.StreamResponse:
+    """Answer with the bucket's notification rules, bypassing the cache of buckets."""
     call.only()
     found = await call.context.objects.buckets.find(bucket, fresh=True)
     return web.json_response({"rules": [rule.to_map() for rule in rules_of(found)]})

@@ -67,6 +67,7 @@ async def openapi(call: Call) -> web.StreamResponse:
 
 @cache
 def _document() -> bytes:
+    """The OpenAPI document, as JSON."""
     return resources.files("peer.api").joinpath("openapi.json").read_bytes()
 
 

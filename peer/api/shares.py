@@ -90,6 +90,7 @@ async def _until(call: Call, asked: Fields) -> int:
 
 
 def _entry(call: Call, link: Link) -> dict[str, Any]:
+    """A share link as JSON. Its `url` includes the token; `downloads` is the limit, None if there is none."""
     accounts = call.context.accounts
     return {
         "id": id_text(link),

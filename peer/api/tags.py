@@ -48,6 +48,7 @@ async def _retag(call: Call, bucket: str, key: bytes, tags: dict[str, str] | Non
 
 
 def _answer(head: Head) -> web.Response:
+    """The JSON response with the object's tags."""
     return web.json_response({"tags": head.tags or {}})
 
 

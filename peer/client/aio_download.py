@@ -184,6 +184,7 @@ class AsyncMetered(Metered):
         """The error that reading the source has raised. aiohttp raises another one instead."""
 
     def can_repeat(self) -> bool:
+        """Whether the body can be sent again in full; False while a read of a source of unknown size is unfinished."""
         return not self._reading and self._any.can_repeat()
 
     async def stream(self, alive: Any) -> AsyncIterator[Bytes]:
@@ -228,6 +229,7 @@ class _Never:
         return False
 
     def blocks(self) -> Any:
+        """Must not be called: raises AssertionError."""
         raise AssertionError("an asynchronous body was read as a blocking one")
 
 

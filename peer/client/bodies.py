@@ -127,9 +127,11 @@ class FileSource:
             file.seek(self._start)
 
     def can_repeat(self) -> bool:
+        """True if the file is seekable, or all that was read from it is still in memory."""
         return self._seekable or self._beginning.whole
 
     def blocks(self) -> Iterator[Bytes]:
+        """Yield the bytes from the file's initial position: seek back to it, or else first replay the kept blocks."""
         name = str(getattr(self._file, "name", "the file"))
         if self._seekable:
             self._file.seek(self._start)
@@ -174,9 +176,11 @@ class AsyncSource:
         self._beginning = Beginning()
 
     def can_repeat(self) -> bool:
+        """True while all blocks read so far are still in memory."""
         return self._beginning.whole
 
     async def blocks(self) -> AsyncIterator[Bytes]:
+        """Replay the kept blocks, then read on. This is the whole body only if `can_repeat` was True."""
         for block in tuple(self._beginning.blocks):
             yield block
         async for taken in self._blocks:

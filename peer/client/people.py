@@ -170,6 +170,7 @@ class KeyInfo:
         )
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, including the secret key if it is known."""
         fields = {
             "access_key": self.access_key,
             "user": self.user,
@@ -222,6 +223,7 @@ class TargetInfo:
         )
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, including the secret if it is known."""
         fields = {
             "name": self.name,
             "url": self.url,

@@ -42,6 +42,7 @@ class SpanSource:
         return True
 
     def blocks(self) -> Iterator[Bytes]:
+        """Yield the span in blocks that reuse one buffer. Raises Invalid if the file ends before the span does."""
         room = memoryview(bytearray(min(BLOCK_BYTES, self.size or 1)))
         at, end = self._start, self._start + (self.size or 0)
         with self._path.open("rb", buffering=0) as file:

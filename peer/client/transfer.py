@@ -112,6 +112,7 @@ class Incoming:
 
     @property
     def what(self) -> str:
+        """The operation as text for messages: "get BUCKET/KEY"."""
         return f"get {self.bucket}/{self.key}"
 
     def request(self) -> Request:

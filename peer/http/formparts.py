@@ -41,6 +41,7 @@ class FormPart:
         return piece
 
     def holds_buffer(self, yes: bool) -> None:
+        """Tell the request's body whether the upload is filling a buffer from now on."""
         self._body.holds_buffer(yes)
 
     def _check_end(self) -> None:

@@ -82,6 +82,7 @@ class HttpServer(web.Server):
         self._all_closed.clear()
 
     def connection_lost(self, handler: RequestHandler, exc: BaseException | None = None) -> None:
+        """Count a connection as closed, and set `_all_closed` if it was the last one."""
         super().connection_lost(handler, exc)
         self._open -= 1
         if not self._open:

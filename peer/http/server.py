@@ -237,6 +237,7 @@ class TlsSite(web.BaseSite):
 
     @property
     def name(self) -> str:
+        """The listening address, as "https://HOST:PORT"."""
         return "https://{}:{}".format(*self._where)
 
     async def start(self) -> None:

@@ -45,6 +45,7 @@ class _Wire(asyncio.Transport):
         return self.closed.is_set()
 
     def close(self) -> None:
+        """Set `closed` and schedule the protocol's `connection_lost`, once."""
         if not self.closed.is_set():
             self.closed.set()
             asyncio.get_running_loop().call_soon(self._protocol.connection_lost, None)

@@ -10,6 +10,7 @@ from peer.status.events import Events
 
 
 def families(ports: Sequence[Requests], events: Events) -> Families:
+    """Metrics of client requests, event streams and connections that ended within a request."""
     yield from of_requests(ports)
     yield gauge("atoll_http_event_streams", "Clients that follow GET /v1/events now.", events.listening)
     yield counters(

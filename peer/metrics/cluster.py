@@ -31,6 +31,7 @@ def families(replica: Replica, membership: Membership | None, view: ClusterView)
 
 
 def _gossip(replica: Replica, membership: Membership | None) -> Families:
+    """Metrics of the members' states and flags; with `membership`, also of the failure detector."""
     epoch = replica.epochs.current
     views = membership.members() if membership is not None else []
     heard = {view.id: view.state for view in views} | {replica.me: "alive"}
@@ -92,6 +93,7 @@ def _ring(replica: Replica) -> Families:
 
 
 def _verdict(verdict: dict[str, Any]) -> Families:
+    """Metrics of the cluster's health as this peer sees it."""
     yield gauges(
         "atoll_ring_partitions",
         "Partitions by their copies: all of them are there (full), a majority is (degraded), or less (unavailable).",

@@ -67,6 +67,7 @@ def _behaviour(vitals: Vitals) -> Families:
 
 
 def _rows(store: SqliteRows) -> Families:
+    """Metrics of the database's commits, queue and write-ahead log."""
     rows = store.stats
     for name, text, key in (
         ("commits", "Commits of the database, each of everything that waited.", "groups"),

@@ -15,6 +15,7 @@ HINTS = ("kept", "delivered", "dropped")
 
 
 def families(replica: Replica, chunks: Chunks, healing: Healing) -> Families:
+    """Metrics of background workers, hints, missing copies, and operations on registers and chunks."""
     yield from of_workers(healing.workers.statuses())
     yield from _hints(chunks.hints)
     yield from _lacking(healing.info())

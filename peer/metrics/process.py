@@ -21,6 +21,7 @@ STARTED, VIRTUAL, RESIDENT = 19, 20, 21
 
 
 def families() -> Families:
+    """The standard `process_*` metrics: CPU time, start time, memory and file descriptors."""
     fields = _stat()
     page = os.sysconf("SC_PAGE_SIZE")
     files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)

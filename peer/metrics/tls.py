@@ -9,6 +9,7 @@ OUTCOMES = ("handshakes", "failed", "plain", "crowded_out")
 
 
 def families(certificates: Certificates | None) -> Families:
+    """Metrics of the certificate and of handshakes. Without `certificates` the families have no samples."""
     yield gauges(
         "atoll_tls_certificate_expiry_timestamp_seconds", "When the TLS certificate for clients expires.", [],
         [((), certificates.expires_at_s)] if certificates is not None else [],

@@ -7,6 +7,7 @@ from peer.metrics.families import Families, counter, counters, each, gauge
 
 
 def families(accounts: Accounts) -> Families:
+    """Metrics of usage and quota refusals. Usage covers only the partitions whose first owner this peer is."""
     held = accounts.usage.first()
     yield gauge(
         "atoll_usage_bytes",

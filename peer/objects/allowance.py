@@ -59,11 +59,13 @@ class Metered:
         self._allowance = allowance
 
     async def read(self, *, few: bool = False) -> bytes:
+        """Return the next bytes after reserving quota for them. Raises Denied (QuotaExceeded), Unavailable."""
         piece = await self._body.read(few=few)
         await self._allowance.need(len(piece))
         return piece
 
     def holds_buffer(self, yes: bool) -> None:
+        """Tell the wrapped body whether the upload is filling a buffer from now on."""
         self._body.holds_buffer(yes)
 
 

@@ -376,4 +376,5 @@ def column_of(key: KeyId) -> bytes:
 
 
 def _key_in(column: bytes) -> KeyId:
+    """The inverse of `column_of`."""
     return KeyId(column[:BUCKET_ID_BYTES], int.from_bytes(column[BUCKET_ID_BYTES:], "big"))

@@ -82,6 +82,7 @@ class Buckets:
 
     @property
     def _power(self) -> int:
+        """The ring has 2 ** `_power` partitions."""
         return self._replica.epoch.partition_power
 
     def known(self, name: str) -> Bucket | None:
@@ -364,9 +365,11 @@ class Buckets:
 
     @property
     def _tenants(self) -> Space:
+        """The key space of the index of buckets by tenant."""
         return Space(SYSTEM, TENANTS_ID, TENANT_SHARDS, self._power)
 
     def _index_row(self, bucket: Bucket) -> bytes:
+        """The bucket's row key in the index of buckets by tenant."""
         space = self._tenants
         return space.prefix(space.shard_of(bucket.tenant)) + bucket.tenant + bucket.name.encode()
 
@@ -396,9 +399,11 @@ class Buckets:
             log.info("upkeep removes the key of the deleted bucket %r: %s", bucket.name, error)
 
     def _row(self, name: str) -> bytes:
+        """The row key of the bucket's record."""
         return bucket_names(self._power).row_key(name.encode())
 
     async def _read(self, name: str) -> Bucket | None:
+        """Read the bucket's record from its owners, whatever its state; None if there is none."""
         current = await self._registers.read(self._row(name))
         return None if current.payload is None else Bucket.decode(current.payload)
 
@@ -471,6 +476,7 @@ class Buckets:
             await asyncio.gather(*tasks)
 
     def _new_id(self) -> bytes:
+        """A random bucket id: 8 bytes with the top bit set."""
         return (self._env.rng.getrandbits(63) | 1 << 63).to_bytes(8, "big")
 
     def _keep(self, bucket: Bucket) -> Bucket:

@@ -87,9 +87,11 @@ class BucketCipher:
         return text
 
     def _salt_of(self, digest: bytes) -> bytes:
+        """Derive the salt by a keyed hash, so equal digests get equal salts."""
         return blake3(digest, key=self._salts).digest()[:SALT_BYTES]
 
     def _keystream(self, salt: bytes) -> CipherContext:
+        """A new AES-256 stream whose key is derived from the salt. It both encrypts and decrypts."""
         return Cipher(AES256(blake3(salt, key=self._texts).digest()), _FIRST).encryptor()
 
 

@@ -89,6 +89,7 @@ class Head(NamedTuple):
     more: dict[str, Any] | None = None
 
     def encode(self) -> bytes:
+        """Encode in format 1 if the head needs nothing newer, else in format 2."""
         if self[8:] == _PLAIN and self.kind <= MANIFEST:
             return bytes(_pack((1, *self[:8])))
         return bytes(_pack((2, *self)))
@@ -127,6 +128,7 @@ class Head(NamedTuple):
 
     @property
     def is_null(self) -> bool:
+        """Whether this is S3's null version, whose version id is "null"."""
         return bool(self.flags & NULL_VERSION)
 
     @property
@@ -226,6 +228,7 @@ class Bucket:
     more: dict[str, Any] | None = None
 
     def encode(self) -> bytes:
+        """Encode in format 1 if all newer fields have their defaults, else in format 2."""
         fields = (
             self.id,
             self.name,

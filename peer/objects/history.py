@@ -595,4 +595,5 @@ def decoded(current: Current) -> Head | Unsettled | None:
 
 
 def contended() -> Unavailable:
+    """The error (SlowDown) for an object whose versions other requests keep changing."""
     return Unavailable("other requests keep changing the versions of this object; try again", code="SlowDown")

@@ -66,6 +66,7 @@ class Piece(NamedTuple):
 
     @property
     def stop(self) -> int:
+        """The offset in the object just after this chunk."""
         return self.start + self.length
 
 
@@ -85,6 +86,7 @@ class Run(NamedTuple):
 
     @property
     def stop(self) -> int:
+        """The offset in the object just after these chunks."""
         return self.start + self.size
 
     def pieces(self, listed: bytes, start: int = 0, first: int = 0) -> Iterator[Piece]:
@@ -247,6 +249,7 @@ def largest(chunk_bytes: int, kind: int = MANIFEST) -> int:
 
 
 def too_large(most: int) -> Invalid:
+    """The error (413) for an object above the limit of `most` bytes."""
     return Invalid(
         f"an object of this cluster has at most {most} bytes; split the data into several objects",
         code="EntityTooLarge",

@@ -96,6 +96,7 @@ class Default(NamedTuple):
 
     @property
     def total_days(self) -> int:
+        """The retention period in days; a year counts as 365."""
         return self.days + 365 * self.years
 
 
@@ -125,4 +126,5 @@ def locked_as_due(bucket: Bucket, head: Head) -> Head:
 
 
 def no_locks() -> Invalid:
+    """The error for a bucket on which object lock is not enabled."""
     return Invalid("the bucket has no object lock; enable it first", code="NoObjectLock")

@@ -62,7 +62,8 @@ class Storing(Protocol):
     """Stores bytes as chunks: an `Upload` or an `Excerpt`."""
 
     async def run(self) -> Stored: ...
-    def names(self) -> list[tuple[bytes, int]]: ...
+    def names(self) -> list[tuple[bytes, int]]:
+        """What was stored so far, as `Lists.names`, for garbage collection in case no part will name it."""
 
 
 class PartPlace(NamedTuple):

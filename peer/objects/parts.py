@@ -154,6 +154,7 @@ class UploadRows:
         return None if payload is None else UploadRecord.decode(payload)
 
     async def create(self, record: UploadRecord) -> None:
+        """Write the upload's record, without checking whether one exists."""
         await self._registers.change(self._row, lambda _: Assign(record.encode()), gate=self.known.generation)
 
     async def swap(self, old: UploadRecord, new: UploadRecord | None) -> bool:

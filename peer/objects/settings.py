@@ -68,6 +68,7 @@ class Settings:
         await self._replica.registers.change(self._row(found, name), judge)
 
     def _row(self, bucket: Bucket, name: str) -> bytes:
+        """The row key of a setting. All settings of a bucket are in one shard."""
         space = settings_space(self._replica.epoch.partition_power)
         return space.prefix(space.shard_of(bucket.id)) + bucket.id + name.encode()
 

@@ -115,6 +115,7 @@ class Objects:
 
     @property
     def chunk_bytes(self) -> int:
+        """The cluster's chunk size."""
         return self._replica.epoch.chunk_bytes
 
     def obey(self, quotas: Quotas) -> None:

@@ -335,6 +335,7 @@ class Upkeep(PassWorker):
         self._plain -= 1
 
     async def _abort(self, bucket: Bucket, key: bytes, upload: bytes) -> None:
+        """Abort a multipart upload, and count it as expired."""
         await self._objects.multipart.abort(bucket.name, key, version_at(upload))
         self._did("expired")
 
@@ -446,6 +447,7 @@ class Upkeep(PassWorker):
 
     @property
     def _power(self) -> int:
+        """The ring has 2 ** `_power` partitions."""
         return self._replica.epoch.partition_power
 
 

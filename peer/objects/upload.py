@@ -104,6 +104,7 @@ class Uploads:
 
     @property
     def chunk_bytes(self) -> int:
+        """The cluster's chunk size."""
         return self._ring.epoch.chunk_bytes
 
     @property
@@ -359,8 +360,10 @@ class EtagOfDigests:
         self._count = 0
 
     def add(self, name: bytes) -> None:
+        """Add `name`, the digest of the next chunk."""
         self._hash.update(name)
         self._count += 1
 
     def value(self) -> str:
+        """The ETag so far, without quotes: 32 hex digits, "-" and the number of chunks."""
         return f"{self._hash.hexdigest()[:32]}-{self._count}"

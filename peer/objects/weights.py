@@ -58,6 +58,7 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
 
 
 def _weight(bucket: bytes, size: int, count: int, more: dict[str, Any] | None) -> Weight:
+    """`size` bytes and `count` objects, charged to the bucket and to the user that `more` names, if any."""
     user = (more or {}).get(USER)
     return Weight((bucket,) if user is None else (bucket, user_label(user)), size, count)
 

@@ -53,6 +53,7 @@ class Disk:
         self.close()
 
     def close(self) -> None:
+        """Close the database, and release the lock on the data directory."""
         if self.rows is not None:
             self.rows.close()
         self._lock.close()
@@ -98,6 +99,7 @@ class ChunkIndex:
         self._folder = tempfile.TemporaryDirectory(prefix="atoll-recover-")
 
     def close(self) -> None:
+        """Close the index, and delete its temporary folder."""
         if self._found is not None:
             self._found.close()
         self._folder.cleanup()

@@ -26,6 +26,7 @@ class Awaited(asyncio.Future[Any]):
     """A future whose `set_result` can be passed as a callback. It drops the result if the waiting task was cancelled."""
 
     def set_result(self, result: Any) -> None:
+        """Set the result, or drop it if the future was cancelled."""
         if not self.cancelled():
             super().set_result(result)
 
@@ -38,7 +39,9 @@ class Ring(Protocol):
     """The ring in force on this peer."""
 
     @property
-    def tag(self) -> int: ...
+    def tag(self) -> int:
+        """Generation and number of the epoch in force in one integer (`tag_of`); -1 before this peer has joined."""
+
     @property
     def epoch(self) -> Epoch: ...
 
@@ -104,26 +107,44 @@ class RowStore(Protocol):
     """The ordered key-value store of one peer. `peer.storage.rows.Rows` describes each method."""
 
     @property
-    def format(self) -> int: ...
+    def format(self) -> int:
+        """The format version of the database (ROW-9)."""
+
     @property
-    def sequence(self) -> int: ...
+    def sequence(self) -> int:
+        """The number of the newest durable transaction; 0 in a new store. It survives a restart (ROW-6)."""
+
     @property
-    def roomy(self) -> bool: ...
+    def roomy(self) -> bool:
+        """Whether the disk has room for the peer to hold more data. `commit` does not enforce it."""
+
     @property
     def read_only(self) -> bool: ...
     @property
-    def congested(self) -> bool: ...
+    def congested(self) -> bool:
+        """True while so many commits are queued that new requests should be turned away."""
+
     @property
-    def saturated(self) -> bool: ...
+    def saturated(self) -> bool:
+        """True while the queue of commits is full: another batch would fail with Unavailable (ROW-8)."""
+
     def get(self, table: str, key: Any) -> bytes | None: ...
-    def scan(self, table: str, start: Any, end: Any, limit: int) -> list[tuple[Any, bytes]]: ...
+    def scan(self, table: str, start: Any, end: Any, limit: int) -> list[tuple[Any, bytes]]:
+        """At most `limit` rows (key, value) with start <= key < end, in key order. Raises Corrupt."""
+
     def heads(
         self, table: str, start: Any, end: Any, limit: int, head_bytes: int
-    ) -> list[tuple[Any, bytes, int]]: ...
-    def last(self, table: str) -> Any | None: ...
+    ) -> list[tuple[Any, bytes, int]]:
+        """As `scan`, but each row is (key, first `head_bytes` of the value, length of the whole value)."""
+
+    def last(self, table: str) -> Any | None:
+        """The greatest committed key of the table; None if it is empty. Raises Corrupt."""
+
     def commit(
         self, writes: Sequence[Write], done: Callable[[AtollError | None], None], least_format: int = 0
-    ) -> None: ...
+    ) -> None:
+        """Queue an atomic batch, which also raises the database's format to at least `least_format`. `done` is called
+        later: with None once the batch is durable, or with Full, ReadOnly or Unavailable."""
 
 
 async def durable(env: Env, commit: Callable[[Callable[[AtollError | None], None]], None]) -> None:

@@ -77,7 +77,8 @@ class Message(Protocol):
     """What every record has: the tag of the sender's epoch, or 0 if the message does not depend on it."""
 
     @property
-    def tag(self) -> int: ...
+    def tag(self) -> int:
+        """The tag of the sender's epoch; 0 if the message does not depend on it."""
 
 
 # --- registers; `gate`: the generation of the bucket's configuration that the sender uses, or NO_GATE

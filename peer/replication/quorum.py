@@ -185,9 +185,11 @@ class JointRound(Round):
         self._owners = owners
 
     def _enough(self) -> bool:
+        """Whether a majority of each set of owners, old and new, has said OK."""
         return self._owners.majority({member for member, _ in self.oks})
 
     def _hopeless(self) -> bool:
+        """Whether refusals and failures leave some set of owners without a majority."""
         failed = {member for member, _ in (*self.refusals, *self.silent)}
         return not self._owners.majority(set(self._owners.everyone) - failed)
 
@@ -330,6 +332,7 @@ class Poll(Round):
         return self.start(self._members)
 
     def _got(self, member: str, reply: Any) -> None:
+        """Note a member's answer, and end the round once every member has answered or failed."""
         super()._got(member, reply)
         self._settle()
 

@@ -216,10 +216,12 @@ class PassWorker(Worker):
         self._failures = 0
 
     def start(self) -> None:
+        """Make the next pass due now, and wake the worker."""
         self._next_s = self.env.now()
         self.wake()
 
     def due_s(self) -> float:
+        """The time of the next pass, on the clock of `env.now()`."""
         return self._next_s
 
     async def _do(self, job: Job) -> None:

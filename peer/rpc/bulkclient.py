@@ -123,6 +123,7 @@ class Transfer:
         self._job = job
 
     def cancel(self) -> None:
+        """Make the transfer fail, unless it has ended."""
         self._client.cancel(self._job)
 
 

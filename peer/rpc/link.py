@@ -52,8 +52,12 @@ class Owner(Protocol):
     stats: Stats
     handle: Handle
 
-    def opened(self, link: Link) -> None: ...
-    def lost(self, link: Link) -> None: ...
+    def opened(self, link: Link) -> None:
+        """Called when a link is open and can carry calls."""
+
+    def lost(self, link: Link) -> None:
+        """Called when a link has closed."""
+
     def watch(self) -> None:
         """A call is pending: check deadlines from now on."""
 
@@ -167,14 +171,17 @@ class Link(asyncio.Protocol):
         transport.write(data)
 
     def pause_writing(self) -> None:
+        """Called by asyncio when the write buffer is full. New calls are rejected until `resume_writing`."""
         self._paused = True
 
     def resume_writing(self) -> None:
+        """Called by asyncio when the write buffer has drained. New calls are accepted again."""
         self._paused = False
 
     # -- in
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Take the transport, limit its write buffer, and tell the owner that the link is open."""
         self._transport = cast(asyncio.Transport, transport)
         self._transport.set_write_buffer_limits(high=HIGH_WATER_BYTES, low=LOW_WATER_BYTES)
         self._owner.opened(self)

@@ -55,6 +55,7 @@ class LoopEnv:
         await asyncio.sleep(delay_s)
 
     def failed(self, what: str, error: Exception) -> AtollError:
+        """Log an unexpected exception caught during `what`. Returns Unavailable (InternalError) to answer with."""
         caught(f"{what} failed", error)
         return Unavailable(
             f"the peer had an internal error ({in_short(error)}); its log has the details",

@@ -61,6 +61,7 @@ class Entry(NamedTuple):
 
     @property
     def mark(self) -> Mark:
+        """The entry's position in its peer's journal: (boot, number)."""
         return self.boot, self.number
 
 

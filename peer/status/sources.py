@@ -24,9 +24,14 @@ from peer.tls.certificates import Certificates
 class ClientCounts(Protocol):
     """The counted requests of clients. `peer.http.accounting.Requests` implements it."""
 
-    def summary(self) -> dict[str, int]: ...
-    def traffic(self) -> dict[str, int]: ...
-    def durations(self) -> dict[str, list[int]]: ...
+    def summary(self) -> dict[str, int]:
+        """Counts of ended requests by kind, of errors by status, and of cut connections. Zeros are left out."""
+
+    def traffic(self) -> dict[str, int]:
+        """Body bytes received (`bytes_in`) and sent (`bytes_out`), not counting event streams."""
+
+    def durations(self) -> dict[str, list[int]]:
+        """A histogram for each timed kind of request: a count for each bound in REQUEST_S, and one for longer ones."""
 
 
 @dataclass(slots=True)

@@ -84,6 +84,7 @@ class Vitals:
 
     @property
     def flags(self) -> frozenset[str]:
+        """The health flags that this peer has set now, such as FULL or READ_ONLY."""
         return self._flags
 
     def flag(self, states: Iterable[tuple[str, bool]]) -> None:

@@ -40,9 +40,11 @@ class Unlimited:
     roomy = True
 
     def measure(self) -> int:
+        """Return a huge constant as the number of free bytes."""
         return 1 << 62
 
     def release(self) -> bool:
+        """Return False: there is no reserved space to give up."""
         return False
 
 

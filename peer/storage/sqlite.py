@@ -121,14 +121,17 @@ class SqliteRows:
 
     @property
     def sequence(self) -> int:
+        """The number of the newest durable transaction; 0 in a new store. It survives a restart (ROW-6)."""
         return self._sequence
 
     @property
     def format(self) -> int:
+        """The format version of the database (ROW-9)."""
         return self._writer.format
 
     @property
     def roomy(self) -> bool:
+        """Whether the disk has room for the peer to hold more data. `commit` does not enforce it."""
         return self._space.roomy
 
     @property
@@ -137,11 +140,13 @@ class SqliteRows:
 
     @property
     def congested(self) -> bool:
+        """True while so many commits are queued that new requests should be turned away."""
         options = self._options
         return self._queued_bytes > options.queue_soft_bytes or len(self._queue) > options.queue_soft_batches
 
     @property
     def saturated(self) -> bool:
+        """True while the queue of commits is full: another batch would fail with Unavailable (ROW-8)."""
         options = self._options
         return (
             self._queued_bytes > options.queue_hard_bytes
@@ -165,6 +170,8 @@ class SqliteRows:
         }
 
     def commit(self, writes: Sequence[Write], done: Done, least_format: int = 0) -> None:
+        """Queue an atomic batch, which also raises the database's format to at least `least_format`. `done` is called
+        later: with None once the batch is durable, or with Full, ReadOnly or Unavailable."""
         size = _size(writes)
         with self._lock:
             if self.saturated and not self._closing:  # no need to wake the writer: it has work
@@ -181,6 +188,7 @@ class SqliteRows:
             self._work.notify()
 
     def close(self) -> None:
+        """Block until the queued batches are finished, then close the database. A second call does nothing."""
         with self._lock:
             if self._closing:
                 return

@@ -84,6 +84,7 @@ class Readers:
         return rows[0][0]
 
     def scan(self, table: str, start: Key, end: Key, limit: int) -> list[tuple[Key, bytes]]:
+        """At most `limit` rows (key, value) with start <= key < end, in key order. Raises Corrupt."""
         found = self._query(connections.SCAN[table], (start, end, limit))
         self._check(table, found)
         return found
@@ -91,6 +92,7 @@ class Readers:
     def heads(
         self, table: str, start: Key, end: Key, limit: int, head_bytes: int
     ) -> list[tuple[Key, bytes, int]]:
+        """As `scan`, but each row is (key, first `head_bytes` of the value, length of the whole value)."""
         found = self._query(connections.HEADS[table], (head_bytes, start, end, limit))
         self._check(table, found)
         return found
@@ -103,6 +105,7 @@ class Readers:
                 raise self._wrong_type(table)
 
     def last(self, table: str) -> Key | None:
+        """The greatest committed key of the table; None if it is empty. Raises Corrupt."""
         rows = self._query(connections.LAST[table], ())
         if rows and type(rows[0][0]) is not KEY_TYPE[table]:
             raise self._wrong_type(table)

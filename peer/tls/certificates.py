@@ -54,8 +54,11 @@ class Source(Protocol):
     authority: bytes | None
     """The certificate of the cluster's own authority, as PEM; None if another authority issues the certificates."""
 
-    def stamp(self) -> Hashable: ...
-    def load(self) -> Pair: ...
+    def stamp(self) -> Hashable:
+        """A value that changes when the certificate should be loaded again."""
+
+    def load(self) -> Pair:
+        """Read or issue the certificate and its key. Raises Unusable."""
 
 
 class Files:

@@ -60,4 +60,5 @@ class Earlier:
 
 
 def _key(tag: int) -> bytes:
+    """The key under which the partition table for this epoch tag is stored."""
     return _TABLES + tag.to_bytes(8, "big")

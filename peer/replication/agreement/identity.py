@@ -164,6 +164,7 @@ class Identity:
 
     @staticmethod
     def _amnesia(why: str) -> Amnesia:
+        """The error for a data directory that is an old copy and must not vote."""
         return Amnesia(f"this data directory is an old copy ({why}). It must not vote under its old id")
 
     def _message(self) -> tuple[object, ...]:

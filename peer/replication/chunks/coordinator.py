@@ -109,6 +109,7 @@ class Chunks:
         return None
 
     async def _refer_each(self, names: Iterable[bytes], attempt: bytes, back: bytes) -> None:
+        """Call `refer` for one chunk after the other. The first error is raised; references already added stay."""
         for name in names:
             await self.refer(name, attempt, back)
 

@@ -17,12 +17,21 @@ from ring.hashing import partition_of
 class ChunkRing(Cluster, Protocol):
     """What puts and gets use of the ring, besides `Cluster`. Implemented by `peer.replication.replica.Replica`."""
 
-    def places_of(self, name: bytes) -> list[str]: ...
-    def fallbacks(self, partition: int) -> tuple[str, ...]: ...
+    def places_of(self, name: bytes) -> list[str]:
+        """The owners of a chunk, then its former owners, in the order in which to ask them; no fallbacks."""
+
+    def fallbacks(self, partition: int) -> tuple[str, ...]:
+        """The members that keep the partition's chunks for owners out of reach. May be empty."""
+
     @property
-    def degraded(self) -> frozenset[str]: ...
-    def was_late(self, member: str) -> None: ...
-    def serve(self, kind: type[Any], handler: Callable[[Any, Reply], None]) -> None: ...
+    def degraded(self) -> frozenset[str]:
+        """Members that report a slow or read-only disk, or a blocked event loop."""
+
+    def was_late(self, member: str) -> None:
+        """Note that a hedge was sent because this member had not answered. For a while others are asked first."""
+
+    def serve(self, kind: type[Any], handler: Callable[[Any, Reply], None]) -> None:
+        """Set the handler for messages of this kind."""
 
 
 class Bulk(Protocol):

@@ -67,16 +67,27 @@ class Disk(Protocol):
     """One peer's chunk files, as the event loop uses them. Nothing blocks, and every `done` runs on the loop.
     `peer.storage.chunkfiles` describes `named`, `abandon` and `unnamed`."""
 
-    def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None: ...
+    def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None:
+        """Pass the payload's hash, which is the chunk's name, to `done`, possibly before this returns."""
+
     def append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None]
-    ) -> None: ...
+    ) -> None:
+        """Write the payload; `done` gets its extent once it is synced. Then `named` or `abandon` must follow."""
+
     def read(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
-    ) -> None: ...
-    def named(self, extent: Extent) -> None: ...
-    def abandon(self, extent: Extent) -> None: ...
-    def unnamed(self, extent: Extent) -> None: ...
+    ) -> None:
+        """Read the chunk into `buffer` and check it against `name`. `done` gets its length, or an error."""
+
+    def named(self, extent: Extent) -> None:
+        """Note that the row that names the extent is durable."""
+
+    def abandon(self, extent: Extent) -> None:
+        """Note that no row will name this appended extent, so its space can be freed."""
+
+    def unnamed(self, extent: Extent) -> None:
+        """Note that the row no longer names the extent, durably. Its space is freed once no reader needs it."""
 
 
 class OtherEpoch(Refused):

@@ -63,6 +63,7 @@ class RegisterDataset:
         return ranges_of(partition)
 
     def listed(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
+        """Up to `limit` rows in the range, each as (key, accepted ballot); the ballot of a damaged row is None."""
         return [(key, _ballot(key, row)) for key, row in self._rows.scan("rows", start, end, limit)]
 
     def lacks(self, key: bytes, version: bytes) -> bool:

@@ -198,6 +198,7 @@ class Garbage(Worker):
     # --- Worker
 
     def queue(self) -> int:
+        """The number of replaced, failed, doubted and orphaned items that wait to be checked."""
         return len(self._replaced) + len(self._failed) + len(self._doubted) + len(self.orphans)
 
     def start(self) -> None:
@@ -211,6 +212,7 @@ class Garbage(Worker):
         return self.env.now() - self._replaced[0].since_s if self._replaced else None
 
     def due_s(self) -> float:
+        """The time of the next scheduled work, on the clock of `env.now()`."""
         doubts = min((not_before_s for _, not_before_s in self._doubted.values()), default=math.inf)
         failed = min((one.not_before_s for one in self._failed), default=math.inf)
         return min(self._page_at_s, self.orphans.due_s(), doubts, failed)

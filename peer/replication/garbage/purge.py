@@ -99,6 +99,7 @@ class Purge(Worker):
     # --- the first owner coordinates
 
     def queue(self) -> int:
+        """The number of partitions left in the present pass."""
         return len(self._pass)
 
     def start(self) -> None:
@@ -108,6 +109,7 @@ class Purge(Worker):
         self.wake()
 
     def due_s(self) -> float:
+        """The time of the next pass, full or early, on the clock of `env.now()`."""
         early = self._next_early.age_s < self._next.age_s
         return min(self._next.ends_s, self._next_early.ends_s) if early else self._next.ends_s
 

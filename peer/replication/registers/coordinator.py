@@ -125,7 +125,9 @@ class Ring(Protocol):
     """What a coordinator needs to know of the ring and its members (`Replica`)."""
 
     @property
-    def tag(self) -> int: ...
+    def tag(self) -> int:
+        """Generation and number of the epoch in force in one integer (`tag_of`); -1 before this peer has joined."""
+
     @property
     def epoch(self) -> Epoch: ...
     @property
