@@ -24,4 +24,6 @@ class Background(ABC):
         self._thread.join()
 
     @abstractmethod
-    def _run(self) -> None: ...
+    def _run(self) -> None:
+        """The thread's work. Must return soon after `_stop` is set."""
+        ...

@@ -24,6 +24,7 @@ class Switch(click.types.BoolParamType):
     """A boolean option that also takes the values of `atoll peer --tls`, because both have the same environment variable."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Parse a boolean; "auto" counts as yes."""
         return super().convert("yes" if str(value).lower() == "auto" else value, param, ctx)
 
 

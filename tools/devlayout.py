@@ -114,6 +114,7 @@ class Layout:
 
     @property
     def credentials_file(self) -> Path:
+        """The path of `root.json` in the first peer's directory."""
         return self.places[0].directory / "root.json"
 
     @property

@@ -109,6 +109,7 @@ class PlainView:
         click.echo(f"{time.strftime('%H:%M:%S')} {words}")
 
     def changed(self, peer: Peer) -> None:
+        """Print the peer's new state; for a dead peer also its log's path and the command that restarts it."""
         words = f"{peer.place.name} {peer.state}"
         if peer.detail:
             words += f": {peer.detail}"

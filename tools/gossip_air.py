@@ -251,6 +251,7 @@ class Air:
         self._schedule(self.now + wish.timeout_s, _REPLY, node, wish.token, None)
 
     def _delay_s(self) -> float:
+        """Draw a network delay uniformly between DELAY_LEAST_S and DELAY_MOST_S."""
         return DELAY_LEAST_S + (DELAY_MOST_S - DELAY_LEAST_S) * self.rng.random()
 
     def _leg_s(self) -> float:

@@ -64,6 +64,7 @@ class World(Air):
             self.place(node)
 
     def _node(self, index: int, seed: int, encrypted: bool) -> Node:
+        """Create a simulated member whose identity follows from `index`, and its randomness from `seed` and `index`."""
         host, port = address_of(index)
         me = Record(f"{index:016x}", f"peer-{index}", host, port, 7400, 7401, 1, 0, "0.1.0", 1)
         rng = random.Random(f"{seed}/{index}")
@@ -98,4 +99,5 @@ class World(Air):
             wrong.add((subject, boot, incarnation))
 
     def reaches(self, one: int, other: int) -> bool:
+        """Whether no network partition separates the two nodes. Says nothing about whether they run."""
         return self.islands is None or self.islands[one] == self.islands[other]

@@ -25,21 +25,25 @@ PAGE = [{"key": f"list/{number:09d}", **ENTRY} for number in range(1000)]
 
 
 async def put(request: web.Request) -> web.Response:
+    """Read and discard the body, and answer as if 4 KiB had been stored."""
     await request.read()
     return web.json_response({"key": request.match_info["key"], "size": 4096}, headers={"ETag": '"floor"'})
 
 
 async def get(request: web.Request) -> web.Response:
+    """Answer with 4 KiB of zeros, whatever the key."""
     return web.Response(body=BODY, headers={"ETag": '"floor"'})
 
 
 async def put_large(request: web.Request) -> web.Response:
+    """Read the body piece by piece and discard it."""
     while await request.content.readany():
         pass
     return web.Response(headers={"ETag": '"floor"'})
 
 
 async def get_large(request: web.Request) -> web.Response:
+    """Answer with 64 MiB of zeros."""
     return web.Response(body=LARGE, headers={"ETag": '"floor"'})
 
 
@@ -50,6 +54,7 @@ async def page(request: web.Request) -> web.Response:
 
 
 async def cpu(request: web.Request) -> web.Response:
+    """Answer with the CPU seconds that this process has used."""
     return web.json_response({"process": {"cpu_s": time.process_time()}})
 
 

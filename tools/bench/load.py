@@ -65,6 +65,7 @@ class Client:
         self._send()
 
     def stop(self) -> None:
+        """Mark the client as done and close its connections, without waiting for an answer."""
         self.done = True
         for connection in self._connections:
             if connection is not None:

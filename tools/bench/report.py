@@ -86,6 +86,7 @@ class Report:
         return None
 
     def _figures_table(self) -> Table:
+        """The table of each figure beside its minimum, its aim and the verdict."""
         beside = ("of floor",) if self.floor else ()
         table = _table("Figures", "figure", ("measured", "at least", "aim", *beside), "")
         results = self._by_name()

@@ -86,6 +86,7 @@ class Screen:
         os.write(self._terminal, keys.encode())
 
     def cpu_s(self) -> float:
+        """The CPU seconds that the process has used so far."""
         used = cpu_of_pid(self.pid)
         assert used is not None  # `end` has not waited for the process yet
         return used

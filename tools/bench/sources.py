@@ -69,6 +69,7 @@ class S3Heads(Heads):
     __slots__ = ()
 
     def of_object(self, method: str, name: str, endpoint: Endpoint, length: int | None = None) -> bytes:
+        """The signed head of a request for an object. Without `length`, it is reused for up to REPEATED_S."""
         if length is not None:
             return self.signed(method, f"/{self.bucket}/{name}", "", endpoint, length)
         # Signatures are valid for 15 minutes, so reads repeat them: signing would slow the generator down.
@@ -127,6 +128,7 @@ class _Source:
         return "" if status in self.want else f"status {status}"
 
     def weigh(self, length: int) -> tuple[int, int]:
+        """(bytes moved, keys counted) of the last request: the answer's `length`, and 0."""
         return length, 0
 
 
@@ -140,6 +142,7 @@ class Put(_Source):
         self._size = size
 
     def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The PUT request for the next name; None if no name is left."""
         name = next(self._names, None)
         if name is None:
             return None
@@ -152,6 +155,7 @@ class Put(_Source):
         return parts
 
     def weigh(self, length: int) -> tuple[int, int]:
+        """(bytes moved, keys counted) of the last request: the size of the body sent, and 0."""
         return self._size, 0
 
 
@@ -171,10 +175,12 @@ class Get(_Source):
         self._asked = ""
 
     def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for the next name, which is remembered for `judge`."""
         self._asked = next(self._names)
         return [self.heads.of_object(self.method, self._asked, endpoint)]
 
     def judge(self, status: int, length: int, body: bytes) -> str:
+        """What is wrong with the answer's status, length or (only with `keep`) bytes; "" if nothing is."""
         if status != 200:
             return f"status {status}"
         if length != self._size:
@@ -194,6 +200,7 @@ class Head(Get):
         super().__init__(heads, bodies, names, size, verify=False)
 
     def weigh(self, length: int) -> tuple[int, int]:
+        """(0, 0): a HEAD counts neither bytes nor keys."""
         return 0, 0
 
 
@@ -208,12 +215,14 @@ class Delete(_Source):
         self._keys = keys
 
     def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The DELETE request for the next key; None if no key is left."""
         key = next(self._keys, None)
         if key is None:
             return None
         return [self.heads.of_object("DELETE", quote(key, safe="/"), endpoint)]
 
     def weigh(self, length: int) -> tuple[int, int]:
+        """(0, 1): a DELETE counts no bytes and one key."""
         return 0, 1
 
 
@@ -238,10 +247,12 @@ class List(_Source):
         self._keys = 0
 
     def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for the next page; never None. Only `judge` advances the listing."""
         after = "" if self._after is None else f"&after={quote(self._after, safe='')}"
         return [(self._path + after).encode() + self.heads.after_key(endpoint)]
 
     def judge(self, status: int, length: int, body: bytes) -> str:
+        """Return what is wrong with a page; "" if nothing is. Also advance the listing, so call it once a page."""
         if status != 200:
             return f"status {status}"
         match = NEXT.search(body, max(len(body) - 8192, 0))
@@ -273,6 +284,7 @@ class List(_Source):
         return ""
 
     def weigh(self, length: int) -> tuple[int, int]:
+        """(bytes, keys) of the page that was judged last."""
         return length, self._keys
 
 
@@ -298,6 +310,7 @@ class S3List(_Source):
         self._keys = 0
 
     def next(self, endpoint: Endpoint) -> Sequence[Part] | None:
+        """The request for the next page; never None. Only `judge` advances the listing."""
         return [self._signed("GET", f"/{self.heads.bucket}", self._token + self._query, endpoint)]
 
     def judge(self, status: int, length: int, body: bytes) -> str:
@@ -320,4 +333,5 @@ class S3List(_Source):
         return "" if self._token or walked == self._total else "wrong number of keys"
 
     def weigh(self, length: int) -> tuple[int, int]:
+        """(bytes, keys) of the page that was judged last."""
         return length, self._keys

@@ -73,6 +73,7 @@ class Connection(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transports are no subclass of it
 
     def connection_lost(self, error: Exception | None) -> None:
+        """Report the loss with its reason, unless the connection was already closing."""
         self._transport = None
         if not self.closing:
             self.closing = True
@@ -101,6 +102,7 @@ class Connection(asyncio.Protocol):
                 self._lost(reason)
 
     def data_received(self, data: bytes) -> None:
+        """Parse more of the answer, and report it once it is complete. Excess bytes close the connection."""
         if self._left:
             self._left -= len(data)
             if self._keep:

@@ -128,6 +128,7 @@ class Runner:
         return await self._round(workload, self.plan.seconds)
 
     def clients_of(self, workload: Workload) -> int:
+        """The workload's own number of clients if it has one, else the plan's."""
         return workload.clients if workload.clients is not None else self.plan.clients
 
     # --- small bodies and lists: many clients on this loop
@@ -153,6 +154,7 @@ class Runner:
         return one
 
     def _target(self, workload: Workload) -> Target:
+        """The S3 target for an S3 workload, else the native one."""
         return self.target.s3 if workload.s3 else self.target
 
     def _sources(self, workload: Workload, clients: int, heads: Heads) -> list[Source]:

@@ -54,6 +54,7 @@ def _drop(machines: Machines, peer: int, chance: random.Random) -> None:
 
 
 def _restore(machines: Machines, peer: int) -> None:
+    """Reconnect the peer to the network."""
     assert machines.network is not None
     machines.network.restore(peer)
 
@@ -96,6 +97,7 @@ def _unslow(machines: Machines, peer: int) -> None:
 
 
 def _refuse_writes(machines: Machines, peer: int, chance: random.Random) -> None:
+    """Make the peer's data directory read-only."""
     make_read_only(machines.directory(peer))
 
 

@@ -115,6 +115,7 @@ class Worker:
         self._thread.start()
 
     def stop(self) -> None:
+        """Tell the thread to stop, and wait for its end."""
         self._stop.set()
         self._thread.join()
 
@@ -130,11 +131,13 @@ class Worker:
                     {"put": self._put, "delete": self._delete, "get": self.check}[kind](client, key)
 
     def _put(self, client: Client, key: str) -> None:
+        """Write a new version of the key, and record which versions it may hold now."""
         self._version += 1
         with self.keys[key].writing(self._version):
             client.put(BUCKET, key, body(key, self._version))
 
     def _delete(self, client: Client, key: str) -> None:
+        """Delete the key, and record that it is deleted or, after an error, may be."""
         with self.keys[key].writing(DELETED):
             client.delete(BUCKET, key)
 

@@ -60,6 +60,7 @@ class Machines:
         return self.layout.places[peer]
 
     def directory(self, peer: int) -> Path:
+        """The peer's data directory, which is on its small file system if it has one."""
         return self.small[peer] / "data" if peer in self.small else self.place(peer).directory
 
     @property
@@ -70,6 +71,7 @@ class Machines:
         return self.network.address(peer) if self.network is not None else HOST
 
     def url(self, peer: int) -> str:
+        """The URL of the peer's API port."""
         return f"http://{self.host(peer)}:{self.place(peer).api_port}"
 
     def client(self, *peers: int, patience_s: float = 20.0) -> Client:
@@ -131,6 +133,7 @@ class Machines:
         return [*words, "--join", seed, "--cluster-key-file", str(self.directory(0) / "cluster.key")]
 
     def running(self, peer: int) -> bool:
+        """Whether the peer's process was started and has not exited. A frozen one counts as running."""
         process = self._processes.get(peer)
         return process is not None and process.poll() is None
 
@@ -166,9 +169,11 @@ class Machines:
         process.wait(STOP_S)
 
     def freeze(self, peer: int) -> None:
+        """Suspend the peer's process with SIGSTOP."""
         self._processes[peer].send_signal(signal.SIGSTOP)
 
     def thaw(self, peer: int) -> None:
+        """Resume the peer's process with SIGCONT."""
         self._processes[peer].send_signal(signal.SIGCONT)
 
     def close(self) -> None:

@@ -59,18 +59,22 @@ class MixedLoad:
         self.wrong: list[str] = []
 
     def start(self) -> None:
+        """Start the load, and block until its initial writes have finished or failed."""
         self._thread.start()
         self._ready.wait()
 
     def stop(self) -> None:
+        """Tell the thread to stop, and wait for its end."""
         self._stop.set()
         self._thread.join()
 
     def _in_thread(self) -> None:
+        """Run the load in its own event loop. An exception is added to `wrong`, not raised."""
         with reporting_crash(self.wrong):
             asyncio.run(self._run())
 
     async def _run(self) -> None:
+        """Create and fill the bucket, set `_ready` (also on failure), then run the clients' loops."""
         access, secret = self._credentials
         try:
             async with AsyncClient(
@@ -102,12 +106,14 @@ class MixedLoad:
             await getattr(self, f"_{kind}")(client, key, self._states[number][key])
 
     async def _put(self, client: AsyncClient, key: str, state: State) -> None:
+        """Write a new version of the key, and record in `state` which versions it may hold now."""
         self._versions += 1
         version = self._versions
         with state.writing(version):
             await client.put(BUCKET, key, body(key, version))
 
     async def _delete(self, client: AsyncClient, key: str, state: State) -> None:
+        """Delete the key, and record in `state` that it is deleted or, after an error, may be."""
         with state.writing(DELETED):
             await client.delete(BUCKET, key)
 
@@ -151,6 +157,7 @@ class Filling:
         return time.monotonic() - began_s
 
     async def _run(self, count: int, size: int, prefix: str) -> None:
+        """Create the bucket, and store `count` objects of `size` bytes under `prefix`, several at once."""
         access, secret = self._credentials
         async with AsyncClient(self._urls, access_key=access, secret_key=secret, patience_s=20.0) as client:
             await client.create_bucket(self._bucket)

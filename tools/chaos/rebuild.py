@@ -52,10 +52,12 @@ class Rebuild:
 
     @property
     def heads_per_s(self) -> float:
+        """The lost peer's heads divided by the time to restore their copies; 0 if that was not measured."""
         return self.heads / self.heads_s if self.heads_s else 0.0
 
     @property
     def chunk_mb_per_s(self) -> float:
+        """The lost peer's chunk data in MB (10^6 bytes) divided by `whole_s`; 0 if that was not measured."""
         return self.chunk_bytes / 1e6 / self.whole_s if self.whole_s else 0.0
 
     @property

@@ -135,6 +135,7 @@ class Run:
                 machines.close()
 
     def _skip(self, fault: str, why: str) -> None:
+        """Record in the outcome, and announce, that the fault is left out."""
         self.outcome.skipped[fault] = why
         self._say(f"{fault} is left out: {why}")
 

@@ -32,6 +32,7 @@ class Watch(Background):
         self.longest_s = 0.0
 
     def _run(self) -> None:
+        """Until stopped, compare an audit of the disks with the reported redundancy. AtollError skips a round."""
         with self._machines.client(patience_s=1.0) as client:
             while not self._stop.wait(EVERY_S):
                 with suppress(AtollError):

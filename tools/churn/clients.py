@@ -69,6 +69,7 @@ class Clients:
             assert self.acknowledged[key], "a register cannot be written in a whole cluster"
 
     async def run(self) -> None:
+        """While `working`, increment random counters, with pauses of `every_s` on average."""
         while self.working:
             await asyncio.sleep(self.every_s * (0.5 + self.rng.random()))
             await self._grow(self.keys[self.rng.randrange(len(self.keys))])

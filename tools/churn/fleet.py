@@ -36,10 +36,12 @@ class FleetAir(Air):
         self.fleet.loop.now = self.now
 
     def reaches(self, one: int, other: int) -> bool:
+        """Whether no network cut drops messages from machine `one` to machine `other`."""
         fleet = self.fleet
         return not fleet.cuts or fleet.reaches(one, other)
 
     def noted(self, node: Node, member: Known) -> None:
+        """Tell the fleet that the gossip of `node` has news of `member`."""
         self.fleet.noted(node, member)
 
     def stopped(self, node: Node) -> None:
@@ -134,6 +136,7 @@ class Fleet(Surroundings):
     # Presence
 
     def running(self) -> list[Process]:
+        """The processes of all machines that have one, including those that are frozen or cut off."""
         return [machine.process for machine in self.machines if machine.process is not None]
 
     def serving(self) -> list[Process]:
@@ -167,6 +170,7 @@ class Fleet(Surroundings):
             del self.absences[machine.index][:-8]
 
     def is_away(self, machine: Machine) -> bool:
+        """Whether the machine is recorded as unreachable for any reason (see `away`)."""
         return bool(self._away.get(machine.index))
 
     def any_away(self) -> bool:

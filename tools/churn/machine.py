@@ -313,9 +313,11 @@ class Process:
         return True
 
     def _handle(self, sender: str, message: list[Any], reply: Callable[[Any], None]) -> None:
+        """Let the replica answer another peer's request through `reply`."""
         answer(self.replica, sender, message, reply)
 
     def _on_join(self, message: Join, reply: Any) -> None:
+        """Start a task that decides on the join request and replies."""
         admission = admit(self.replica, self.replica.epoch, cast(Peers, self), None, message, reply)
         self.env.spawn(admission, "admission")
 

@@ -87,6 +87,7 @@ class Run:
         self.member_seconds = 0.0
 
     def run(self) -> Result:
+        """Run the simulation to its end. A crash, deadlock or failed assertion becomes a problem of the result."""
         began = resource.getrusage(resource.RUSAGE_SELF).ru_utime
         try:
             self.loop.run(self._main())

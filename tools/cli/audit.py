@@ -21,6 +21,7 @@ class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
     name = "TIME"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> datetime:
+        """Parse an ISO time (UTC unless it has a zone), or a duration such as 7d, meaning that long ago."""
         from peer.errors import Invalid
         from peer.runtime.settings import (
             parse_time as seconds_in,  # imported here, as few commands get a time

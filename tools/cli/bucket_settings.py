@@ -344,4 +344,5 @@ def _does(rule: Json) -> Iterator[str]:
 
 
 def _days(action: Json) -> str:
+    """The days of a lifecycle action as text: "1 day", "30 days"."""
     return "1 day" if action.get("days") == 1 else f"{action.get('days')} days"

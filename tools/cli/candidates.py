@@ -122,6 +122,7 @@ def _local(incomplete: str) -> list[str]:
 
 
 def _starting(names: Iterable[str], incomplete: str) -> list[str]:
+    """The names that start with `incomplete`, sorted."""
     return sorted(name for name in names if name.startswith(incomplete))
 
 

@@ -109,6 +109,7 @@ def summary(cluster: Json) -> Iterator[str]:
 
 
 def _cells(one: Answer) -> tuple[str, str, str]:
+    """(question, answer, reason)."""
     return one.question, one.answer, one.because
 
 

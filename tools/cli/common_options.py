@@ -30,6 +30,7 @@ class Folder(click.Path):
         super().__init__(path_type=Path, file_okay=False)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Convert the path as click does, but refuse an empty name."""
         if value == "":
             self.fail("the name of a directory is empty", param, ctx)
         return super().convert(value, param, ctx)
@@ -40,6 +41,7 @@ class Seconds(click.FloatRange):
     with the bounds."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Parse a number, or a duration with a unit, into seconds. NaN is refused."""
         if isinstance(value, str):
             try:
                 value = float(value)

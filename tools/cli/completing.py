@@ -132,6 +132,7 @@ class Completion(ShellComplete):
         return [item for item in found if item.type != "file"]
 
     def format_completion(self, item: CompletionItem[Any]) -> str:
+        """Type, value and help, separated by tabs; click's own format unless the variable named by LINE is set."""
         if LINE not in os.environ:
             return super().format_completion(item)
         return f"{item.type}\t{item.value}\t{' '.join((item.help or '').split())}"

@@ -70,6 +70,7 @@ def _print(one: Finding) -> None:
 
 
 def _is_coloured() -> bool:
+    """Whether standard output is a terminal and NO_COLOR is not set."""
     return sys.stdout.isatty() and "NO_COLOR" not in os.environ
 
 

@@ -59,6 +59,7 @@ def rotate() -> None:
 
 
 def _show(state: dict[str, Any]) -> None:
+    """Print whether new buckets are encrypted, which master key is in use, and a line for each peer."""
     master = state.get("master")
     lines = [
         ("new buckets", "encrypted" if state.get("new_buckets") else "plain"),

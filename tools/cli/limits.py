@@ -20,6 +20,7 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # not generic in all ver
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Parse a size such as 500GB into bytes. NONE gives 0, which means no limit."""
         from peer.runtime.settings import parse_size  # imported here, as few commands get a size
 
         if value == NONE:
@@ -36,6 +37,7 @@ class Count(click.ParamType):  # type: ignore[type-arg]  # not generic in all ve
     name = "number"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Parse a whole number of up to 18 digits, ignoring commas. NONE gives 0, which means no limit."""
         if value == NONE:
             return 0
         text = str(value).replace(",", "")

@@ -74,6 +74,7 @@ class Sectioned(click.Command):
     """A command that groups its options into sections in --help."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the options under headings. Each option named in `_SECTIONS` starts a section."""
         sections: dict[str, list[tuple[str, str]]] = {}
         title = "Options"
         for param in self.get_params(ctx):

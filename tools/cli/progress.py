@@ -109,6 +109,7 @@ class Transfers(_Screen):
         """Files that are the same on both sides, so they were not transferred."""
 
     def _make_bars(self) -> Progress:
+        """Create the display with a bar for the total, and keep that bar's id in `_total`."""
         bars = _bars()
         self._total = bars.add_task("total", total=None)
         return bars
@@ -220,6 +221,7 @@ class Steps(_Screen):
         self.done = 0
 
     def _make_bars(self) -> Progress:
+        """Create the display with its one bar, and keep that bar's id in `_task`."""
         bars = _step_bars()
         self._task = bars.add_task(self.verb, total=self._total, count="0", rate="")
         return bars
@@ -244,6 +246,7 @@ class Steps(_Screen):
 
 
 def _bars() -> Progress:
+    """A progress display on standard error for bytes, speed and time left; not started yet."""
     from rich.console import Console
     from rich.progress import (
         BarColumn,
@@ -266,6 +269,7 @@ def _bars() -> Progress:
 
 
 def _step_bars() -> Progress:
+    """A progress display on standard error whose tasks need the fields `count` and `rate`; not started yet."""
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 

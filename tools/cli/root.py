@@ -81,14 +81,17 @@ class LazyGroup(click.Group):
         self.lazy = lazy
 
     def list_commands(self, ctx: click.Context) -> list[str]:
+        """The names of the lazy commands in their given order, then the others sorted. Imports nothing."""
         return [*self.lazy, *sorted(self.commands)]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """The command, which is imported now if it is lazy; None if there is no such command."""
         if cmd_name not in self.lazy:
             return super().get_command(ctx, cmd_name)
         return load(cmd_name, self.lazy[cmd_name][0])
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the list of commands for the help, without importing the lazy ones."""
         rows = [(name, says) for name, (_, says) in self.lazy.items()]
         rows += [(name, command.get_short_help_str()) for name, command in sorted(self.commands.items())]
         with formatter.section("Commands"):
@@ -97,6 +100,7 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Resolve as click does, but suggest up to two similar names in the error for an unknown command."""
         if args and args[0] not in self.list_commands(ctx) and not args[0].startswith("-"):
             import difflib
 

@@ -43,6 +43,7 @@ class BucketName(click.ParamType):  # type: ignore[type-arg]  # not generic in a
     name = "bucket"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Reduce a bucket URL to its name by removing the scheme and a final slash. Does not validate the name."""
         bare = without_scheme(str(value))
         return bare if bare == value else bare.removesuffix("/")
 

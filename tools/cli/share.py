@@ -21,6 +21,7 @@ class ShareGroup(click.Group):
     """Makes `atoll share BUCKET/KEY` mean `atoll share create BUCKET/KEY`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Assume the subcommand `create` if the first argument is neither a subcommand nor a request for help."""
         if args and args[0] not in self.commands and args[0] not in ("--help", "-h"):
             args = ["create", *args]
         return super().parse_args(ctx, args)
@@ -147,4 +148,5 @@ def _what(made: ShareInfo) -> str:
 
 
 def _until(made: ShareInfo) -> str:
+    """How long the share is valid: "until" and a time, or "until it is revoked"."""
     return "until it is revoked" if made.expires is None else f"until {time_text(made.expires)}"

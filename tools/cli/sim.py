@@ -25,6 +25,7 @@ class SimGroup(LazyGroup):
     """The simulators in `_SIMULATORS`, and those of tools.sim_command, whose own options are also options of this group."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Add the options of `registers`, unless a lazy subcommand is called without a config file; then parse."""
         # `sim ring` does not need the simulator of replication, but a config file may have options for it.
         if not (args and args[0] in self.lazy) or of(ctx).config is not None:
             self._take_options()
@@ -37,9 +38,11 @@ class SimGroup(LazyGroup):
         self.params = [*(param for param in _replication().params if param.name not in known), *self.params]
 
     def list_commands(self, ctx: click.Context) -> list[str]:
+        """The group's own commands, then those of the replication simulator."""
         return [*super().list_commands(ctx), *_replication().list_commands(ctx)]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """The lazy command of this name, else the replication simulator's; None if there is neither."""
         if cmd_name in self.lazy:
             return super().get_command(ctx, cmd_name)
         return _replication().get_command(ctx, cmd_name)

@@ -56,6 +56,7 @@ def status(watch: bool, interval: float, plain: bool) -> None:
 
 
 def _show(client: Client, plain: bool) -> None:
+    """Fetch and print the cluster's status. `plain` replaces the table by full text that includes the workers."""
     info = client.cluster()
     if current().output != "table":
         emit_one(info.raw, info.verdict, [])

@@ -107,6 +107,7 @@ class Up:
         pass
 
     def source(self) -> Iterator[Entry | Unmappable]:
+        """The folder's files. One that cannot be stored, such as one with an invalid key, is an Unmappable."""
         for entry in files_below(self._folder, self._links):
             if isinstance(entry, Entry):
                 try:
@@ -117,12 +118,15 @@ class Up:
             yield entry
 
     def target(self) -> Iterator[Entry]:
+        """The objects below the target prefix."""
         return objects_below(self._client, self._place)
 
     def has_folder(self, mark: Entry) -> bool:
+        """Whether the entry is a folder marker object whose folder exists locally."""
         return _is_mark(mark) and (self._folder / mark.name).is_dir()
 
     def same_bytes(self, new: Entry, old: Entry) -> bool | None:
+        """Whether file and object have the same content; None if that cannot be told without a transfer."""
         return _same_bytes(self._client, new, old)
 
     def adopt(self, new: Entry, old: Entry) -> None:
@@ -136,11 +140,13 @@ class Up:
             self._client.copy(*here, *here, metadata=metadata, source_if_match=old.origin.etag)
 
     def move(self, entry: Entry, transfers: Transfers) -> None:
+        """Upload the file. The local file stays."""
         assert isinstance(entry.origin, LocalFile)
         upload = Upload(entry.origin.path, self._place.prefix + entry.name, entry.size, entry.modified_ns)
         store(self._client, self._place.bucket, upload, _PLAIN, transfers)
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
+        """Delete these objects from the target. Returns the error of each, None if there was none."""
         return _remove(self._client, self._place, entries)
 
 
@@ -164,6 +170,7 @@ class Down:
         self._tree.__exit__()
 
     def source(self) -> Iterator[Entry | Unmappable]:
+        """The objects below the prefix. One whose key cannot become a local path is an Unmappable."""
         shadows = Shadows()
         for entry in objects_below(self._client, self._place):
             try:
@@ -175,22 +182,27 @@ class Down:
                 yield entry
 
     def target(self) -> Iterator[Entry]:
+        """The local folder's files, without what cannot be listed; nothing if the folder does not exist."""
         if self._folder.is_dir():
             for entry in files_below(self._folder, self._links):
                 if isinstance(entry, Entry):
                     yield entry
 
     def has_folder(self, mark: Entry) -> bool:
+        """Whether the entry is a folder marker object whose folder exists locally."""
         return _is_mark(mark) and (self._folder / mark.name).is_dir()
 
     def same_bytes(self, new: Entry, old: Entry) -> bool | None:
+        """Whether file and object have the same content; None if that cannot be told without a transfer."""
         return _same_bytes(self._client, old, new)
 
     def adopt(self, new: Entry, old: Entry) -> None:
+        """Give the local file `old` the modification time of the object `new`. Failures are ignored."""
         with suppress(Unmappable, OSError):
             self._tree.set_time(old.name.split("/"), new.modified_ns)
 
     def move(self, entry: Entry, transfers: Transfers) -> None:
+        """Download the object, or create the folder that it stands for. The object stays."""
         folder = _is_mark(entry)
         parts = entry.name.removesuffix("/").split("/")
         job = Fetch(self._place.prefix + entry.name, parts, entry.size, folder)
@@ -245,12 +257,15 @@ class Across:
         pass
 
     def source(self) -> Iterator[Entry | Unmappable]:
+        """The objects below the source prefix."""
         return objects_below(self._client, self._source)
 
     def target(self) -> Iterator[Entry]:
+        """The objects below the target prefix."""
         return objects_below(self._client, self._target)
 
     def has_folder(self, mark: Entry) -> bool:
+        """Always False: no local folder is involved."""
         return False
 
     def same_bytes(self, new: Entry, old: Entry) -> bool | None:
@@ -259,9 +274,10 @@ class Across:
         return new.origin.etag == old.origin.etag  # if the ETags differ, a copy is cheap enough
 
     def adopt(self, new: Entry, old: Entry) -> None:
-        pass
+        pass  # between buckets, the target keeps its modification time
 
     def move(self, entry: Entry, transfers: Transfers) -> None:
+        """Copy the object to the target on the server. The source keeps it."""
         source, target = self._source, self._target
         item = transfers.begin(entry.name, entry.size)
         worked = False
@@ -275,6 +291,7 @@ class Across:
             item.end(worked=worked)
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
+        """Delete these objects from the target. Returns the error of each, None if there was none."""
         return _remove(self._client, self._target, entries)
 
 

@@ -266,6 +266,7 @@ class _Body:
         return self._md5.hexdigest()
 
     def add(self, block: bytes) -> None:
+        """Append the block to the file, and update `size` and the MD5."""
         self.file.write(block)
         self.size += len(block)
         self._md5.update(block)

@@ -69,6 +69,7 @@ class _Copied:
         self._ask("delete from copied where pass < ?", number)
 
     def close(self) -> None:
+        """Close the temporary database, which discards all records."""
         self._database.close()
 
     def _ask(self, statement: str, *values: object) -> Any:

@@ -95,6 +95,7 @@ class Totals:
     bad: list[Outcome] = field(default_factory=list)
 
     def add(self, result: Outcome) -> None:
+        """Add one seed's counts to the totals, and keep its result in `bad` if it failed."""
         self.seeds += 1
         self.operations += result.operations
         self.virtual_s += result.virtual_s

@@ -33,6 +33,7 @@ class Belief:
         self._starts: dict[str, int] = {}  # member -> its last start that was announced
 
     async def run(self) -> None:
+        """Update the peers' beliefs with `look` every LOOK_EVERY_S, until cancelled."""
         while True:
             self.look()
             await asyncio.sleep(LOOK_EVERY_S)

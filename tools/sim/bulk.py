@@ -42,6 +42,7 @@ class Transfer:
             done(result)
 
     def cancel(self) -> None:
+        """End the transfer with Unavailable."""
         self.end(Unavailable("the transfer was cut off"))
 
 

@@ -64,6 +64,7 @@ class ChunkWorld:
         self.adopting = False
 
     def run(self) -> ChunkResult:
+        """Run the simulation to its end. A broken invariant or assertion becomes a problem of the result."""
         try:
             self.loop.run(self._main())
         except (InvariantError, AssertionError) as error:

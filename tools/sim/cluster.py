@@ -102,6 +102,7 @@ class SimPeer:
 
     @property
     def running(self) -> bool:
+        """Whether the peer has a process, even one that is paused or does not serve yet."""
         return self.env is not None
 
     def start(self, founding: Epoch | None = None) -> None:

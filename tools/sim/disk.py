@@ -74,9 +74,11 @@ class OrderedRows(dict[Any, bytes]):
         return self._order
 
     def values(self) -> list[bytes]:  # type: ignore[override]
+        """The values in the order of their keys."""
         return [self[key] for key in self._order]
 
     def items(self) -> list[tuple[Key, bytes]]:  # type: ignore[override]
+        """The rows in the order of their keys."""
         return [(key, self[key]) for key in self._order]
 
     def scan(self, start: Any, end: Any, limit: int) -> list[tuple[Key, bytes]]:
@@ -184,6 +186,7 @@ class SimRows:
 
     @property
     def roomy(self) -> bool:
+        """Whether the simulated disk is not low on space."""
         return not self.disk.low
 
     @property
@@ -219,6 +222,7 @@ class SimRows:
         return [(k, v[:head_bytes], len(v)) for k, v in self.scan(table, start, end, limit)]
 
     def last(self, table: str) -> Key | None:
+        """The table's greatest key; None if it is empty."""
         rows = self.disk.tables[table]
         return rows.keys()[-1] if rows else None
 
@@ -262,6 +266,7 @@ class SimRows:
     # --- the writer ---
 
     def _apply(self, group: Group) -> None:
+        """Apply all writes of the group to the disk, with the highest format that any batch needs."""
         writes = [write for batch, _, _ in group for write in batch]
         self.disk.apply(writes, max(least_format for _, _, least_format in group))
 

@@ -30,6 +30,7 @@ class Timer(loop.Timer):
     callback: Callable[[], object] | None
 
     def run(self) -> None:
+        """Call the callback, unless it has already run or was cancelled."""
         callback, self.callback = self.callback, None
         if callback is not None:
             callback()
@@ -64,9 +65,11 @@ class SimEnv:
         return self._origin_s + self.loop.now
 
     def wall_us(self) -> int:
+        """The simulated wall clock in microseconds, including this peer's skew."""
         return int((WALL_START_S + self.loop.now + self.skew_s) * 1e6)
 
     def call_later(self, delay_s: float, callback: Callable[[], object]) -> Timer:
+        """Schedule the callback in virtual time. It waits while the peer is paused, and is dropped if it is dead."""
         timer = Timer(self.loop.now + delay_s if delay_s > 0.0 else self.loop.now)
         timer.callback = callback
         self.loop.add(timer, self._due, timer)
@@ -93,6 +96,7 @@ class SimEnv:
         return task
 
     async def sleep(self, seconds: float) -> None:
+        """Sleep in virtual time. If the peer is paused at the end, sleep on until it resumes."""
         future = self.future()
         timer = self.call_later(seconds, lambda: None if future.done() else future.set_result(None))
         try:
@@ -114,6 +118,7 @@ class SimEnv:
             callback()
 
     def pause(self) -> None:
+        """Hold back the peer's timers and posted callbacks until `resume`."""
         self.paused = True
 
     def resume(self) -> None:

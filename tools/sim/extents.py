@@ -42,6 +42,8 @@ class SimExtents:
     def append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None]
     ) -> None:
+        """Store the chunk after a delay; `done` gets its extent, or Full. Leave `buffer` unchanged until then."""
+
         def act() -> None:
             if self._disk.full:
                 return done(Full("the simulated disk is full"))
@@ -57,6 +59,7 @@ class SimExtents:
     def read(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
+        """Read the chunk into `buffer`. `done` gets its length, NotFound, or Corrupt if its hash is not `name`."""
         if extent not in self._disk.extents or extent in self._dying:
             return self._later(0.0, lambda: done(NotFound(f"{extent} is gone")))
         self._pins[extent] += 1
@@ -129,6 +132,7 @@ class SimExtents:
         self._later(READ_S, lambda: done(list(islice(records, most))))
 
     def adopt(self, extent: Extent) -> None:
+        """Record that a row refers to the extent, so that it does not count as a stray."""
         self._named.add(extent)
 
     def adopted(self, segment: int) -> None:

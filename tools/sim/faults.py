@@ -73,6 +73,7 @@ class Nemesis(Striking):
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
+        """While `running`, start random faults at random intervals. Each is a task, so faults can overlap."""
         alone = len(self.cluster.peers) == 1
         drawn = {k: w for k, w in self.climate.weights.items() if not (alone and k in BETWEEN_PEERS)}
         drawn |= AWAY if self.cluster.evict_after_s and "peer removed" in drawn else {}
@@ -168,6 +169,7 @@ class Nemesis(Striking):
         await self._cut("partition", cut, names)
 
     async def one_way_cut(self) -> None:
+        """Cut the link between two random peers in one direction, for a random time."""
         one, other = self.rng.sample(self.cluster.peers, 2)
         await self._cut("one-way cut", {(one.id, other.id)}, f"{one.name} -> {other.name}")
 
@@ -262,6 +264,7 @@ class Nemesis(Striking):
             peer.traits.stall, peer.traits.stall_s = 0.01, 0.2
 
     async def full_disk(self) -> None:
+        """Make a random peer's disk full for a short time."""
         peer = self.peer()
         self.note("full disk", peer, "no room for anything")
         disk = peer.disk  # the machine may have another disk by then

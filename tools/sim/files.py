@@ -92,6 +92,7 @@ class SimFiles:
         self._when_alive(act)
 
     def punch(self, name: str, offset: int, length: int, done: Done) -> None:
+        """Simulate punching a hole by writing zeros over the range."""
         self.write(name, offset, bytes(length), done)
 
     def sync(self, name: str, done: Done) -> None:
@@ -131,6 +132,7 @@ class SimFiles:
         self._when_alive(act)
 
     def remove(self, name: str, done: Done) -> None:
+        """Mark the file as removed, then call `done`. Raises FileNotFoundError at once if there is none."""
         file = self._open(name)
 
         def act() -> None:
@@ -152,6 +154,7 @@ class SimFiles:
 
     @staticmethod
     def _truncate(file: _File, length: int) -> None:
+        """Set the file's length, durably at once, and drop the blocks that start at or after it."""
         blocks: dict[int, Any]
         for blocks in (file.current, file.loose, file.durable):
             for number in [n for n in blocks if n * BLOCK_BYTES >= length]:
@@ -214,6 +217,7 @@ class SimFiles:
         return after
 
     def _open(self, name: str) -> _File:
+        """The file's state. Raises FileNotFoundError if it does not exist or was removed."""
         file = self._files.get(name)
         if file is None or file.removed:
             raise FileNotFoundError(name)

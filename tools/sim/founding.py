@@ -24,6 +24,7 @@ def member(index: int) -> Member:
 
 @lru_cache(maxsize=64)
 def _table(previous: Table | None, members: tuple[Member, ...]) -> Table:
+    """The placement of partitions on `members`, starting from `previous`; cached."""
     return place(previous, members, REPLICAS, PARTITION_POWER)
 
 

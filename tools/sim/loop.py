@@ -94,6 +94,7 @@ class VirtualLoop(EventLoop):
         self._closed = False
 
     def time(self) -> float:
+        """The virtual time in seconds."""
         return self.now
 
     get_debug = staticmethod(bool)
@@ -112,6 +113,7 @@ class VirtualLoop(EventLoop):
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> None:
+        """Queue the callback. Unlike asyncio, return no handle: it cannot be cancelled."""
         self._ready.append((copy_context() if context is None else context, callback, args))
 
     call_soon_threadsafe = call_soon  # type: ignore[assignment]
@@ -171,6 +173,7 @@ class VirtualLoop(EventLoop):
         return waited.result()
 
     def _stop_after(self, done: asyncio.Future[Any]) -> None:
+        """Stop the loop now; for use as a future's done callback."""
         self.stop()
 
     def stop(self) -> None:
@@ -178,6 +181,7 @@ class VirtualLoop(EventLoop):
         self._stopping = True
 
     def close(self) -> None:
+        """Close the loop, and drop pending callbacks and timers without running them."""
         self._closed = True
         self._ready.clear()
         self._timers.clear()

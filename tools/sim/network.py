@@ -194,10 +194,12 @@ class SimNetwork:
         handler(sender, _unpack(data), reply)
 
     def _answered(self, call: _Call, data: bytes) -> None:
+        """Add the answer's bytes to the run's digest, and end the call with the decoded answer."""
         self.story.bytes(data)
         self._end(call, _unpack(data))
 
     def _unanswered(self, call: _Call) -> None:
+        """End the call with Unavailable, because no answer came in time."""
         self._end(call, Unavailable("no answer in time"))
 
     def _end(self, call: _Call, result: list[Any] | AtollError) -> None:
@@ -222,5 +224,6 @@ class SimLink:
         self._network.call(self._member, self._env, member_id, message, deadline_s, done)
 
     def may_be_alive(self, member_id: str) -> bool:
+        """Whether this peer neither suspects the member nor believes it dead. The belief may be wrong."""
         pair = self._member, member_id
         return pair not in self._network.doubted and pair not in self._network.given_up

@@ -266,4 +266,5 @@ def weighed(rows: Mapping[bytes, bytes]) -> dict[int, Totals]:
 
 
 def _encoded(leaves: list[int]) -> bytes:
+    """The leaves concatenated, each as 8 bytes in big-endian order."""
     return b"".join(leaf.to_bytes(8, "big") for leaf in leaves)

@@ -163,6 +163,7 @@ class Body:
         """Does nothing in the simulation."""
 
     async def read(self, *, few: bool = False) -> bytes:
+        """The next 200 bytes at most; b"" at the end. May stall first, like a slow client. `few` is ignored."""
         if len(self._data) < 300 and self._stall_s:
             stall_s, self._stall_s = self._stall_s, 0.0
             await asyncio.sleep(stall_s)

@@ -102,6 +102,7 @@ class SimUploads:
             await self._ask(work)
 
     async def _send(self, key: bytes, upload: str, number: int, piece: bytes, objects: Objects) -> Part:
+        """Upload `piece` as part `number` of the multipart upload."""
         body = Body(piece, self._rng)
         return await objects.multipart.put_part(self._bucket, key, upload, number, body, size=len(piece))
 

@@ -145,6 +145,7 @@ class ObjectWorld:
             self.counts.update(store.counts())
 
     def run(self) -> Result:
+        """Run the simulation and check its history. A crash, deadlock or failed assertion becomes a problem."""
         try:
             self.loop.run(self._main())
         except (Crashed, Deadlock, Stuck, AssertionError) as error:
@@ -167,6 +168,7 @@ class ObjectWorld:
         )
 
     async def _main(self) -> None:
+        """Set up cluster and buckets, run the workload, end all faults, then do the final reads and checks."""
         await self.cluster.found()
         gossip = self.loop.create_task(self.belief.run(), name="gossip")
         await self._create_bucket()
@@ -378,6 +380,7 @@ class ObjectWorld:
         return linear.FAILED
 
     def bytes_of(self, value: str) -> bytes:
+        """The bytes of the value that `new_value` registered under this name."""
         return self.values[value]
 
     def body(self, value: str) -> Body:
@@ -434,6 +437,7 @@ class ObjectWorld:
 
 
 def _conditions(kind: str) -> Conditions | None:
+    """`If-None-Match: *` for PUT_IF_ABSENT; None for every other kind."""
     return Conditions(if_none_match=frozenset("*")) if kind == linear.PUT_IF_ABSENT else None
 
 

@@ -35,6 +35,7 @@ class RingFaults:
         self._busy = False
 
     def actions(self) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
+        """Maps the name of each membership fault to the method that injects it."""
         return {
             "peer joins": self.joins,
             "peer drains": self.drains,

@@ -48,4 +48,5 @@ class Story:
         self._digest.update(b"%r%b" % (self.clock(), data))
 
     def digest(self) -> str:
+        """The hash of the run so far, in hex, for checking that a seed repeats exactly."""
         return self._digest.hexdigest()

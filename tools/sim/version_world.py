@@ -108,6 +108,7 @@ class VersionWorld:
         """(time, id) of each version that garbage collection called dead."""
 
     def run(self) -> Result:
+        """Run the operations and check their history. An operation that never ends becomes a problem."""
         calls: list[Call] = []
         try:
             before = self._write_first()
@@ -241,21 +242,25 @@ class VersionWorld:
         self._answer(call, call.act)
 
     def retag(self, call: Call) -> Steps[None]:
+        """Replace the tags of a random recent version, and record the answer in `call`."""
         row, tag = self._row(), call.coordinator.number
         call.act = Retag(name_of(row), f"tag {tag}")
         found = yield from call.coordinator.retag(row, tag)
         self._answer(call, Retag(name_of(row), f"tag {tag}", found))
 
     def find(self, call: Call) -> Steps[None]:
+        """Read a random recent version, and record the answer in `call`."""
         row = self._row()
         found = yield from call.coordinator.find(row)
         self._answer(call, Read(name_of(row), found and judged(found)))
 
     def read(self, call: Call) -> Steps[None]:
+        """Read the current version, and record the answer in `call`."""
         found = yield from call.coordinator.current()
         self._answer(call, Read(None, found and judged(found)))
 
     def list_all(self, call: Call) -> Steps[None]:
+        """List the key's versions into `call.listed`, and mark the call as answered."""
         call.listed = yield from call.coordinator.versions()
         self._answer(call, None)
 

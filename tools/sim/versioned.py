@@ -77,6 +77,7 @@ class Remove(NamedTuple):
     name: str
 
     def after(self, state: State) -> State | None:
+        """The state without the named version, whether or not it existed; never None."""
         return tuple(version for version in state if not version.is_named(self.name))
 
 
@@ -86,6 +87,7 @@ class Expire(NamedTuple):
     name: str
 
     def after(self, state: State) -> State | None:
+        """The state without the named version; None (impossible) if that is the current one."""
         current = bool(state) and state[-1].is_named(self.name)
         return None if current else Remove(self.name).after(state)
 
@@ -99,6 +101,7 @@ class Retag(NamedTuple):
     found: bool | None = None
 
     def after(self, state: State) -> State | None:
+        """The state with the version's tags replaced, if it exists; None if `state` contradicts `found`."""
         there = find(state, self.name)
         if there is not None and there.marker:
             there = None
@@ -114,6 +117,7 @@ class Read(NamedTuple):
     found: Version | None
 
     def after(self, state: State) -> State | None:
+        """The unchanged state if the read would return `found` in it; else None (impossible)."""
         return state if find(state, self.name) == self.found else None
 
 
@@ -121,6 +125,7 @@ class Refused(NamedTuple):
     """A write that required that there is no object was refused, because there was one."""
 
     def after(self, state: State) -> State | None:
+        """The unchanged state if it has a current object; else None (impossible)."""
         return None if find(state, None) is None else state
 
 
@@ -130,6 +135,7 @@ class ReadAll(NamedTuple):
     found: State
 
     def after(self, state: State) -> State | None:
+        """The unchanged state if it equals `found`; else None (impossible)."""
         return state if state == self.found else None
 
 
@@ -162,6 +168,7 @@ class Verdict:
     stuck: tuple[Op, ...]
 
     def explain(self, last: int = 8) -> str:
+        """The verdict as text. A failure shows the `last` operations ordered and those that cannot follow."""
         if self.ok:
             return "linearizable"
         lines = [f"not linearizable: after {len(self.order)} operations, ending"]
@@ -232,6 +239,7 @@ class _Search:
         return Verdict(ok, self._named(longest), state, () if ok else self._named(self._ready(placed)))
 
     def _named(self, path: Iterable[int]) -> tuple[Op, ...]:
+        """The operations at these indices of `ops`."""
         return tuple(self.ops[index] for index in path)
 
     def _moves(self, placed: int, state: State) -> Iterator[_Move]:
@@ -285,6 +293,7 @@ def _reads(act: Act) -> bool:
 
 
 def _bits(indices: Iterable[int]) -> int:
+    """A bit mask with the bits at these distinct indices set."""
     return sum(1 << index for index in indices)
 
 

@@ -57,6 +57,7 @@ class Version(NamedTuple):
 
     @property
     def row(self) -> int:
+        """The key of the version's row: NULL for the null version, else its `place`."""
         return NULL if self.null else self.place
 
     def __repr__(self) -> str:

@@ -70,6 +70,7 @@ class World:
         self.problems: list[str] = []
 
     def run(self) -> Result:
+        """Run the simulation and check its history. A crash, deadlock or failed assertion becomes a problem."""
         try:
             self.loop.run(self._main())
         except (Crashed, Deadlock, Stuck, AssertionError) as error:
@@ -94,6 +95,7 @@ class World:
         )
 
     async def _main(self) -> None:
+        """Found the cluster, run the workload or the given schedule, end all faults, then read everything."""
         await self.cluster.found()
         await self.workload.open_gates()
         if self.options.schedule is None:
