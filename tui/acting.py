@@ -45,6 +45,7 @@ class Acting(Confirm, TellsTroubles):
         self._planned = False
 
     def on_mount(self) -> None:
+        """Start finding out what the action would do, in the background."""
         self.run_worker(self._plan(), exit_on_error=False)
 
     def allowed(self) -> bool:
@@ -131,15 +132,18 @@ class ActsOnPeers(Page):
         raise NotImplementedError
 
     def action_act(self, name: str) -> None:
+        """Open the dialog of the action `name` for the selected peer; warn if none is selected."""
         if (peer := self.target) is None:
             self.top.say("no peer is selected", "warning")
         else:
             act(self.top, name, peer)
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
+        """Disable and hide the actions on peers if the UI is read-only."""
         return not (action == "act" and self.top.readonly)
 
     def commands(self) -> Iterable[SystemCommand]:
+        """The palette's actions for the selected peer; none without a selection or if the UI is read-only."""
         peer = self.target
         if peer is None or self.top.readonly:
             return

@@ -17,6 +17,7 @@ class Answers(Static):
     """Hidden if the peer reports no answers."""
 
     def show(self, answers: Sequence[Answer]) -> None:
+        """Draw the answers; hide the widget if there are none."""
         rows = answer_rows(answers, max(20, self.app.size.width - 2))
         self.display = bool(rows)
         self.update(Text("\n").join(rows), layout=True)

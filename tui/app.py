@@ -119,6 +119,7 @@ class TopApp(Top, TellsTroubles):
         yield Footer(show_command_palette=False)
 
     def on_mount(self) -> None:
+        """Hide the filter line, start periodic redraws if `redraw_s` is set, and call `_begin` after the first draw."""
         self.set_class(not self.unicode, "-ascii")
         self.query_one("#filter", Input).display = False
         if self.redraw_s:
@@ -170,6 +171,7 @@ class TopApp(Top, TellsTroubles):
             self._soon = asyncio.get_running_loop().call_later(SOON_S, self._redraw_now)
 
     def _redraw_now(self) -> None:
+        """Clear the mark that a redraw is scheduled, and redraw."""
         self._soon = None
         self.redraw()
 
@@ -196,6 +198,7 @@ class TopApp(Top, TellsTroubles):
             newest.show(self.state.journal)
 
     def get_line_filters(self) -> Sequence[LineFilter]:
+        """Textual's filters, followed by the one that blanks control characters."""
         return [*super().get_line_filters(), self._filter]
 
     def redraw_page(self) -> None:
@@ -219,6 +222,7 @@ class TopApp(Top, TellsTroubles):
         return page
 
     async def action_page(self, number: int) -> None:
+        """Switch to page `number` (from 1), creating it on first use. Closes the filter line."""
         switcher = self.query_one("#pages", ContentSwitcher)
         if number not in self._pages:
             await switcher.add_content(self._made(number))
@@ -273,6 +277,7 @@ class TopApp(Top, TellsTroubles):
         self.redraw()
 
     def action_copy(self) -> None:
+        """Copy the open page's text to the clipboard, and report the number of lines."""
         words = self.page.copied()
         self.copy_to_clipboard(words)
         self.say(f"copied {len(words.splitlines())} lines of {self.page.TITLE}")
@@ -316,6 +321,7 @@ class TopApp(Top, TellsTroubles):
             self.page.take_focus()
 
     def on_input_changed(self, event: Input.Changed) -> None:
+        """Pass the text of the filter line to the open page, if that line is visible."""
         if event.input.id == "filter" and event.input.display:
             self.page.set_filter(event.value)
 

@@ -56,9 +56,11 @@ class Dialog(ModalScreen[T]):
         yield from ()
 
     def on_mount(self) -> None:
+        """Switch to the ASCII style if the app does not use Unicode."""
         self.set_class(not getattr(self.app, "unicode", True), "-ascii")
 
     def action_cancel(self) -> None:
+        """Dismiss the dialog with the result that means "cancelled". Subclasses implement this."""
         raise NotImplementedError
 
     def accept(self) -> None:
@@ -66,6 +68,7 @@ class Dialog(ModalScreen[T]):
         raise NotImplementedError
 
     def action_scroll(self, key: str) -> None:
+        """Scroll the dialog's body as the named key would, such as "up" or "pagedown"."""
         body = self.query_one("#dialog-body", VerticalScroll)
         getattr(body, f"scroll_{key.replace('page', 'page_')}")(animate=False)
 
@@ -77,6 +80,7 @@ class Dialog(ModalScreen[T]):
             self.action_cancel()
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
+        """Treat Enter in the input field like the confirming button."""
         event.stop()
         self.accept()
 
@@ -109,6 +113,7 @@ class Confirm(Dialog[bool]):
         self._word = word
 
     def asked(self) -> ComposeResult:
+        """The prompt and field for typing the confirmation word; nothing if no word is required."""
         if self._word is not None:
             yield Static(Text(f"Type {self._word} to confirm:"), id="dialog-prompt")
             yield Input(id="dialog-input", compact=True)
@@ -126,11 +131,13 @@ class Confirm(Dialog[bool]):
         self.query_one("#dialog-yes", Button).disabled = not self.allowed()
 
     def on_input_changed(self, event: Input.Changed) -> None:
+        """Clear the error message, and check again whether the dialog can be confirmed."""
         event.stop()
         self.refuse("")
         self.changed()
 
     def action_cancel(self) -> None:
+        """Dismiss the dialog with False."""
         self.dismiss(False)
 
     def accept(self) -> None:
@@ -162,13 +169,16 @@ class Ask(Dialog[str | None]):
         self._check = check
 
     def asked(self) -> ComposeResult:
+        """The input field, filled with the default."""
         yield Input(self._default, id="dialog-input", compact=True, select_on_focus=False)
 
     def on_input_changed(self, event: Input.Changed) -> None:
+        """Clear the error message."""
         event.stop()
         self.refuse("")
 
     def action_cancel(self) -> None:
+        """Dismiss the dialog with None."""
         self.dismiss(None)
 
     def accept(self) -> None:

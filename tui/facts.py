@@ -26,6 +26,7 @@ class Facts(Static):
     """Shows as many lines as there is room for."""
 
     def show(self, state: State, *, unicode: bool) -> None:
+        """Draw as many lines of facts as fit, preferring those that come first in KEEP."""
         lines = fact_lines(state, self.size.width, unicode=unicode)
         height = self.size.height
         kept = sorted(lines, key=lambda label: KEEP.index(label))[: max(height, 0)]
@@ -144,6 +145,7 @@ def _size(value: float | None) -> str:
 
 
 def _percent(part: float) -> str:
+    """A fraction (1 is 100 %) as a percentage, with one decimal below 10 %."""
     return f"{part * 100:.0f} %" if part >= 0.0995 else f"{part * 100:.1f} %"
 
 

@@ -13,10 +13,12 @@ Json = Mapping[str, Any]
 
 
 def as_mapping(value: object) -> Json:
+    """The value if it is a mapping, else an empty one."""
     return value if isinstance(value, Mapping) else {}
 
 
 def as_list(value: object) -> Sequence[Any]:
+    """The value if it is a list or tuple, else an empty tuple."""
     return value if isinstance(value, (list, tuple)) else ()
 
 
@@ -42,6 +44,7 @@ def as_int(value: object) -> int | None:
 
 
 def as_bool(value: object) -> bool | None:
+    """The value if it is a bool, else None. Nothing is converted."""
     return value if isinstance(value, bool) else None
 
 

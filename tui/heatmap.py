@@ -25,6 +25,7 @@ class Fit:
 
     @property
     def cells(self) -> int:
+        """The number of cells needed to show all partitions."""
         return -(-self.partitions // self.per_cell)
 
     def cell_of(self, partition: int) -> int:
@@ -107,6 +108,7 @@ SPOTS: Mapping[str, tuple[str, str]] = {KEY: ("◉", "K"), CHUNK: ("◆", "C")}
 
 
 def colour_of(rank: int) -> str:
+    """The colour of a partition's health class; LAST_COPY if it is degraded with at most one live copy."""
     found = class_of(rank)
     return LAST_COPY if found == DEGRADED and live_of(rank) <= 1 else COLOURS.get(found, COLOURS[UNKNOWN])
 

@@ -118,6 +118,7 @@ def count_words(listing: Listing) -> str:
 
 
 def _name(item: Item) -> Cell:
+    """The name cell: indented for an object, otherwise bold after an arrow."""
     if item.kind == "object":
         return f"  {item.shown}", ""
     return f"{'▸' if item.unicode else '>'} {item.shown}", "bold"

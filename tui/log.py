@@ -36,14 +36,17 @@ class LogRows(Rows[LogRow]):
         """The user asked for the end of the table."""
 
     def on_resize(self) -> None:
+        """Resize the table, and stay at its end if it follows new lines."""
         super().on_resize()
         if self.follows:
             self.call_after_refresh(self.to_end)
 
     def on_mouse_scroll_up(self) -> None:
+        """Post `Left`: the user scrolled away from the newest line."""
         self.post_message(self.Left())
 
     def action_end(self, which: int) -> None:
+        """Go to the first row if `which` is negative; if it is positive, go to the last and post `Ended`."""
         super().action_end(which)
         if which > 0:
             self.post_message(self.Ended())
@@ -80,9 +83,11 @@ class Log(Page):
 
     @property
     def has_news(self) -> bool:
+        """Always True: this page shows the newest journal lines itself."""
         return True
 
     def show(self, state: State) -> None:
+        """Draw the journal entries that pass filter and level, and go to the newest if the table follows."""
         today = state.wall().astimezone().date()
         drawn = (state.journal.added, self.filter, self._floor, state.stale, today)
         rows = self.query_one(LogRows)
@@ -172,4 +177,5 @@ class Log(Page):
         yield SystemCommand("Level", "all, warnings and errors, errors only (l)", self.action_level)
 
     def copied(self) -> str:
+        """The text for the clipboard: all entries that pass filter and level."""
         return "\n".join(row.entry.text for row in self.query_one(LogRows).rows)

@@ -158,6 +158,7 @@ class MapView(Widget, can_focus=True):
     # --- drawing
 
     def on_resize(self) -> None:
+        """Lay the map out again, and post `Moved`."""
         self.relay()
         self.post_message(self.Moved(self))
 
@@ -253,6 +254,7 @@ class MapView(Widget, can_focus=True):
         self.go((self.cursor or 0) + by, exact=True)
 
     def on_click(self, event: events.Click) -> None:
+        """Move the cursor to the clicked cell, if there is one."""
         cell = self.fit.cell_at(event.x - self._axis, event.y * (2 if self.blocks else 1))
         if event.x >= self._axis and cell is not None:
             self.go(self.fit.within(cell).start, exact=False)

@@ -227,6 +227,7 @@ class Matrix(ScrollView, can_focus=True):
         self._go(self._at[0] + down, self._at[1] + across)
 
     def action_page(self, by: int) -> None:
+        """Move the cursor down `by` pages; up if negative."""
         self._go(self._at[0] + by * max(1, self._room.height - self._head - 1), self._at[1])
 
     def action_sideways(self, by: int) -> None:
@@ -239,6 +240,7 @@ class Matrix(ScrollView, can_focus=True):
         self._go(0 if which < 0 else far, 0 if which < 0 else far)
 
     def on_click(self, event: events.Click) -> None:
+        """Move the cursor to the clicked cell. A click on a row's label keeps the column."""
         row = event.y - self._head + self.scroll_offset.y
         if event.y >= self._head and self._shown is not None and row < len(self._shown.rows):
             across = (event.x - self._side) // self._step + self.scroll_offset.x // self._step

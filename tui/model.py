@@ -85,6 +85,7 @@ class Peer:
 
     @property
     def look(self) -> Look:
+        """The glyph, word and colour of the peer's state."""
         return LOOKS.get(self.state, LOOKS["unknown"])
 
 
@@ -129,6 +130,7 @@ class Cluster:
 
     @property
     def look(self) -> Look:
+        """The glyph, word and colour of the cluster's verdict."""
         return VERDICTS.get(self.verdict, VERDICTS["unknown"])
 
     def count(self, state: str) -> int:
@@ -192,6 +194,7 @@ def _peer(node: Json, index: int, newest: tuple[int, int] | None) -> Peer:
 
 
 def _reason(value: object) -> Reason:
+    """A Reason from a mapping with code and message. Any other value is taken as a message without a code."""
     if not isinstance(value, Mapping):
         return Reason("", as_line(value))
     return Reason(as_line(value.get("code")), as_line(value.get("message")))
@@ -303,6 +306,7 @@ def age_words(seconds: float | None) -> str:
 
 
 def share_words(share: float | None) -> str:
+    """A fraction as a percentage ("12.5 %" for 0.125); a dash for None."""
     return DASH if share is None else f"{share * 100:.1f} %"
 
 

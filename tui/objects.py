@@ -52,6 +52,7 @@ class Endless(Rows[Item]):
         return self.scroll_offset.y + self.size.height >= len(self.rows) - AHEAD
 
     def watch_scroll_y(self, old_value: float, new_value: float) -> None:
+        """Scroll as usual, and post `Near` if the end of the table is near."""
         super().watch_scroll_y(old_value, new_value)
         if self.is_near:
             self.post_message(self.Near())
@@ -87,6 +88,7 @@ class Objects(Page):
         yield Static(id="transfer")
 
     def on_mount(self) -> None:
+        """Hide the details, and start loading the first listing."""
         self.query_one("#details").display = False
         self._load(self.place)
 
@@ -101,6 +103,7 @@ class Objects(Page):
 
     @property
     def client(self) -> AsyncClient | None:
+        """The client; None while there are no credentials yet, and for recordings."""
         return self.top.source.client()
 
     # --- drawing
@@ -185,6 +188,7 @@ class Objects(Page):
             self._load(place)
 
     def on_endless_near(self) -> None:
+        """The end of the table is near: request the listing's next page if one is due."""
         self._more()
 
     def _go(self, place: Listing) -> None:
@@ -303,6 +307,7 @@ class Objects(Page):
         self._write_details([*lines, (f"as of {at}", "bright_black")])
 
     def _write_details(self, lines: Iterable[Line]) -> None:
+        """Replace the text of the details pane, and keep it for `copied`."""
         text = Text(overflow="fold")
         for words, style in lines:
             text.append("\n" if text else "")
@@ -311,6 +316,7 @@ class Objects(Page):
         self.query_one("#details-text", Static).update(text)
 
     def _close_details(self) -> None:
+        """If details are open, hide them, cancel their loading, and focus the table unless an input has focus."""
         if self._details is None:
             return
         self._details = None
@@ -330,6 +336,7 @@ class Objects(Page):
     # --- download and delete
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
+        """Offer "delete" only if the UI is not read-only, and "cancel" only during a download."""
         if action == "delete":
             return not self.top.readonly
         return action != "cancel" or self._fetching.under_way
@@ -340,6 +347,7 @@ class Objects(Page):
             yield SystemCommand("Delete", "the object under the cursor (D)", self.action_delete)
 
     def action_download(self) -> None:
+        """Ask where to save the selected object, and download it in the background; warn if none is selected."""
         info, client = self.chosen, self.client
         if info is None or client is None:
             self.top.say("no object is selected; for whole prefixes use atoll get -r", "warning")
@@ -351,6 +359,7 @@ class Objects(Page):
         self._fetching.cancel()
 
     def action_delete(self) -> None:
+        """Delete the selected object after a confirmation; warn if none is selected."""
         info, client = self.chosen, self.client
         if info is None or client is None:
             self.top.say("no object is selected; for whole prefixes use atoll rm -r", "warning")
@@ -382,4 +391,5 @@ class Objects(Page):
         self._show_place()
 
     def copied(self) -> str:
+        """The text for the clipboard: the details if they are open, else the table."""
         return self._detail_text.plain if self._details is not None else self.table.plain()

@@ -67,6 +67,7 @@ class Overview(ActsOnPeers):
 
     @property
     def has_news(self) -> bool:
+        """Whether this page shows the newest journal lines itself. It does unless the terminal has too few rows."""
         return not self.low
 
     @property
@@ -106,10 +107,12 @@ class Overview(ActsOnPeers):
 
     @property
     def target(self) -> Peer | None:
+        """The peer under the cursor, to which actions apply; None if there is none."""
         row = self.query_one("#overview-peers", Rows).current
         return row.peer if isinstance(row, PeerRow) else None
 
     async def on_rows_chosen(self, message: Rows.Chosen) -> None:
+        """Open the chosen peer's details, from which going back returns to the overview."""
         message.stop()
         if isinstance(row := message.rows.current, PeerRow):
             await self.top.open_peer(row.peer.id, back_to=1)

@@ -28,6 +28,7 @@ class Page(Container, TellsTroubles):
 
     @property
     def top(self) -> Top:
+        """The application that this page belongs to."""
         return cast("Top", self.app)
 
     @property

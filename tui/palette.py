@@ -37,9 +37,11 @@ class PeerCommands(Provider):
     _broken: Mapping[str, str] = MappingProxyType({})
 
     async def startup(self) -> None:
+        """Fetch the peers' injected failures when the palette opens."""
         self._broken = await breaking.states(cast("Top", self.app))
 
     async def search(self, query: str) -> Hits:
+        """The matching commands: open a peer, act on one (unless read-only), or inject or end a failure."""
         top = cast("Top", self.app)
         matcher = self.matcher(query)
         for peer in top.state.cluster.peers if top.state.cluster is not None else ():

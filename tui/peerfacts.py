@@ -113,6 +113,7 @@ def _label(name: str) -> str:
 
 
 def _title(name: str) -> str:
+    """A field name as a heading: "disk_space" becomes "Disk space"."""
     return clean(name.replace("_", " ").capitalize())
 
 
@@ -178,5 +179,6 @@ def _workers(workers: Iterable[Json]) -> list[Text]:
 
 
 def _entry(entry: Entry) -> Text:
+    """A journal entry as a line: its time, then its message in its level's colour."""
     text = Text(f"{entry.clock} ", style="bright_black")
     return Text().append_text(text).append(entry.message, style=entry.colour)

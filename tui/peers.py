@@ -184,6 +184,7 @@ class Peers(ActsOnPeers):
         yield PeerView(id="peer")
 
     def show(self, state: State) -> None:
+        """Draw the opened peer's details, or else the filtered and sorted table of peers."""
         table, view = self.query_one(Rows), self.query_one(PeerView)
         table.display, view.display = not self._opened, bool(self._opened)
         if self._opened:
@@ -220,6 +221,7 @@ class Peers(ActsOnPeers):
         self.refresh_bindings()
 
     def on_rows_chosen(self, message: Rows.Chosen) -> None:
+        """Open the details of the peer under the cursor."""
         message.stop()
         if (peer := self.target) is not None:
             self.open(peer.id)
@@ -272,4 +274,5 @@ class Peers(ActsOnPeers):
             yield SystemCommand(f"Sort by {by}", "peers (s, r)", partial(self._sorted, by, backwards=False))
 
     def copied(self) -> str:
+        """The text for the clipboard: the opened peer's details, or else the table."""
         return self.query_one(PeerView).copied() if self._opened else self.query_one(Rows).plain()

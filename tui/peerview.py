@@ -37,6 +37,7 @@ class PeerView(Container, TellsTroubles):
 
     @property
     def _top(self) -> Top:
+        """The application that this view belongs to."""
         return cast("Top", self.app)
 
     @property
@@ -85,6 +86,7 @@ class PeerView(Container, TellsTroubles):
             self.query_one("#peer-facts", Static).update(text, layout=not as_many)
 
     def copied(self) -> str:
+        """The text last shown, for the clipboard."""
         return self._shown
 
     def _title(self, peer: Peer | None, now: float) -> Text:

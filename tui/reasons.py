@@ -32,6 +32,7 @@ class Reasons(Static):
         self._lines: list[Line] = []
 
     def show(self, state: State, *, unicode: bool, room: int) -> None:
+        """Draw `reason_lines`, shortened if they exceed `room` rows; hide the widget if there are none."""
         lines = reason_lines(state, max(20, self.app.size.width - 2), unicode=unicode, room=room)
         if lines != self._lines:
             as_many = len(lines) == len(self._lines)
@@ -101,4 +102,5 @@ def _bounded(wrong: list[Wrong], width: int, *, rows: int) -> list[Line]:
 
 
 def _cut(words: str, width: int) -> str:
+    """The words, shortened to at most `width` characters ending in "..." if they are longer."""
     return words if len(words) <= width else words[: width - 3].rstrip() + "..."

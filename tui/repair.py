@@ -81,9 +81,11 @@ class RepairPage(Page):
         self.query_one("#worker", Static).update(text, layout=False)
 
     def on_rows_moved(self) -> None:
+        """Show the details of the line that is now under the cursor."""
         self._show_detail()
 
     def on_rows_chosen(self) -> None:
+        """Fold or unfold the chosen worker."""
         self.action_unfold()
 
     def action_unfold(self) -> None:
@@ -100,9 +102,11 @@ class RepairPage(Page):
     # --- what changes the cluster
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
+        """Disable and hide the commands to workers if the UI is read-only."""
         return not (action == "command" and self.top.readonly)
 
     def commands(self) -> Iterable[SystemCommand]:
+        """The palette's commands for the worker under the cursor; none if the UI is read-only."""
         if self.top.readonly:
             return
         for verb in VERBS.values():
@@ -159,4 +163,5 @@ class RepairPage(Page):
         return None if answer is None else float(answer)
 
     def copied(self) -> str:
+        """The table of workers as text for the clipboard."""
         return self.query_one(Rows).plain()

@@ -205,6 +205,7 @@ class Ring(Page):
     # --- keys
 
     def on_map_view_moved(self) -> None:
+        """Update the description of what is under the map's cursor."""
         self._draw_about()
 
     def set_filter(self, words: str) -> None:
@@ -266,6 +267,7 @@ class Ring(Page):
         self._lookup.further()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
+        """Offer "further" only while the lookup has more to show."""
         return self._lookup.has_further if action == "further" else True
 
     def commands(self) -> Iterable[SystemCommand]:

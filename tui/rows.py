@@ -156,6 +156,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
     # --- drawing
 
     def render_line(self, y: int) -> Strip:
+        """Draw line `y` of the visible area. Line 0 is the heading, which does not scroll."""
         width = self.scrollable_content_region.width
         if y == 0:
             return self._line([(column.title, "bold") for column, _ in self._fit()], Style(), width)
@@ -169,6 +170,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         return self._line([column.cell(row) for column, _ in self._fit()], base, width)
 
     def _fit(self) -> list[tuple[Column[T], int]]:
+        """The columns that fit the current width, each with its width in cells."""
         return fitting(self._columns, self.scrollable_content_region.width)
 
     def _line(self, cells: Sequence[Cell], base: Style, width: int) -> Strip:
@@ -205,9 +207,11 @@ class Rows(ScrollView, Generic[T], can_focus=True):
     # --- keys and mouse
 
     def action_move(self, by: int) -> None:
+        """Move the cursor down `by` rows; up if negative."""
         self._go(self._cursor + by)
 
     def action_page(self, by: int) -> None:
+        """Move the cursor down `by` pages; up if negative."""
         self._go(self._cursor + by * max(1, self.size.height - 2))
 
     def action_end(self, which: int) -> None:
@@ -215,10 +219,12 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         self._go(0 if which < 0 else len(self._rows) - 1)
 
     def action_choose(self) -> None:
+        """Post `Chosen` if a row is under the cursor."""
         if self.current is not None:
             self.post_message(self.Chosen(self))
 
     def on_click(self, event: events.Click) -> None:
+        """Move the cursor to the clicked row; choose the row if the cursor was already there."""
         number = event.y - 1 + self.scroll_offset.y
         if event.y >= 1 and number < len(self._rows):
             chosen = number == self._cursor

@@ -102,6 +102,7 @@ class Recorded:
         await asyncio.Event().wait()  # keep the last state on the screen
 
     def client(self) -> None:
+        """Always None: a recording has no cluster to ask."""
         return None
 
     async def close(self) -> None:

@@ -52,6 +52,7 @@ class Views(Page):
     # --- drawing
 
     def show(self, state: State) -> None:
+        """Draw what the peers believe of each other and where they differ, unless nothing has changed."""
         seen = (state.changed.get("views"), state.stale, self._only, self.filter)
         if seen == self._seen:
             return
@@ -87,6 +88,7 @@ class Views(Page):
         return text.append("! differs", style="bold yellow")
 
     def _draw_pair(self) -> None:
+        """Show the details of the pair of peers under the matrix's cursor."""
         pair = self.query_one(Matrix).pair
         text = self._pair(*pair) if pair is not None else Text()
         self.query_one("#views-pair", Static).update(text, layout=False)
@@ -125,6 +127,7 @@ class Views(Page):
     # --- keys
 
     def on_matrix_moved(self) -> None:
+        """Show the details of the pair of peers under the matrix's cursor."""
         self._draw_pair()
 
     def action_differences(self) -> None:

@@ -82,10 +82,12 @@ class Line:
 
     @property
     def key(self) -> str:
+        """The line's identity in the table: "worker/peer", where either part may be empty."""
         return f"{self.worker}/{self.peer_id or self.peer or ''}"
 
     @property
     def look(self) -> Look:
+        """How the worst state among the line's reports is drawn; SILENT for a line without a worker."""
         return STATES[worst(self.reports)] if self.worker else SILENT
 
 
@@ -227,6 +229,7 @@ def _counters(reports: Sequence[WorkerReport]) -> str:
 
 
 def rate_words(rate: float | None) -> str:
+    """A rate as text, such as "1,200/s" or "0.25/s"; a dash for None."""
     if rate is None:
         return DASH
     return f"{rate:,.0f}/s" if rate >= 99.5 else f"{rate:.3g}/s"
@@ -243,6 +246,7 @@ def limits(reports: Iterable[WorkerReport]) -> str:
 
 
 def _name(line: Line) -> Cell:
+    """The name cell: the peer's name on a peer's line, else the worker's name after a fold marker."""
     if line.peer is not None:
         return f"{'  ' if line.worker else ''}{line.peer}", ""
     marks = ("▾", "▸") if line.unicode else ("-", "+")
