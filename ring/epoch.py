@@ -134,6 +134,7 @@ class Epoch:
         return self._encoded[0]
 
     def _pack(self) -> bytes:
+        """The epoch as msgpack, including the root credentials in plain text."""
         packed: bytes = msgpack.packb(
             (
                 _ENCODING,
@@ -170,6 +171,7 @@ class Epoch:
 # The same epoch is decoded several times: from its proposer, from answers of other members, and from the disk.
 @lru_cache(maxsize=4)
 def _decode(data: bytes) -> Epoch:
+    """Decode an epoch, caching the last four. Raises ValueError if it is malformed."""
     fields = _unpack(data)
     (_, generation, number, joint, cluster_id, members, replicas, power, level, chunk_bytes) = fields[:10]
     table, previous, access_key, secret_key = fields[10:]
@@ -225,6 +227,7 @@ def choose_voters(members: Sequence[Member]) -> tuple[str, ...]:
 
 
 def _pack_member(member: Member) -> tuple[Any, ...]:
+    """The member's eight fields for msgpack, and its state as a ninth unless it is active."""
     return (
         bytes.fromhex(member.id),
         member.name,
@@ -249,6 +252,7 @@ def _unpack_members(packed: Any) -> tuple[Member, ...]:
 
 
 def _unpack_member(packed: Any) -> Member:
+    """The inverse of `_pack_member`. Raises ValueError if the fields are malformed or spell out the active state."""
     if type(packed) is not list or len(packed) not in (8, 9):
         raise ValueError("malformed epoch: a member must be a list of eight or nine fields")
     if len(packed) == 9 and packed[8] == ACTIVE:

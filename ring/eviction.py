@@ -99,6 +99,7 @@ class Prospect:
 
     @property
     def due(self) -> bool:
+        """Whether the member is to be removed now: its time is up and nothing prevents the removal."""
         return self.left_s is not None and self.left_s <= 0
 
 
