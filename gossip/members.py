@@ -50,6 +50,7 @@ class Member:
 
     @property
     def state(self) -> int:
+        """The state that this peer believes the member to be in: ALIVE, SUSPECT, DEAD or LEFT."""
         return self.belief[2]
 
     @property

@@ -174,5 +174,6 @@ class Prober:
         host.timers.at(host.timers.now + host.config.probe_interval_s, self._relay_waits, sequence)
 
     def _next_sequence(self) -> int:
+        """Advance the sequence number and return it. It wraps to 0 after SEQUENCE_MAX."""
         self._sequence = (self._sequence + 1) & SEQUENCE_MAX
         return self._sequence

@@ -96,6 +96,7 @@ class Roster(Generic[T]):
         return 0 <= item.index < len(self._items) and self._items[item.index] is item
 
     def _swap(self, one: int, other: int) -> None:
+        """Swap the items at these positions, and update the `index` of each."""
         items = self._items
         items[one], items[other] = items[other], items[one]
         items[one].index = one
