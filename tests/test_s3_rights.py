@@ -53,3 +53,18 @@ def test_a_get_names_the_version_although_the_cached_bucket_is_outdated() -> Non
         for method in ("GET", "HEAD"):
             port.objects.buckets._keep(outdated)
             assert port.ask(method, "/box/key").headers.get("x-amz-version-id") == version
+
+
+def test_an_outdated_bucket_refuses_no_lock() -> None:
+    """Goal: after object lock was switched on through another peer, already the first put can lock its object."""
+    with Inside() as port:
+        assert port.ask("PUT", "/box").status == 200
+        outdated = port.objects.buckets.known("box")
+        assert outdated is not None
+        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        locks = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>"
+        assert port.ask("PUT", "/box?versioning", body=enabled).status == 200
+        assert port.ask("PUT", "/box?object-lock", body=locks).status == 200
+        for method, target in (("PUT", "/box/key"), ("POST", "/box/key?uploads")):
+            port.objects.buckets._keep(outdated)
+            assert port.ask(method, target, {"x-amz-object-lock-legal-hold": "ON"}).status == 200

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from peer.accounts.principal import READ, WRITE
 from peer.objects.callers import JUDGED
+from peer.objects.locks import Default
+from peer.s3 import acls, encryption, locks
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.rights import ALSO, enter, enter_own, find_where
@@ -33,7 +35,7 @@ async def check_access(call: S3Call, operation: Operation) -> None:
         if call.bucket:
             principal.need(WRITE, call.bucket)
         return
-    if action and call.method not in ("GET", "HEAD") and _needs_present_rights(call):
+    if action and call.method not in ("GET", "HEAD") and _needs_present_record(call):
         await find_where(call, call.bucket, fresh=True)  # renews the cache
     if action and enter_own(call):
         return
@@ -50,10 +52,18 @@ async def check_access(call: S3Call, operation: Operation) -> None:
         call.where = await find_where(call, call.bucket, fresh=True)
 
 
-def _needs_present_rights(call: S3Call) -> bool:
-    """Whether a write must not be judged by cached rights. For an object, its owners notice outdated rights (RIGHTS-2).
-    But a change of the bucket itself does not reach them, and an ACL can be refused before they are asked."""
-    return not call.key or "acl" in call.query or call.headers.get("x-amz-acl", "private") != "private"
+def _needs_present_record(call: S3Call) -> bool:
+    """Whether a write must not be judged by the cached record of its bucket. An object's owners notice an outdated record
+    (RIGHTS-2). But a change of the bucket itself does not reach them, and an ACL, a lock or encryption can be refused
+    before they are asked."""
+    headers, cached = call.headers, call.context.objects.buckets.known(call.bucket)
+    if cached is None:
+        return False  # it is read anyway
+    if not call.key or "acl" in call.query or headers.get(acls.HEADER, "private") != "private":
+        return True
+    if (locks.MODE in headers or locks.HOLD in headers) and Default.of(cached) is None:
+        return True
+    return encryption.HEADER in headers and not cached.key_number
 
 
 def _check_key(call: S3Call, operation: Operation) -> None:
