@@ -9,7 +9,6 @@ from typing import Any, TextIO
 
 import click
 
-from peer.client.files import write_all
 from peer.errors import AtollError, Conflict, Corrupt
 from peer.recovery.export import Export, Found
 from peer.recovery.override import Override, plan, write
@@ -128,7 +127,9 @@ class _Written:
         size = 0
         try:
             for piece in export.data(found):
-                write_all(part.file, memoryview(piece))
+                rest = memoryview(piece)
+                while rest:  # an unbuffered file may take only a part
+                    rest = rest[part.file.write(rest) :]
                 size += len(piece)
             if size != found.head.size:
                 raise Corrupt(f"{size} of its {found.head.size} bytes are there")
