@@ -279,7 +279,7 @@ def shares(peers: Iterable[Peer]) -> list[tuple[Peer, float]]:
 
 
 def size_words(count: int | None) -> str:
-    """Bytes for a narrow column: 0 B, 999 B, 1.5 KiB, 12 GiB."""
+    """Bytes for a narrow column: 0 B, 999 B, 1.5 KiB, 12 GiB. None gives a dash."""
     if count is None:
         return DASH
     if count < 1000:

@@ -334,7 +334,8 @@ class Users:
             )
 
     async def _release(self, user: User) -> None:
-        """Free the name and the address of a user that is gone."""
+        """Free the name and the e-mail address of a deleted user. Either is left alone if a user holds it again, so the
+        call can be repeated. Raises Unavailable."""
         name = folded(user.name)
         await release(self._tables.names, KIND + name, user.id, partial(self._holds, _is_called, name))
         await self._release_email(user.id, user.email)

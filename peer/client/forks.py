@@ -29,7 +29,8 @@ def in_child(owner: T, begin_anew: Callable[[T], None]) -> None:
 
 
 def _forked() -> None:
-    """Runs in every new process."""
+    """Call each function that was registered with `in_child`, with its owner. Runs in the child process after a
+    fork."""
     for owner, begin_anew in list(_begin_anew.items()):
         begin_anew(owner)
 

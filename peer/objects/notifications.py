@@ -92,7 +92,8 @@ async def set_rules(
     epoch: Leveled, buckets: Buckets, name: str, rules: Sequence[Rule], check_targets: CheckTargets | None = None
 ) -> None:  # fmt: skip
     """Replace all notification rules of a bucket. When this returns, every peer obeys the new ones. Raises NotFound,
-    Invalid, BucketChanged, Unavailable, and 501 below format level 3."""
+    Invalid, BucketChanged, Unavailable, and 501 below format level 3. After Unavailable the rules may have changed.
+    `check_targets` raises Invalid for a target that the bucket's tenant may not use; None skips that check."""
     need(epoch, LEVEL)
     check(rules)
 

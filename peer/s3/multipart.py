@@ -137,8 +137,8 @@ async def put_part(call: S3Call) -> web.StreamResponse:
 
 
 async def copy_part(call: S3Call) -> web.StreamResponse:
-    """UploadPartCopy: store bytes of another object as a part. If the upload names a checksum algorithm, they are read
-    to compute the checksum."""
+    """UploadPartCopy: store an object, or a range of it, as a part. As a rule, only the chunks that the range cuts are
+    stored again. If the upload names a checksum algorithm, the whole range is read to compute the checksum."""
     number = part_number(call)
     named = source_of(call)
     found = await find_source(call, named)

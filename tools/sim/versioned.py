@@ -179,8 +179,9 @@ class Verdict:
 
 
 def check(history: Iterable[Op], initial: State = (), max_steps: int = MAX_STEPS) -> Verdict:
-    """Verdict on the operations of one key, whose versions were `initial` before them. Raises Undecided after `max_steps`
-    configurations."""
+    """Check whether the history of one key is linearizable, with version ids ordered as ORDER-1 requires. `initial`:
+    its versions beforehand, oldest first. An unanswered write takes effect once or never. Raises Undecided after
+    searching `max_steps` configurations."""
     ops = sorted(
         (op for op in history if op.end < NEVER or not isinstance(op.act, READS)),
         key=lambda op: (op.end == NEVER, op.start, op.end),
