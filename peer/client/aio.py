@@ -172,7 +172,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
     ) -> Stored:
         """Store an object; as `Client.put`. `data` may also be an asynchronous iterable of blocks.
 
-        Files are read in threads. A synchronous iterable is read on the event loop, or with `parts` in threads.
+        Files are read in threads. A synchronous iterable is read on the event loop, or with `parts` in threads. If the
+        connection breaks while a stream is waiting for its next block, the request is not repeated: it raises Unavailable.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)

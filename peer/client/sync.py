@@ -136,8 +136,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         this ETag. Raises Conflict otherwise. The client checks that the peer has stored the bytes that were sent, and
         raises Corrupt if not. After other errors than UnknownOutcome and Corrupt the object is unchanged, with two
         exceptions. An older peer may store it without its `tags` (AtollError, status 501). And an attempt whose answer
-        was lost may have stored it before the retry was refused, as with Full. A body that can be read only once (an
-        iterator, a pipe) can be sent again after a failure only if at most 4 MiB were read.
+        was lost may have stored it before the retry was refused, as with Full. A pipe, or an iterable that is no
+        sequence, can be sent again after a failure only if at most 4 MiB were read.
 
         `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its readers. They do
         not change the bytes: `content_encoding="gzip"` says that `data` is compressed already, and `get` returns it as
