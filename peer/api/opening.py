@@ -236,7 +236,7 @@ async def _beginning(call: Call, found: Found) -> str:
     binary."""
     read = b""
     pieces = call.context.objects.read(found, 0, min(found.head.size, TEXT_BYTES), ahead=False)
-    async with contextlib.aclosing(pieces) as every:  # type: ignore[type-var]
+    async with contextlib.aclosing(pieces) as every:
         async for view, release in every:
             read += bytes(view)
             release()

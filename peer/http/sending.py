@@ -102,7 +102,7 @@ async def send_object(
             await sender.begin(start, status, headers, first, release)
             await sender.fast(pieces)
         finally:
-            await pieces.aclose()  # type: ignore[attr-defined]
+            await pieces.aclose()
         await sender.slowly()
         return await sender.end()
     finally:
@@ -118,7 +118,7 @@ async def copy_out(
     at = start
     while at < stop:
         rest = call.context.objects.read(found, at, stop, ahead=False)
-        async with contextlib.aclosing(rest) as pieces:  # type: ignore[type-var]
+        async with contextlib.aclosing(rest) as pieces:
             async for view, release in pieces:
                 transfer.lease, begin = release, at
                 try:

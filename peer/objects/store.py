@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from functools import partial
 from hashlib import md5
@@ -386,7 +386,7 @@ class Objects:
 
     async def read(
         self, found: Found, start: int, stop: int, *, ahead: bool = True
-    ) -> AsyncIterator[tuple[memoryview, Callable[[], None]]]:
+    ) -> AsyncGenerator[tuple[memoryview, Callable[[], None]], None]:
         """Yield the verified bytes [start, stop), in order, as (bytes, release). Call `release` when the bytes were sent.
 
         Reads only the chunks that the range needs. With `ahead`, the next chunk is fetched while one is being sent. If

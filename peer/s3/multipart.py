@@ -162,7 +162,7 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
 async def _sums_of_span(call: S3Call, found: Found, span: Span, wanted: Algorithm) -> dict[str, str]:
     """Read a range of an object, and return {algorithm: checksum}. Raises as `Objects.read`."""
     objects, hasher = call.context.objects, wanted.new()
-    async with aclosing(objects.read(found, span.start, span.stop)) as pieces:  # type: ignore[type-var]
+    async with aclosing(objects.read(found, span.start, span.stop)) as pieces:
         async for view, release in pieces:
             try:
                 await objects.uploads.work(len(view), partial(hasher.update, view))
