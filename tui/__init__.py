@@ -9,10 +9,11 @@ page. Start reading there.
     breaking                                          deliberate failures, in clusters of `atoll dev`
     header  newest  troubles  terminal  clean         above and below every page; errors; escaping text from elsewhere
     rows  mapview  matrix  ringview  facts  reasons  answers   widgets; long tables are `Rows`
+    peerview  lookup  fetching  saving                the page of one peer; where a key is stored; downloads
 
 Pure modules, from JSON to what is drawn: `fields`, `model`, `circle`, `partitions`, `heatmap`, `beliefs`, `found`,
-`logrows`, `workers`, `repairing`, `peerfacts`, `objectwords`, `ringwords`, `summary`, `remedies`, `spark`, `listing`,
-`saving`.
+`journal`, `logrows`, `workers`, `workercommands`, `repairing`, `peerfacts`, `objectwords`, `ringwords`, `summary`,
+`remedies`, `spark`, `listing`.
 
 Requests go through the public client. Of `peer/` this package imports only `peer.client`, `peer.errors` and the table
 `peer.remedies`.

@@ -69,7 +69,8 @@ class Acting(Confirm, TellsTroubles):
         self.changed()
 
     def accept(self) -> None:
-        """If `allowed()`, start the action in a worker of the app. The dialog stays open meanwhile."""
+        """If `allowed()`, start the action in a worker of the app; the dialog stays open meanwhile. If only the typed
+        name is wrong, say so."""
         if not self._planned:
             return  # the dialog says already what it waits for
         if not self.allowed():
@@ -95,7 +96,7 @@ class Acting(Confirm, TellsTroubles):
             self.dismiss(True)
 
     def _refused(self, error: AtollError) -> None:
-        """Show the error in the log and in the dialog, which can then only be closed."""
+        """Write the error to the journal. A dialog that is still open shows it too, and can then only be closed."""
         why = refusal(self._action, self._peer, error)
         self._top.say(f"{title(self._action, self._peer)}: {why}", "error")
         if not self.is_current:

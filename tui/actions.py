@@ -64,8 +64,11 @@ ACTIONS: Mapping[str, Action] = {
 
 
 async def ask(client: AsyncClient, action: Action, peer: Peer | None, *, plan: bool) -> Json:
-    """Request the action, or with `plan` only its plan, which changes nothing. A change of the ring needs a `peer`.
-    Other actions have no plan, and go to all peers if `peer` is None. Raises AtollError if the request fails."""
+    """Request the action, and return the server's answer. Raises AtollError if the request fails.
+
+    A change of the ring needs a `peer`; with `plan` it is only planned, and nothing changes. For any other action
+    `plan` must be False, and `peer` None means all peers.
+    """
     if action.ring:
         assert peer is not None
         return await client.change_node(peer.id, action.name, plan=plan)
@@ -128,7 +131,7 @@ def _fuller(peer: Peer | None, more: int) -> str:
 
 def _afterwards(cluster: Cluster, peer: Peer) -> list[str]:
     """One line on the cluster without `peer`: how many peers keep how many copies, and how many copies may fail while a
-    majority remains. Empty if the number of replicas is not known."""
+    majority remains. Only peers that are alive or suspect count. Empty if the number of replicas is not known."""
     staying = [
         one
         for one in cluster.peers

@@ -283,6 +283,7 @@ class TopApp(Top, TellsTroubles):
         self.say(f"copied {len(words.splitlines())} lines of {self.page.TITLE}")
 
     def action_help(self) -> None:
+        """Open the help: the keys that work now, and what the current page's drawings mean."""
         own: dict[str, str] = {}
         everywhere = {"pages": f"1 to {max(PAGES)}"}
         for active in self.screen.active_bindings.values():

@@ -77,8 +77,8 @@ def beliefs_of(views: Json) -> Beliefs:
 
 
 def _observer(member: str, name: str, view: Json | None) -> Observer:
-    """One peer's view from its part of the answer, `view`; `believes` is None if the peer did not answer or reported no
-    view."""
+    """The Observer with the id `member`, from its entry `view` in the answer. Its `believes` is None if it did not
+    answer or reported no view."""
     view = view or {}
     answers, believes = view.get("answers") is True, view.get("believes")
     if not answers or not isinstance(believes, Mapping):
@@ -241,11 +241,11 @@ def _dispute(
     opinions: Mapping[str, Sequence[Observer]],
     reported: set[frozenset[str]],
 ) -> str:
-    """One sentence about `subject`, called `name`, on which opinions differ. `opinions` maps a state to the observers
-    that believe it.
+    """One sentence on the differing opinions about the peer `subject`, called `name`, with the likely cause. `opinions`
+    maps a state to the observers that believe `subject` to be in it.
 
-    Two peers that consider each other gone are added to `reported` as a pair of ids. If the pair is there already, the
-    result is "".
+    If `subject` and a single observer consider each other gone, their ids are added to `reported` as a pair. If the
+    pair is there already, the result is "", so that it is told only once.
     """
     parts = sorted(opinions.items(), key=lambda item: (len(item[1]), -_place(item[0])))
     state, few = parts[0]

@@ -70,9 +70,12 @@ def draw(
     *,
     braille: bool,
 ) -> Drawing:
-    """The ring in `width` × `height` cells. `health` is the class of the partitions at equal distances, clockwise from
-    the top. `middle` are short lines written in the centre. Without `braille` the band is made of labels, and `health`
-    is not drawn."""
+    """The ring as `height` rows of `width` cells; blank if either is below 3.
+
+    `health` has the class of the partitions ("full", "degraded", ...) for each of equal parts of the circle, clockwise
+    from the top. `middle` are short lines written in the centre. Without `braille` the band is made of the peers'
+    labels, and `health` is not drawn.
+    """
     cells = [[Cell() for _ in range(width)] for _ in range(height)]
     if width < 3 or height < 3:
         return cells
@@ -147,7 +150,8 @@ def _dot(
 
 
 def _draw_labels(cells: Drawing, arcs: Sequence[Arc]) -> None:
-    """Without braille: draw the band with the peers' labels, with '?' for a suspect and 'x' for a dead peer."""
+    """Without braille: fill each arc of the band with its peer's label, or with '?' if it is chequered and 'x' if it is
+    hollow."""
     height, width = len(cells), len(cells[0])
     radius, middle_x, middle_y = _geometry(width, height * 2)
     bounds = _bounds(arcs)

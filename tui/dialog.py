@@ -52,7 +52,7 @@ class Dialog(ModalScreen[T]):
                 yield Button(self._yes, id="dialog-yes", compact=True)
 
     def asked(self) -> ComposeResult:
-        """The widgets between the lines and the buttons."""
+        """The input widgets, which stand between the lines and the buttons. None by default."""
         yield from ()
 
     def on_mount(self) -> None:
@@ -64,7 +64,7 @@ class Dialog(ModalScreen[T]):
         raise NotImplementedError
 
     def accept(self) -> None:
-        """The user pressed the accepting button, or Enter in the input field."""
+        """Called when the user presses the accepting button, or Enter in the input field. Subclasses implement this."""
         raise NotImplementedError
 
     def action_scroll(self, key: str) -> None:
@@ -98,8 +98,8 @@ def _joined(lines: Lines) -> Text:
 
 
 class Confirm(Dialog[bool]):
-    """Ask yes or no. The result is True only after the button `yes`; with `word`, the user must type that word exactly
-    before. The button Cancel has the focus.
+    """Ask yes or no. The result is True only if the user accepts. With `word`, the user must first type exactly that
+    word. The button Cancel has the focus.
 
     Args:
         title: the question.

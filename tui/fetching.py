@@ -37,12 +37,12 @@ class Fetching:
         return self._transfer is not None
 
     def words(self, now_s: float) -> str:
-        """The progress; "" if there is no download."""
+        """The status line of the download: the key that cancels it, and its progress. "" if there is no download."""
         return "" if self._transfer is None else f"x cancels {self._transfer.words(now_s)}"
 
     def begin(self, client: AsyncClient, info: ObjectInfo) -> None:
-        """Start a worker that asks for the target and downloads the object. If another download is running, only write
-        a warning."""
+        """Start a worker that asks the user for a file and downloads the object to it. If another download is running,
+        only write a warning."""
         if self.under_way:
             self._page.top.say("a download is already running; x cancels it", "warning")
             return

@@ -1,6 +1,6 @@
 """Reads the API's JSON, in which every field may be missing or of the wrong type. Pure.
 
-What cannot be read becomes None (unknown) or empty, never zero (P7).
+What cannot be read becomes None (unknown) or empty, never zero.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def as_mappings(value: object) -> list[Json]:
 
 
 def as_float(value: object) -> float | None:
-    """The value if it is a finite number, else None."""
+    """The value as a float if it is a finite number, else None. A bool is no number."""
     if not isinstance(value, (int, float)) or isinstance(value, bool):
         return None
     try:

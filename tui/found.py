@@ -51,7 +51,8 @@ class Found:
 
     @property
     def spots(self) -> dict[int, str]:
-        """Partition -> the mark on the map."""
+        """The marks for the map, by partition: KEY for the key's partition, CHUNK for any other that has a listed
+        chunk."""
         chunks = {chunk.partition: CHUNK for chunk in self.chunks if chunk.partition is not None}
         return chunks | ({} if self.partition is None else {self.partition: KEY})
 
@@ -83,7 +84,7 @@ def found_of(answer: Json) -> Found:
 
 
 def _holders(peers: object) -> tuple[Holder, ...]:
-    """The peers in a list of the answer."""
+    """Parse a list of owners or of a chunk's copies in the lookup's answer."""
     return tuple(
         Holder(
             str(one.get("id") or ""),
@@ -127,7 +128,8 @@ class FoundRow:
 
 
 def rows_of(found: Found, peers: Mapping[str, Peer], *, unicode: bool) -> list[FoundRow]:
-    """The owners, then the chunks. The newest known state of a peer replaces the one in the answer."""
+    """A row for each owner, then one for each chunk. A peer's state is taken from `peers` (by id) if it is there, as
+    that is newer than the answer."""
 
     def now(holders: Sequence[Holder]) -> tuple[Holder, ...]:
         return tuple(

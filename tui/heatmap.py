@@ -37,15 +37,16 @@ class Fit:
         return range(cell * self.per_cell, min((cell + 1) * self.per_cell, self.partitions))
 
     def cell_at(self, x: int, y: int) -> int | None:
-        """The cell drawn at this place; None outside the map."""
+        """The index of the cell drawn at (x, y), in the units that `fit` was given; None outside the map."""
         column, row = x // self.zoom_x, y // self.zoom_y
         cell = row * self.columns + column
         return cell if 0 <= column < self.columns and row >= 0 and cell < self.cells else None
 
 
 def fit(partitions: int, width: int, height: int) -> Fit:
-    """Fit all partitions into `width` × `height` characters: first as few as possible in a cell, then the cells as
-    large as possible."""
+    """Lay out all partitions in `width` × `height` units: characters across, and lines or half lines down. A cell gets
+    as few partitions as possible, and is then drawn as large as possible. An empty Fit if there is no room or no
+    partition."""
     if partitions <= 0 or width <= 0 or height <= 0:
         return Fit()
     step = 8 if width >= 8 else 1

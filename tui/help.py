@@ -21,6 +21,8 @@ COLUMN = 32
 
 class HelpScreen(ModalScreen[None]):
     def __init__(self, title: str, page: Keys, everywhere: Keys, meaning: str, *, columns: int) -> None:
+        """Show the keys and the `meaning` of the page called `title`. `page`: its own keys; `everywhere`: those of
+        every page. `columns`: how many keys stand side by side."""
         super().__init__()
         self._text = help_text(title, page, everywhere, meaning, columns)
 
@@ -36,7 +38,8 @@ class HelpScreen(ModalScreen[None]):
 
 
 def help_text(title: str, page: Keys, everywhere: Keys, meaning: str, columns: int) -> Text:
-    """The page's own keys first, then those of every page, then what the drawing means."""
+    """The help of the page called `title`: its own keys (`page`), those of every page, then `meaning`, which explains
+    its drawings. `columns`: how many keys stand side by side."""
     text = Text()
     for heading, keys in ((f"Keys of {title}", page), ("Keys everywhere", everywhere)):
         if not keys:

@@ -158,7 +158,8 @@ class Log(Page):
         self._show_entry()
 
     def _follow(self, follows: bool) -> None:
-        """Follow the end of the table, or stop following and remember the last entry."""
+        """Set whether the table follows its end, and update the status line. When it stops following, remember the last
+        entry, to count the new ones from there."""
         table = self.query_one(LogRows)
         if table.follows and not follows:
             self._last = table.rows[-1].entry if table.rows else None

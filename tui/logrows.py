@@ -77,7 +77,7 @@ def moment_words(at: datetime, *, dated: bool) -> str:
 
 
 def log_columns(*, dated: bool) -> Sequence[Column[LogRow]]:
-    """`dated`: some row shows a date, so the column of times must be wider."""
+    """The columns of the log's table. With `dated` the column of times is wide enough for a date."""
     return (
         Column("time", 15 if dated else 8, 0, lambda row: (moment_words(row.entry.at, dated=row.dated), "")),
         Column("", 1, 0, _mark),

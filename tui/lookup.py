@@ -19,11 +19,11 @@ AGAIN_S = 3.0
 
 
 class Lookup:
-    """A question and the latest answer to it."""
+    """The question where a key or a bucket is stored, and the latest answer (`found`) or error (`problem`)."""
 
     def __init__(self, page: Page, answered: Callable[..., None]) -> None:
-        """`answered(first=...)` is called after each answer or failed request; `first` is True if `found` was None
-        before the request."""
+        """`page` runs the requests. `answered(first=...)` is called after each answer or failed request; `first` is
+        True if `found` was None before the request. Without a client it is called with False."""
         self._page = page
         self._answered = answered
         self._at = 0

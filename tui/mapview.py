@@ -54,11 +54,16 @@ class Marks:
 
 @lru_cache(maxsize=512)
 def _style(colour: str, behind: str, dim: bool, reverse: bool) -> Style:
+    """The style with `colour` on the background `behind`; "" leaves either as it is."""
     return Style(color=colour or None, bgcolor=behind or None, dim=dim or None, reverse=reverse or None)
 
 
 class MapView(Widget, can_focus=True):
-    """`unicode` and `colour`: what the terminal can show. `digits`: draw numbers even if it can show both."""
+    """The map of all partitions, with a cursor.
+
+    The page sets three attributes. `unicode` and `colour` say what the terminal can show. `digits` draws the numbers of
+    live replicas even where coloured blocks are possible.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("left,h", "move(-1, 0)", show=False),
@@ -118,7 +123,8 @@ class MapView(Widget, can_focus=True):
 
     @property
     def blocks(self) -> bool:
-        """Whether two rows of cells share a line."""
+        """Whether the map is drawn as coloured half blocks, two rows of cells a line. That needs Unicode and colour,
+        and neither `digits` nor marks."""
         return self.unicode and self.colour and not self.digits and not self._marks
 
     @property
@@ -128,8 +134,8 @@ class MapView(Widget, can_focus=True):
 
     @property
     def cursor(self) -> int | None:
-        """The partition that the page describes: the one that was asked for if `exact`, else the worst of the cell.
-        None while the map is empty."""
+        """The partition under the cursor: the one given to the last `go` if that was `exact`, else the worst of its
+        cell. None while the map is empty."""
         if not self._ranks:
             return None
         return self._cursor if self.exact else worst_in(self._ranks, self.under)

@@ -56,6 +56,8 @@ def only_differences(beliefs: Beliefs, found: Differing) -> tuple[list[int], lis
 
 
 class Matrix(ScrollView, can_focus=True):
+    """What each observer (row) believes of each peer (column), with a cursor."""
+
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("left,h", "move(-1, 0)", show=False),
         Binding("right,l", "move(1, 0)", show=False),

@@ -2,7 +2,7 @@
 
 The input is what `GET /v1/cluster` answers (docs: openapi.json). A field that is missing or null becomes "unknown" and is
 shown as a dash, never as zero or as healthy: the answer of an older or half-started peer must not make the cluster look
-better than it is (P7).
+better than it is.
 """
 
 from __future__ import annotations
@@ -162,8 +162,8 @@ def cluster_of(document: Json) -> Cluster:
 
 
 def _peer(node: Json, index: int, newest: tuple[int, int] | None) -> Peer:
-    """One entry of `nodes` as a row. `index`, its position in the table, chooses label and colour. An alive peer takes
-    its state on the ring if that is one of LEAVING. The peer is `behind` if its epoch is older than `newest`, the
+    """Parse one entry of `nodes`. `index`, its position in the table, chooses label and colour. An alive peer that is
+    draining, drained or leaving gets that as its `state`. The peer is `behind` if its epoch is older than `newest`, the
     cluster's."""
     flags = tuple(str(flag) for flag in as_list(node.get("flags")))
     state = str(node.get("state") or "unknown")
@@ -244,8 +244,11 @@ def headline(cluster: Cluster) -> str:
 
 
 def tolerance(failures: int | None, verdict: str, subject: str = "") -> str:
-    """How many more failures the cluster tolerates, in words that begin with `subject` and "tolerates". A whole
-    clause instead if `failures` is None (not known), or if it is 0 and the verdict is "unavailable"."""
+    """How many more failures the cluster tolerates, in words: `subject` followed by "tolerates 2 more failures now".
+
+    If `failures` is None, the words say that this is not known. If it is 0 and the verdict is "unavailable", they say
+    that part of the data has no quorum. `subject` is not used in these two cases.
+    """
     if failures is None:
         return "how many failures it tolerates is not known"
     if failures > 0:
@@ -293,7 +296,7 @@ def size_words(count: int | None) -> str:
 
 
 def age_words(seconds: float | None) -> str:
-    """A duration for a narrow column: 0.4 s, 12 s, 3 min, 5 h, 2 d."""
+    """A duration for a narrow column: 0.4 s, 12 s, 3 min, 5 h, 2 d. A negative one counts as 0; None gives a dash."""
     if seconds is None:
         return DASH
     seconds = max(seconds, 0.0)

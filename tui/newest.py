@@ -49,7 +49,8 @@ def folded(entries: Sequence[Entry], count: int) -> list[FoldedEntry]:
 
 
 def entry_lines(lines: Sequence[FoldedEntry]) -> Text:
-    """A line for each: time, peer and message; if several peers reported it, their number instead of a name."""
+    """A line for each: time, peer and message. The peer is left out if the message names it. If several peers reported
+    the message, their number follows it instead."""
     text = Text(no_wrap=True, overflow="crop")
     for number, line in enumerate(lines):
         entry = line.entry

@@ -130,14 +130,14 @@ class Objects(Page):
         transfer.update(Text(words, style="cyan", no_wrap=True), layout=False)
 
     def _show_place(self) -> None:
-        """Draw another place, or the rows that were added to this one."""
+        """Fill the table with the rows of the current place, and draw the page."""
         table, place = self.table, self.place
         table.replace_columns(BUCKET_COLUMNS if place.bucket is None else OBJECT_COLUMNS)
         table.show(place.visible())
         self.top.redraw_page()
 
     def redraw(self) -> None:
-        """A download began or ended: update the keys and the page."""
+        """Update the footer's keys and draw the page. Called when a download begins or ends."""
         self.refresh_bindings()
         self.top.redraw_page()
 

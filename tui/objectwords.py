@@ -17,7 +17,8 @@ LABEL = 9
 
 
 def object_lines(info: ObjectInfo, *, unicode: bool) -> list[Line]:
-    """The head of the object, as (words, style). The key is never shortened."""
+    """The object's name, size, time, ETag, type and metadata, as lines of (words, style). The key is never
+    shortened."""
     exact = f" ({info.size:,} bytes)" if info.size >= 1000 else ""
     facts = [
         ("size", f"{size_words(info.size)}{exact}"),

@@ -89,8 +89,8 @@ class Overview(ActsOnPeers):
             self.query_one(Newest).show(state.journal)
 
     def _peers(self, state: State) -> None:
-        """Set the height of the table of peers, and fill it. If not all peers fit the height meant for it, those in
-        trouble come first."""
+        """Fill the table of peers, and share the page's height between it and the ring. The table gets at most half, or
+        FEW rows if that is more. If not all peers fit that, those in trouble come first."""
         peers = state.cluster.peers if state.cluster is not None else ()
         body, rows = self.query_one("#body"), self.query_one("#overview-peers", Rows)
         height, wide = body.size.height, self.screen.has_class("-wide")

@@ -1,6 +1,8 @@
 """The partitions of a ring, ranked by the state of their copies. Pure. The table is read once an epoch; the ranks are
 computed again when the state of a peer changes.
 
+A rank is one byte that holds a partition's health class and its number of live replicas. A greater rank is worse.
+
 HEAT-1  A partition is never ranked better than it is. What was not reported is UNKNOWN. An owner counts as a live replica
     only if a peer says that it lives. In a change of the ring the worse of the two sets of owners counts.
 """
@@ -17,8 +19,8 @@ from tui.fields import Json, as_epoch, as_list, as_mapping
 from tui.model import LEAVING, Cluster, Peer
 
 FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN = range(6)
-"""The classes, the worst last. MOVED and MOVING occur only in a change of the ring, and every copy is there: in a MOVING
-partition a new owner has still to fetch its copy, a MOVED one waits for the end of the change."""
+"""The classes, the worst last. MOVED and MOVING come from a change of the ring, and no copy is missing in them. In a MOVING
+partition a new owner has still to fetch its copy, perhaps after the change has ended. A MOVED one waits for that end."""
 CLASSES = ("full", "moved", "moving", "degraded", "unavailable", "unknown")
 WIDTH_MOST = 31
 RANK_UNKNOWN = UNKNOWN << 5 | WIDTH_MOST
@@ -27,12 +29,13 @@ SERVING = frozenset({"alive", "suspect", *LEAVING})
 
 
 def class_of(rank: int) -> int:
-    """The class of a rank: FULL to UNKNOWN."""
+    """The health class in a partition's rank: one of FULL to UNKNOWN."""
     return rank >> 5
 
 
 def live_of(rank: int) -> int:
-    """The number of live replicas, in the worse set of owners."""
+    """The number of live replicas in a partition's rank: the owners that serve and count as a copy. In a change of the
+    ring it is that of the worse set of owners."""
     return WIDTH_MOST - (rank & 31)
 
 
@@ -108,8 +111,11 @@ def _differ(one: object, other: object) -> bool:
 
 
 def _owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
-    """Read a table of owners. `ids`: the members' ids, by the indices in the rows. A row is `bad` unless it has as many
-    distinct, valid indices as the first row has entries, from 1 to WIDTH_MOST."""
+    """Parse a table of owners, which has a row of indices into `ids` for each partition.
+
+    The first row's length is the table's `width`. A row is `bad` unless it has `width` distinct, valid indices. All
+    rows are `bad` if `width` is 0 or above WIDTH_MOST.
+    """
     width = len(as_list(rows[0])) if rows else 0
     held = [array("I") for _ in ids]
     bad = []
@@ -158,8 +164,8 @@ class Standing:
 
 
 def standing_of(cluster: Cluster | None) -> Standing:
-    """A member that serves requests (alive, suspect, draining, drained or leaving) votes. It counts as a copy unless it
-    was reported as not whole."""
+    """The ids of the members that vote, and of those that also count as a copy; both empty for None. A member votes if
+    it is alive, suspect, draining, drained or leaving. It counts as a copy unless it was reported as not whole."""
     peers: Iterable[Peer] = cluster.peers if cluster is not None else ()
     voting = [peer for peer in peers if peer.state in SERVING]
     return Standing(

@@ -25,7 +25,7 @@ SKEW_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class PeerRow:
-    """A peer and how it is written. `unicode` chooses the glyphs; `since_s` is the time since the peer was reported on."""
+    """A peer and how it is written. `unicode` chooses the glyphs; `since_s` is the age of the data in `peer`."""
 
     peer: Peer
     unicode: bool

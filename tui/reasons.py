@@ -18,7 +18,7 @@ HINTS = 2
 ROOM = 12
 INDENT = 2
 ANSWERED = "no_failures_tolerated"
-"""This warning says the same as one of the four answers, and is left out if they are shown."""
+"""This warning says the same as one of the four answers, and is left out if the peer reports them."""
 Line = tuple[str, str]
 """Words that fit one row, and their style."""
 Wrong = tuple[Reason, str]

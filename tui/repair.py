@@ -89,8 +89,8 @@ class RepairPage(Page):
         self.action_unfold()
 
     def action_unfold(self) -> None:
-        """Show or hide the peers of a worker. On the row of a peer, the cursor moves to the worker's row. While a
-        filter is set, the peers stay visible."""
+        """Show or hide the rows of the peers of the worker under the cursor. From a peer's row the cursor moves to the
+        worker's. While a filter is set, the change shows only after the filter is cleared."""
         line = self.line
         if line is None or not line.worker:
             return

@@ -93,7 +93,9 @@ class Under:
 def about(
     table: Table, under: Under, pending: Collection[int], peers: Mapping[str, Peer], *, unicode: bool
 ) -> Text:
-    """The partition's number and state, its owners with their states, in a change also the former owners, and its hashes."""
+    """A description of the partition under the cursor: its number and state, its owners with their states, in a change
+    also the former owners, and its range of hashes. `pending`: the partitions that a new owner has still to fetch.
+    `peers`: by id."""
     partition, rank = under.partition, under.rank
     text = Text(f"partition {partition:,}  ", style="bold")
     text.append(_state(rank, table), style=colour_of(rank))

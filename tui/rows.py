@@ -41,8 +41,8 @@ class Column(Generic[T]):
 
 
 def fitting(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], int]]:
-    """The columns that fit `width` cells, with a blank between them, and the width of each. Columns with `keep` 0 stay
-    even if they do not fit."""
+    """The columns that fit `width` cells, with a blank between them, and the width of each. Columns with the highest
+    `keep` are left out first; those with 0 stay even if they do not fit. Spare room goes to the columns that grow."""
     chosen = list(columns)
     while sum(column.width + 1 for column in chosen) - 1 > width:
         worst = max(chosen, key=lambda column: column.keep)
@@ -112,7 +112,8 @@ class Rows(ScrollView, Generic[T], can_focus=True):
     # --- what is in it
 
     def show(self, rows: Sequence[T], *, dim: bool = False) -> None:
-        """Replace the rows. The cursor stays on the row with the same key; if that is gone, it keeps its position."""
+        """Replace the rows. The cursor stays on the row with the same key; if that is gone, it keeps its position. Does
+        not post `Moved`."""
         before = self.current
         self._rows, self._dim = rows, dim
         if before is not None:
@@ -148,7 +149,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         return False
 
     def plain(self) -> str:
-        """All rows and all columns as text, separated by tabs. `c` copies this."""
+        """The heading and all rows as lines, with all columns, separated by tabs. `c` copies this."""
         lines = ["\t".join(column.title for column in self._columns)]
         lines += ["\t".join(column.cell(row)[0] for column in self._columns) for row in self._rows]
         return "\n".join(lines)

@@ -110,8 +110,8 @@ class State:
                 self.say(f"{data.get('events')} events were skipped, because they came too fast", "warning")
 
     def _connected(self, data: Json) -> None:
-        """The client has connected to a peer: note its endpoint, clear `answering` and end the outage. Every connection
-        but the first is written to the journal."""
+        """The client has connected to a peer: note its endpoint, forget the previous peer's name, and end the outage.
+        Every connection but the first is written to the journal."""
         url, before, why = str(data.get("url") or ""), data.get("before"), data.get("why")
         if self.outage is not None and before is not None:
             self.say(f"{_address(url)} answers again", "good")

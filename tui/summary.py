@@ -34,7 +34,8 @@ class Summary:
 
 
 def summary_of(document: Json) -> Summary:
-    """The summary in the answer of `GET /v1/cluster`."""
+    """Parse the cluster's state in words from the answer of `GET /v1/cluster`. If the peer reports no remedies, as an
+    older one does, they are looked up by health code."""
     summary = as_mapping(document.get("summary"))
     answers = [
         Answer(*(as_line(one.get(key)) for key in ("question", "answer", "because", "look")))

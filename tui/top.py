@@ -38,7 +38,7 @@ class Top(App[None]):
         raise NotImplementedError
 
     async def action_page(self, number: int) -> None:
-        """Show the page behind this key."""
+        """Switch to page `number` (from 1)."""
         raise NotImplementedError
 
     def action_filter(self) -> None:

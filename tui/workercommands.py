@@ -44,7 +44,8 @@ VERBS: Mapping[str, Verb] = {
 
 
 def where(line: Line, repair: Repair) -> str:
-    """The peers that the command applies to: the one of the row, or all, including those that a filter hides."""
+    """The peers that a command on this row applies to, in words: "on peer-2", or "on all 5 peers". All includes those
+    that a filter hides and those that did not answer."""
     if line.peer is not None:
         return f"on {line.peer}"
     count = len(repair.of(line.worker)) + len(repair.silent)
