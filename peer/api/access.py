@@ -39,11 +39,12 @@ LISTINGS: Final = frozenset({"objects", "versions", "uploads"})
 
 
 def check_bucket(call: Call, bucket: str, part: str, key: bytes | None) -> None:
-    """Raise Denied unless the grants of the sender's access key allow a request under /v1/buckets/{bucket}.
+    """Raise Denied unless the grants of the sender's access key allow a request under /v1/buckets/{bucket}. A key with
+    grants may create a bucket that they cover, but never change or delete one.
 
     `part`: the path segment after the bucket, such as "objects"; "" for the bucket itself. `key`: the object's key,
-    None if the path has none; a listing is then checked by its `prefix`. The parts IN_BODY pass, because their handlers
-    check them. So do senders that are not limited by grants (`grants` is None).
+    None if the path has none; a listing is then checked by its `prefix`. Nothing is checked for a sender without
+    grants, or if `part` is in IN_BODY: those handlers check the keys in the body.
     """
     principal = call.principal
     if principal.grants is None or part in IN_BODY:
@@ -64,8 +65,8 @@ def is_view(call: Call, path: str) -> bool:
 
 
 def check_other_path(call: Call, path: str) -> None:
-    """Raise Denied unless the sender may request this path outside of buckets. EVERYBODY and OWN are for all users,
-    views (`is_view`) for viewers and operators, and all other paths for operators."""
+    """Raise Denied unless the sender may request this path outside of buckets. All users may request the paths in EVERYBODY
+    and those below OWN. Viewers may also GET the views of the cluster (`is_view`). Operators may request all paths."""
     if path in EVERYBODY or path.startswith(OWN):
         return
     if is_view(call, path):

@@ -52,7 +52,8 @@ async def abort(call: Call) -> web.StreamResponse:
 
 
 async def command_workers(call: Call, rest: str) -> web.StreamResponse:
-    """POST /v1/cluster/workers/{worker}/{verb}; `rest` is the path from the worker on, not decoded."""
+    """Pause, resume, start or throttle a background worker on all members, or on the one in the parameter `node`.
+    `rest` is the end of the path, `{worker}/{verb}`, not decoded."""
     worker, _, verb = rest.partition("/")
     call.only(*(("node", "per_second") if verb == "throttle" else ("node",)))
     value = 0.0

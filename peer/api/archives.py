@@ -62,12 +62,13 @@ class Selection(NamedTuple):
 
     @property
     def folder(self) -> bytes:
-        """The part of the prefix that names in the archive omit."""
+        """The prefix up to and including its last slash. Names in the archive omit it."""
         return self.prefix[: self.prefix.rfind(b"/") + 1]
 
     @property
     def keys(self) -> list[bytes]:
-        """The full key of each name, which is a prefix if it ends with a slash. Without names, only `prefix`."""
+        """`prefix` + name for each of `names`; one that ends with a slash stands for a folder. Without names, only
+        `prefix`."""
         return [self.prefix + name.encode() for name in self.names] or [self.prefix]
 
 
@@ -138,14 +139,14 @@ async def _inverted(call: Call, selection: Selection) -> Selection:
 
 
 async def get_archive(call: Call, name: str) -> web.StreamResponse:
-    """Answer with an archive. `name`: the name of the file."""
+    """Answer with a zip file of the objects that the query selects. `name`: the file name of the download."""
     call.only("bucket", "prefix", "names", "but")
     return await send_archive(call, _selection(call.query), name)
 
 
 async def get_signed_archive(call: Call, path: str, seal: str) -> web.StreamResponse:
-    """As `get_archive`, for a browser, which sends no credentials except the signature in the address. `seal`: that
-    signature; `path`: the path as it was sent. The call then acts for the user who signed."""
+    """Check the signature of an archive's URL, act for the user who signed, and answer with the zip file. This is for
+    browsers, which send no other credentials. `seal`: the signature; `path`: the path as it was sent."""
     selection = _selection(call.query)
     address = path + "?" + _query(selection)
     call.act_for(await call.context.accounts.credentials.of_pass(seal, _sealed(address)))
@@ -154,8 +155,8 @@ async def get_signed_archive(call: Call, path: str, seal: str) -> web.StreamResp
 
 
 def _title(selection: Selection) -> str:
-    """The name of an archive if the request gives none: that of the only selected folder, or of the folder around all
-    names, or else of the bucket."""
+    """The name of an archive, without `.zip`, if the request gives none: that of the only selected folder, or of the
+    folder around all names, or else of the bucket."""
     (one, *more) = selection.names or ("",)
     within = selection.folder.decode() if more or not one.endswith("/") else one
     return within.removesuffix("/").rpartition("/")[2] or selection.bucket
@@ -261,8 +262,8 @@ def _name(one: ArchivedObject, behind: int) -> str:
 
 
 async def _stored(call: Call, selection: Selection) -> AsyncGenerator[ArchivedObject]:
-    """Yield the objects of a selection; overlapping names yield an object twice. Raises NotFound if an object that is
-    named singly is missing."""
+    """Yield the objects of a selection; overlapping names yield an object twice. The empty object that stands for the
+    selection's own folder is left out. Raises NotFound if an object that is named singly is missing."""
     single, but = [], frozenset(selection.but)
     for key in selection.keys:
         if selection.names and not key.endswith(b"/"):
@@ -308,7 +309,8 @@ def _note(key: bytes, head: Head) -> ArchivedObject:
 
 
 async def _find_ahead(finds: Iterator[Callable[[], Awaitable[Found]]]) -> AsyncGenerator[Found]:
-    """The results of these finds, in their order. AHEAD of them are under way at once."""
+    """Call these look-ups of objects, up to AHEAD at once, and yield their results in order. Closing the generator
+    cancels those under way."""
     coming: deque[asyncio.Future[Found]] = deque()
     try:
         while True:
@@ -383,6 +385,7 @@ class _Sending:
     """Sends one archive to a client."""
 
     def __init__(self, call: Call, headers: dict[str, str]) -> None:
+        """Begin to watch the client for stalls. The caller ends that with `transfer.done`."""
         self._call = call
         self._archive = Archive()
         self._response = web.StreamResponse(headers=headers | call.extra_headers | {"x-request-id": call.id})
@@ -418,7 +421,7 @@ class _Sending:
             self._call.request.transport.abort()
 
     async def _add(self, piece: bytes) -> None:
-        """Pass a piece of the current member's content to the archive, and write it."""
+        """Write a piece of the current member's content, and add it to the member's CRC."""
         self._archive.add(piece)
         await self._write(piece)
 
@@ -430,7 +433,7 @@ class _Sending:
             await self._flush()
 
     async def _flush(self) -> None:
-        """Send the collected pieces as one, and count them."""
+        """Send the collected pieces as one, and count their bytes as traffic."""
         whole = self._held[0] if len(self._held) == 1 else b"".join(self._held)
         self._held, self._held_bytes = [], 0
         self.transfer.waits()

@@ -36,7 +36,8 @@ async def register(call: Call) -> web.StreamResponse:
 
 
 async def login(call: Call) -> web.StreamResponse:
-    """Check name and password, and begin a session, or ask for a second factor first (`_begin`)."""
+    """Check name and password, and begin a session. If the user has a second factor, answer with a challenge for it
+    instead."""
     call.only()
     fields = await _fields(call)
     name, password = fields.need("user"), fields.need("password")

@@ -121,6 +121,7 @@ def _title(given: object) -> str:
 
 
 async def delete_bucket(call: Call, name: str) -> web.StreamResponse:
+    """Delete a bucket of the sender's tenant. Raises Conflict if it still has objects, versions or delete markers."""
     call.only()
     await call.context.objects.buckets.delete(name)
     return web.Response(status=204)

@@ -74,10 +74,12 @@ async def history(call: Call) -> web.StreamResponse:
 
 
 async def epochs(call: Call) -> web.StreamResponse:
+    """List the epochs that this peer remembers."""
     call.only()
     return web.json_response({"epochs": call.context.cluster.epochs()})
 
 
 async def workers(call: Call) -> web.StreamResponse:
+    """List the background workers of all members, and the members that did not answer."""
     call.only()
     return web.json_response(await call.context.workers.listed())

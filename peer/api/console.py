@@ -60,7 +60,7 @@ def is_page(path: str) -> bool:
 
 
 def _sent(call: Call, file: File, headers: dict[str, str]) -> web.Response:
-    """Answer with a file of the page, compressed if the browser accepts that."""
+    """Answer with a file of the page, compressed if the browser accepts that. Adds to `headers` in place."""
     packed = "gzip" in call.request.headers.get("Accept-Encoding", "")
     headers |= {"Content-Type": file.type, "Vary": "Accept-Encoding"}
     if packed:
@@ -93,12 +93,12 @@ def _cookie(call: Call) -> str:
 
 
 async def console(call: Call) -> web.StreamResponse:
-    """POST /v1/console: answer with the cluster's members and settings, the user of the page, and a new pass.
+    """POST /v1/console: answer with the cluster's members and settings, the user of the page, and a new pass, which the
+    page sends as its credentials.
 
-    The user comes from the Authorization header, else from the cookie if a page of this cluster sends it. `user` and
-    `pass` are null without a valid session. A session token in the header is stored in the cookie; an invalid header
-    raises Denied. The cookie is deleted if it is invalid, or if the body has `leave`, which does not end the session
-    itself.
+    The user comes from the Authorization header, else from the cookie if a page of this cluster sends it. `user` and `pass`
+    are null without a valid session. A session token in the header is stored in the cookie; an invalid header raises Denied.
+    The cookie is deleted if it is invalid, or if the body has `leave`, which does not end the session itself.
     """
     call.only()
     request, accounts = call.request, call.context.accounts

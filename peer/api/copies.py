@@ -129,6 +129,7 @@ def _encoded(text: str) -> bytes:
 
 
 def _copy_fields(bucket: str, key: bytes, head: Head) -> dict[str, object]:
+    """The JSON that describes the new object in the answer to a copy or a move."""
     return {
         "bucket": bucket,
         "key": key.decode(),

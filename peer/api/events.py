@@ -34,9 +34,9 @@ class _Listener:
     async def may_go_on(self) -> bool:
         """Whether the listener still has the rights with which the stream began; False after any change of them.
 
-        If the check fails with an AtollError, only a valid pass for the views gives True (PASS-3). With a pass, the
-        pass also decides if the check takes longer than CHECK_S. That check goes on, and a later call returns its
-        result.
+        If reading the listener's account raises an AtollError, the result is whether it has sent a valid pass for the
+        views (PASS-3). A listener with a pass waits at most CHECK_S for the read, and is then judged by the pass, too.
+        The read goes on, and a later call returns its result.
         """
         if self._check is None:
             self._check = asyncio.ensure_future(self._credentials.has_same_rights(self._principal))

@@ -20,7 +20,7 @@ PREFIX_BYTES: Final = 1024
 
 
 async def list_keys(call: Call) -> web.StreamResponse:
-    """List the sender's keys. Operators can ask for those of another user, or for all."""
+    """List the sender's keys. Operators can ask for those of another user, or for a page of all keys."""
     call.only("user", "all", "after", "limit")
     accounts = call.context.accounts
     if not truth(call, "all"):

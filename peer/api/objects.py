@@ -133,7 +133,8 @@ def _entry(key: bytes, head: Head, with_metadata: bool) -> str:
 
 
 def cut_of(headers: Any) -> dict[str, str] | None:
-    """Return {CUT: rule} from the header CUT, for a head's `more`; None without the header. Raises Invalid."""
+    """Return {CUT: rule} for the optional fields of a head (`more`); None without the header CUT. The rule is a short
+    name for how the client has chosen the sizes of an object's parts. Raises Invalid."""
     given = headers.get(CUT)
     if given is None:
         return None
@@ -149,8 +150,8 @@ def _cut_header(head: Head) -> dict[str, str]:
 
 
 def operation_of(headers: Any) -> bytes:
-    """Return the idempotency key of a write: the 8 bytes in the header OPERATION, which a client chooses at random and
-    repeats in retries. b"" without the header. Raises Invalid."""
+    """Return the idempotency key of a write: 8 bytes, sent in hex in the header OPERATION, which a client chooses
+    at random and repeats in retries. b"" without the header. Raises Invalid."""
     given = headers.get(OPERATION)
     if given is None:
         return b""

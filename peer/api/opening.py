@@ -76,8 +76,8 @@ async def open_link(call: Call, token: str, name: bytes) -> web.StreamResponse:
 
 
 async def take_password(call: Call, token: str, name: bytes) -> web.StreamResponse:
-    """Check the password from the form, and redirect to the link. A cookie for this link alone remembers that it was
-    right. `name` is not used."""
+    """Check the password from the form, and redirect to the same path. A cookie for this link alone remembers that the
+    password was right. `name` is not used."""
     return await _for_people(call, _enter(call, token))
 
 
@@ -119,7 +119,7 @@ def _cookie(token: str) -> str:
 
 
 async def _enter(call: Call, token: str) -> web.StreamResponse:
-    """Check the password in a form, set the cookie, and redirect to the link."""
+    """Check the password in a form, set the cookie, and redirect to the same path. Raises PasswordNeeded if it is wrong."""
     call.only()
     sent = await read_body(call, FORM_BYTES)
     password = parse_qs(sent.decode("utf-8", "replace")).get("password", [""])[0]
@@ -149,9 +149,9 @@ def _password(header: str | None) -> str | None:
 
 
 async def _open(call: Call, token: str, name: bytes) -> web.StreamResponse:
-    """Find the link of a token, act for its user, and answer with what the link opens. `name`: as for `open_link`.
-    Raises PasswordNeeded unless the password, if there is one, is proven by Basic authentication or the cookie;
-    NotFound if the link is not valid."""
+    """Find the link of a token, act for its user, and answer with what the link opens. `name`: the path after the
+    token, relative to the shared prefix's folder. Raises PasswordNeeded unless the password, if there is one, is proven
+    by Basic authentication or the cookie; NotFound if the link is not valid."""
     links, credentials = call.context.accounts.links, call.context.accounts.credentials
     headers, proof = call.request.headers, call.request.cookies.get(_cookie(token), "")
     link = await links.open(token, _password(headers.get("Authorization")), call.origin.network, proof)

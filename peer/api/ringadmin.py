@@ -40,9 +40,10 @@ LOOK_S = 0.1
 class RingAdmin:
     """Plans changes of the ring, and makes them.
 
-    Every public method returns what has to be copied, `applied`, and the epoch then in force. It does not wait until
-    the data has moved. With `plan`, it is a dry run. `name` is a member's name or id, or "self". Methods raise NotFound
-    for an unknown peer, Invalid, RingRefused if the ring does not allow the change, and Unavailable.
+    Every public method returns the JSON answer: the partitions and bytes that have to be copied, whether the change was
+    made (`applied`), and the `epoch` in force afterwards. No method waits until the data has moved. With `plan`, the
+    change is only planned. `name` is a member's name or id, or "self". Methods raise NotFound for an unknown peer,
+    Invalid, RingRefused if the ring does not allow the change, and Unavailable.
     """
 
     def __init__(self, replica: Replica, view: ClusterView) -> None:
@@ -63,9 +64,9 @@ class RingAdmin:
         """Remove a peer from the ring.
 
         A living peer hands over its data first. A dead one is removed at once, and its data is copied from the other
-        replicas. If a change under way would wait for the dead peer, it is made again without that peer, or given up if
-        too few peers would be left for it. For a suspect, it first waits up to SUSPECT_S for gossip to decide, even
-        with `plan`.
+        replicas. A change under way that would wait for the dead peer is begun again without it, or given up if too few
+        peers would be left. If the peer is a suspect, this method first waits up to SUSPECT_S for gossip to decide,
+        even with `plan`.
         """
         node = self._view.find(name)
         word = f"remove {node.name}"
@@ -75,8 +76,8 @@ class RingAdmin:
         return await self._run(word, lambda base: self._without(base, node), plan, make)
 
     async def change_member(self, name: str, wanted: dict[str, Any], *, plan: bool) -> dict[str, Any]:
-        """Give a peer the `capacity_bytes`, the `zone` or both from `wanted`, the request's body. They are removed from
-        it."""
+        """Give a peer another capacity, another zone or both. `wanted` is the request's body; its fields
+        `capacity_bytes` and `zone` are popped, and any other raises Invalid."""
         node = self._view.find(name)
         capacity, zone = wanted.pop("capacity_bytes", None), wanted.pop("zone", None)
         if wanted or (capacity is None and zone is None):
@@ -106,8 +107,8 @@ class RingAdmin:
         return await self._run(f"format level {READS}", self._upgraded, plan)
 
     async def abort(self) -> dict[str, Any]:
-        """Give up the change of the ring that is under way. The ring stays as it was before the change. Raises
-        RingRefused if there is none."""
+        """Give up the change of the ring that is under way, so that the ring stays as it was before. Raises RingRefused if
+        there is none. If the epoch changes during this call, nothing is given up, although the result has `applied`."""
         epoch = self._replica.epoch
         if epoch.kind != "joint":
             raise RingRefused("no change of the ring is under way", code="NoChangeUnderWay")
@@ -118,9 +119,9 @@ class RingAdmin:
     async def _run(
         self, word: str, change: Change, plan: bool, make: Callable[[Epoch], Awaitable[Epoch]] | None = None
     ) -> dict[str, Any]:
-        """Plan a change of the present ring, and make it unless `plan`. `word` names the change in the result.
-        `make(epoch)`, if given, makes it instead of `Replica.change_ring`. A ChangeRefused from planning is raised as
-        RingRefused, or as NotFound for an unknown peer."""
+        """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and return the JSON answer.
+        `word` names the change there. `make(epoch)`, if given, makes the change instead of `Replica.change_ring`. A
+        ChangeRefused from planning is raised as RingRefused, or as NotFound for an unknown peer."""
         base = self._replica.epoch
         await self._view.refresh()
         try:

@@ -34,7 +34,8 @@ async def list_targets(call: Call) -> web.StreamResponse:
 
 
 async def _serving(call: Call, start: bytes, limit: int) -> Page[Target]:
-    """Return a page of the targets that serve the sender's tenant. Its `next` names no other target."""
+    """Return a page of the targets that serve the sender's tenant. Its `next` is such a target, too, so the sender
+    learns no names of others."""
     found: list[Target] = []
     rest: bytes | None = start
     while rest is not None and len(found) <= limit:

@@ -28,8 +28,8 @@ PAGE_MOST: Final = 1000
 
 
 async def list_users(call: Call) -> web.StreamResponse:
-    """List a page of all users, or of those of a tenant, in no particular order. With `search`, list those whose name
-    contains that text, sorted by name, then those whose email address does."""
+    """List a page of all users, or of those of a tenant, in no particular order. A page may be short or empty although more
+    follow. With `search`, list those whose name contains that text, sorted by name, then those whose email address does."""
     call.only("tenant", "after", "limit", "search")
     accounts = call.context.accounts
     start, limit = page_of(call)
@@ -181,11 +181,13 @@ async def tenants_of(call: Call, users: Sequence[User]) -> dict[bytes, str]:
 
 
 async def _entries(call: Call, users: Sequence[User]) -> list[dict[str, Any]]:
+    """The users as answers describe them, after looking up the names of their tenants."""
     names = await tenants_of(call, users)
     return [_entry(user, names.get(user.tenant, "")) for user in users]
 
 
 async def _answer(call: Call, user: User) -> web.Response:
+    """Answer with the user as JSON, after looking up the name of its tenant."""
     return web.json_response((await _entries(call, [user]))[0])
 
 
