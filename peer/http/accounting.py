@@ -38,15 +38,14 @@ class Operation:
 class Requests:
     """The requests of one port.
 
-    `api` is the port's label in the metrics. `kinds` maps the name of every operation to the kind under which `atoll status`
-    and the events count it; "" means that they do not. `body_bytes_in` and `body_bytes_out` count the bytes of bodies as
-    they are transferred; `stream_bytes_out` is the part of the latter that were events. `clients_gone` and `idle_bodies`
-    count connections that ended within a request: the client disconnected, or the peer cut it off because it stalled.
+    `body_bytes_in` and `body_bytes_out` count the bytes of bodies as they are transferred; `stream_bytes_out` is the part
+    of the latter that were events. `clients_gone` and `idle_bodies` count connections that ended within a request: the
+    client disconnected, or the peer cut it off because it stalled.
     """
 
     def __init__(self, api: str, kinds: Mapping[str, str]) -> None:
-        """`api`: the port's label in the metrics. `kinds`: name of an operation -> its kind in `summary`; "" for
-        none."""
+        """`api`: the port's label in the metrics. `kinds`: name of an operation -> the kind under which `summary`,
+        and so `atoll status` and the events, count it; "" if they do not."""
         self.api = api
         self.operations = {name: Operation() for name in kinds}
         self.begun = 0
@@ -62,7 +61,8 @@ class Requests:
         return self.begun - sum(one.took.count for one in self.operations.values())
 
     def end(self, operation: str, code: int, took_s: float) -> None:
-        """Count the end of a request that was counted in `begun`: it was answered, or its client disconnected."""
+        """Count the end of a request: it was answered with the status `code`, or its client disconnected (GONE). The
+        caller has raised `begun` at the request's start."""
         one = self.operations[operation]
         codes, took = one.codes, one.took
         codes[code] = codes[code] + 1 if code in codes else 1

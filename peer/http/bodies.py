@@ -46,10 +46,10 @@ class Transfers:
     def cut_idle(self) -> None:
         """Abort the connections whose client has kept the peer waiting for more than `idle_body_s`.
 
-        While requests wait for buffers, a client that stalls loses the buffer that it keeps. A download that is sent in
-        copies returns its buffer at once. A connection that uses the buffer itself is aborted if it `stalls` for
-        `pressed_body_s`. That limit drops to a fifth once an upload has been queued for `pressed_body_s`, so that many
-        stalled clients lose theirs before the waiting requests time out.
+        While requests wait for buffers, also take the buffers of clients that stall. A download that sends copies out of its
+        buffer gives it back at once, and fetches the chunk again later. An upload, or a download that sends the buffer
+        itself, is aborted if it `stalls` for `pressed_body_s`. That limit drops to a fifth once an upload has been queued
+        for `pressed_body_s`, so that many stalled clients lose their buffers before the waiting requests time out.
         """
         limits = self._limits
         starved_s = self._objects.uploads.starved_s if self.moving else None
@@ -202,7 +202,8 @@ class Body(Transfer):
         return piece
 
     def ended(self, error: BaseException) -> Invalid:
-        """Return the error for a body that stopped coming, or that is not framed as HTTP."""
+        """Return the Invalid (IncompleteBody) to raise for `error`, one of BODY_ERRORS: the body stopped coming, or is
+        not framed as HTTP."""
         if isinstance(error, ConnectionError):
             short = f", {self._left} bytes short of its Content-Length" if self._left else ""
             why = self._why or f"the connection ended before the body did{short}"

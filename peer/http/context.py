@@ -34,6 +34,7 @@ class Context:
     """The certificates that the port shows to clients; None if it speaks plain HTTP."""
 
     def __post_init__(self) -> None:
+        """Make this port's `transfers` and `deletions`."""
         self.transfers = Transfers(self.objects, self.requests, self.limits)
         self.deletions = Deletions(self.objects)
 

@@ -60,7 +60,7 @@ def _plain(value: str) -> str:
 
 
 def disposition_of(key: bytes) -> str:
-    """Return a Content-Disposition that names a download after the last part of its key; "" if the key ends with a slash.
+    """Return an `inline` Content-Disposition whose file name is the last part of the key; "" if the key ends with a slash.
 
     Without it `curl -OJ` would take the percent-encoded name from the URL.
     """

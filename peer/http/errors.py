@@ -33,7 +33,8 @@ class RangeNotSatisfiable(Invalid):
 
 
 def error_headers(error: AtollError) -> dict[str, str]:
-    """Return the headers that an answer with this error needs besides those of its body."""
+    """Return the headers that go with this error, if any: Retry-After, Content-Range, Allow, or WWW-Authenticate for
+    the password of a link."""
     headers = {}
     if isinstance(error, Unavailable) or error.retry:
         headers["Retry-After"] = RETRY_AFTER_S

@@ -45,9 +45,11 @@ class FormPart:
         self._body.holds_buffer(yes)
 
     def _check_end(self) -> None:
-        """Raises Invalid if the field was cut short, or does not have its Content-Length. aiohttp reports the end of
-        the body as the end of a field, too. After a complete field a boundary is still unread, so the content is not at
-        its end."""
+        """Raise Invalid if the field was cut short, or does not have its Content-Length.
+
+        aiohttp reports the end of a field also if the request's body ends within it. A complete field is followed by a
+        boundary, so the field was cut short if nothing of the body is left to read.
+        """
         if self._content.at_eof():
             raise Invalid("the form ends in the middle of a field; send it again", code="IncompleteBody")
         if self._left:

@@ -60,13 +60,14 @@ class HttpServer(web.Server):
         }
 
     def __call__(self) -> RequestHandler:
+        """Make the protocol object for a new connection."""
         return Connection(self, loop=self._loop, **self._options)
 
     def _request(
         self, message: Any, content: StreamReader, connection: RequestHandler, writer: Any, task: Any
     ) -> web.BaseRequest:
-        """Make the request object, and record its body in `connection.owed`. While the server stops, mark the request
-        as the last one of its connection."""
+        """Make the request object, and note its body as that of the request being answered (`connection.owed`). While
+        the server stops, mark the request as the last one of its connection."""
         assert isinstance(connection, Connection), "every connection was made by __call__"
         connection.owed = content
         if self._leaving:
@@ -74,7 +75,7 @@ class HttpServer(web.Server):
         return web.BaseRequest(message, content, connection, writer, task, self._loop)
 
     def connection_made(self, handler: RequestHandler, transport: Any) -> None:
-        """Count the connection, and set ADDRESS to the client's address."""
+        """Count the connection, and set the context variable ADDRESS to the client's address."""
         address = transport.get_extra_info("peername")
         ADDRESS.set(str(address[0]) if address else "")  # for the task of this connection, which is made next
         super().connection_made(handler, transport)

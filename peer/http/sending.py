@@ -80,9 +80,9 @@ async def send_object(
 ) -> web.StreamResponse:  # fmt: skip
     """Answer with bytes [start, stop) of an object. Each chunk is verified whole before its first byte is sent.
 
-    The status is sent with the first chunk, so if that chunk cannot be read, the error is raised and answered. A later
-    failure also aborts the connection. Up to SMALL_BYTES from one chunk are returned as an unsent response; any other
-    response is already sent when this returns.
+    Nothing is sent until the first chunk is read and `permit`, if given, has returned. So an error of either is raised,
+    and can be answered. A later error aborts the connection before it is raised. Up to SMALL_BYTES from one chunk are
+    returned as an unsent response; any other response is already sent when this returns.
     """
     pieces = call.context.objects.read(found, start, stop)
     sender = _Sender(call, found, stop)
@@ -113,8 +113,8 @@ async def copy_out(
     call: Call[Context], found: Found, start: int, stop: int, transfer: Transfer,
     write: Callable[[bytes], Awaitable[None]],
 ) -> None:  # fmt: skip
-    """Pass bytes [start, stop) of an object to `write`, in copies. Between two copies `Transfers` may take the chunk's
-    buffer away; then the chunk is fetched again (SEND-2)."""
+    """Pass bytes [start, stop) of an object to `write`, as copies of up to COPIED_BYTES. The chunk's buffer is the `lease`
+    of `transfer`, which `Transfers` may take away between two copies; then the chunk is fetched again (SEND-2)."""
     at = start
     while at < stop:
         rest = call.context.objects.read(found, at, stop, ahead=False)
@@ -148,8 +148,8 @@ class _Sender:
     async def begin(
         self, start: int, status: int, headers: dict[str, str], view: memoryview, release: Callable[[], None]
     ) -> None:
-        """Send the status and the headers, then pass the first piece, `view`, to `_lend`. `start` is its offset in the
-        object. `release` gives its buffer back, also if sending fails."""
+        """Send the status, the headers and the first piece, `view`, without copying it. `start` is its offset in the
+        object. `release` is called to give its buffer back, also if sending fails."""
         self._at = start
         self._response = web.StreamResponse(
             status=status, headers=headers | self._call.extra_headers | {"x-request-id": self._call.id}
