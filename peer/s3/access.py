@@ -53,9 +53,11 @@ async def check_access(call: S3Call, operation: Operation) -> None:
 
 
 def _needs_present_record(call: S3Call) -> bool:
-    """Whether a write must not be judged by the cached record of its bucket. An object's owners notice an outdated record
-    (RIGHTS-2). But a change of the bucket itself does not reach them, and an ACL, a lock or encryption can be refused
-    before they are asked."""
+    """Whether the bucket's cached record has to be read anew before a write is judged; False if none is cached.
+
+    Most writes need not, because the object's owners notice an outdated record (RIGHTS-2). Two kinds may never reach these
+    owners: a change of the bucket itself, and a write with an ACL, a lock or encryption, which the old record could refuse.
+    """
     headers, cached = call.headers, call.context.objects.buckets.known(call.bucket)
     if cached is None:
         return False  # it is read anyway

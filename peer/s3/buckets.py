@@ -78,8 +78,9 @@ def _before(prefix: str) -> str:
 
 
 async def create(call: S3Call) -> web.StreamResponse:
-    """CreateBucket. Any well-formed region is accepted and ignored. Object lock, ACL and ownership are set after the
-    bucket is created; if that fails, the bucket remains."""
+    """CreateBucket. Raises S3Error (BucketAlreadyOwnedByYou) if the sender's tenant has it already, except in a retry.
+    Any well-formed region is accepted and ignored. Object lock, ACL and ownership are set after the bucket is created;
+    if that fails, the bucket remains."""
     if call.request.can_read_body:
         wanted = await call.read_xml("CreateBucketConfiguration")
         wanted.only("LocationConstraint")

@@ -99,8 +99,8 @@ class S3Call(context.Call[S3Context]):
             raise S3Error("InvalidRequest", "The body of the request is not UTF-8.") from None
 
     async def _read(self, most: int, checked: bool) -> bytes:
-        """Return the whole body. Raises as `S3Body.whole`, so also for more than `most` bytes. See `read_xml` for
-        `checked`."""
+        """Return the whole body. Without `checked`, ignore the `x-amz-checksum-` headers. Raises S3Error for more than
+        `most` bytes, and as `S3Body.read`."""
         signed = self.signed
         if not checked:
             others = [one for one in self.headers.items() if not one[0].lower().startswith(HEADER_PREFIX)]

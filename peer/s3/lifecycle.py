@@ -72,8 +72,8 @@ def _rules(text: str) -> Lifecycle:
 
 
 def _read(node: Node) -> tuple[dict[str, Any], str]:
-    """Return a rule as `Lifecycle.parse` takes it, and where its prefix was: OUTSIDE or INSIDE. Raises S3Error
-    (NotImplemented) for a transition; S3Error or Invalid for a malformed rule."""
+    """Return a rule as `Lifecycle.parse` takes it, and its form: OUTSIDE if it has a Prefix in place of a Filter, else
+    INSIDE. Raises S3Error (NotImplemented) for a transition; S3Error or Invalid for a malformed rule."""
     for name in ("Transition", "NoncurrentVersionTransition"):
         if moves := node.all(name):
             for move in moves:
@@ -125,7 +125,7 @@ def _conditions(node: Node) -> dict[str, Any]:
 
 
 def _read_expiration(node: Node, rule: dict[str, Any]) -> None:
-    """Read an Expiration into a rule. Raises S3Error, Invalid."""
+    """Add the fields of an Expiration element to `rule`, in place. Raises S3Error, Invalid."""
     node.only("Days", "Date", "ExpiredObjectDeleteMarker")
     expire: dict[str, Any] = _numbers(node, {"Days": "days"})
     if (date := _date(node)) is not None:
@@ -165,7 +165,7 @@ def _numbers(node: Node, names: dict[str, str]) -> dict[str, int]:
 
 
 def _written(rule: dict[str, Any], form: str) -> Xml:
-    """The XML of a rule. `form`: OUTSIDE or INSIDE."""
+    """The XML of a rule. With the `form` INSIDE it has a Filter, with OUTSIDE only a Prefix."""
     conditions = rule.get("filter") or {}
     expire, old, uploads = (rule.get(name) or {} for name in ("expire", "expire_old", "abort_uploads"))
     date = expire.get("date")

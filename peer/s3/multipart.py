@@ -329,7 +329,7 @@ def _wanted(part: Node) -> RequestedPart:
 
 def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
     """Return a function that computes the object's checksum from those of its parts (`_sums_of_object`). That function
-    raises S3Error if the request's headers give another size, another checksum, or one that it did not compute."""
+    raises S3Error if the request's headers give another size, another checksum, or a checksum of another algorithm."""
     size = call.number(SIZE, -1, 0, 2**63 - 1)
     given = {one.name: call.headers[one.header] for one in named_by(call.headers)}
 

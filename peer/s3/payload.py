@@ -69,6 +69,7 @@ class Chunks:
     _LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-f]{64}))?[^\r\n]*")
 
     def __init__(self, signed: bool) -> None:
+        """`signed`: whether each chunk must have a signature."""
         self.begun = False
         self._signed = signed
         self._at = _At.LINE
@@ -164,6 +165,7 @@ class _Digests:
     """Hashes a body in the order of its bytes, large pieces in threads, and checks the signatures of its chunks."""
 
     def __init__(self, hashers: Sequence[Hasher], seed: Seed | None) -> None:
+        """`seed`: what the signatures of chunks are computed from; None if they are not signed."""
         self.hashers = hashers
         self._seed = seed
         self._signature = seed.signature if seed is not None else ""

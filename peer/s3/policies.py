@@ -85,8 +85,8 @@ async def _id_of(call: S3Call, name: str) -> str:
 
 
 async def status(call: S3Call) -> web.StreamResponse:
-    """GetBucketPolicyStatus: whether the bucket is public by its policy or its ACL. One that the public access block or
-    the object ownership disables does not count."""
+    """GetBucketPolicyStatus: whether the bucket is public by its policy or its ACL. A policy or ACL does not count if
+    the public access block or the object ownership disables it."""
     bucket, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
     by_policy = POLICY in rights and read_policy(rights[POLICY], bucket.name, rights[PRINCIPALS]).is_public
     by_acl = bool(CANNED[rights.get(ACL, "private")]) and obeys_acls(rights)

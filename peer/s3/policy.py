@@ -388,6 +388,7 @@ def _statement(one: dict[str, Any], bucket: str, principals: Mapping[str, str]) 
 
 
 def _bucket_of(resource: str) -> str:
+    """The bucket in a resource's ARN; it may have wildcards."""
     return resource.removeprefix(ARN).partition("/")[0]
 
 

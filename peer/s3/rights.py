@@ -74,8 +74,8 @@ async def need(call: S3Call, name: str, *actions: str, key: bytes = b"", version
     the bucket). Raises S3Error (AccessDenied), NotFound, Unavailable. The grants of the access key are not checked.
 
     Actions are named as in S3, without `s3:`. The first one is the operation; an ACL that allows it also allows the
-    others, except LOCKING. From now on, the request fails with BucketChanged if the bucket's rights change.
-    `version`: as for `may`.
+    others, except LOCKING. From now on, the request fails with BucketChanged if the bucket's rights change. `version`:
+    of the object; None for the current one.
     """
     for fresh in (False, True):  # cached rights may be outdated, so they are never a reason to refuse
         where = await find_where(call, name, fresh=fresh)
@@ -87,16 +87,17 @@ async def need(call: S3Call, name: str, *actions: str, key: bytes = b"", version
 
 
 async def enter(call: S3Call, *actions: str) -> None:
-    """Check `actions` on the request's bucket and key, set `call.where`, and let the request act for the bucket's
-    tenant. Raises as `need`."""
+    """Check that the sender may do `actions` on the request's bucket and key, set `call.where`, and let the request act
+    for the bucket's tenant. Raises S3Error (AccessDenied), NotFound, Unavailable. The grants of the access key are not
+    checked."""
     call.where = await need(call, call.bucket, *actions, key=call.key, version=call.query.get("versionId"))
     act_there(call, call.where)
 
 
 def enter_own(call: S3Call) -> bool:
-    """The fast path of `enter`: set `call.where`, record the rights in JUDGED, and return True. It applies if the
-    bucket is cached, is the sender's own and has no policy, and the access key is not restricted by grants. Otherwise
-    return False and change nothing."""
+    """The fast path of `enter`, for a sender that may do everything: the bucket is cached, is the sender's own and has
+    no policy, and the access key has no grants. Then set `call.where`, and return True; from now on, the request fails
+    if the bucket's rights change (JUDGED). Otherwise return False and change nothing."""
     known = call.context.objects.rights.known(call.bucket)
     if known is None or call.principal.grants is not None:
         return False
@@ -156,12 +157,12 @@ async def may(
     key are not checked.
 
     The policy decides first. If no statement applies, the bucket's tenant is allowed, and others need an ACL. There are
-    two exceptions: the tenant may always do OF_POLICY, and RestrictPublicBuckets with a public policy refuses all
-    others.
+    two exceptions: the tenant may always get, put and delete the policy, and RestrictPublicBuckets with a public policy
+    refuses all others.
 
     `part_of`: the operation to which the action belongs; the ACLs are checked for it instead. `name`: the value for
-    `s3:prefix`, to ask whether the sender could list that key. `version`: None for the current one. May read the
-    object's head, for its tags or its ACL. Raises S3Error as `_facts`.
+    `s3:prefix`, to ask whether the sender could list that key. `version`: None for the current one. May read the object's
+    head, for its tags or its ACL. Raises S3Error if the policy asks for tags of the request that cannot be read.
     """
     bucket, rights, own = where.bucket, where.rights, where.own
     if own and action in OF_POLICY:
@@ -184,7 +185,8 @@ async def may(
 
 
 async def hides(call: S3Call) -> bool:
-    """Whether the sender must not learn that the request's key is missing (ACCESS-1)."""
+    """Whether the sender must not learn that the request's key is missing: it is outside the bucket's tenant, and may
+    not list the key (ACCESS-1)."""
     where = call.where
     return (
         where is not None

@@ -59,7 +59,9 @@ class Operation(NamedTuple):
 
 
 def _on(method: str, needs: str, action: str, counted: str, handler: Handler, takes: str = "") -> Operation:
-    """Make an entry of the table. `needs` and `takes` are names, separated by blanks."""
+    """Make an entry of the table. `needs`: the parameters and headers that select the operation; `takes`: those that it
+    accepts besides. Both are names, separated by blanks. `action`: its name in policies; `counted`: its name in the
+    metrics."""
     return Operation(
         method, frozenset(needs.split()), action, counted, handler, frozenset(f"{needs} {takes}".split())
     )

@@ -75,8 +75,8 @@ class S3Server(Server[S3Context]):
 
 
 async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
-    """Check the sender's rights and the headers, and call the handler. Raises what these raise, but AccessDenied for a
-    missing key of which the sender must not learn (ACCESS-1)."""
+    """Check the sender's rights and the headers, and call the handler. Raises what these raise, except that the
+    handler's NotFound or 404 becomes AccessDenied if the sender must not learn that the key is missing (ACCESS-1)."""
     await check_access(call, operation)
     headers = call.headers
     check_headers(headers, operation.takes)

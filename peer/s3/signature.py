@@ -75,7 +75,7 @@ class Seed(NamedTuple):
         return self._of("PAYLOAD", f"{previous}\n{EMPTY_SHA256}\n{sha256}")
 
     def of_trailer(self, previous: str, sha256: str) -> str:
-        """The signature of the trailer, which follows the last chunk."""
+        """The signature of the trailer with this hash. `previous`: that of the last chunk."""
         return self._of("TRAILER", f"{previous}\n{sha256}")
 
     def _of(self, kind: str, rest: str) -> str:

@@ -53,7 +53,8 @@ def checked(version: str) -> str:
 
 
 async def version_header(call: S3Call, version: str, name: str = "") -> dict[str, str]:
-    """Return `version_in` for the bucket `name`, by default that of the request."""
+    """The header `x-amz-version-id` with this version; {} if the bucket never kept versions. `name`: the bucket, by
+    default that of the request. Raises NotFound if it is missing."""
     return version_in(await call.context.objects.buckets.find(name or call.bucket), version)
 
 

@@ -157,7 +157,7 @@ class Node:
         return None if found is None else found.text
 
     def need(self, name: str) -> str:
-        """Like `get`, but also raises Invalid if the child is missing."""
+        """The text of the child with this name. Raises Invalid if there is none or several, or if it has children."""
         found = self.get(name)
         if found is None:
             raise malformed(f"{self.name[:80]} lacks {name}")
