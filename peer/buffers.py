@@ -149,7 +149,8 @@ class BufferPool:
             timer.cancel()
 
     def take_blocking(self, timeout_s: float) -> Buffer:
-        """As `take`, but blocks the calling thread, which must not run an event loop. Raises Unavailable."""
+        """Take a buffer, blocking the calling thread for `timeout_s` seconds at most. The thread must not run an event
+        loop. Raises Unavailable (SlowDown) if none came free."""
         with self._lock:
             buffer = None if self._waiters else self._pop()
             if buffer is not None:

@@ -44,7 +44,8 @@ class _Place:
 
 
 class Failures:
-    """The unexpected errors of one process. Thread-safe. `faults` counts the faults of this software."""
+    """The unexpected errors of one process. Thread-safe. `faults` counts those that are neither AtollError nor OSError,
+    and so are faults of this software."""
 
     def __init__(self) -> None:
         self.faults = 0
@@ -53,8 +54,8 @@ class Failures:
         self._lock = threading.Lock()
 
     def caught(self, what: str, error: BaseException) -> None:
-        """Count an unexpected error, and log it unless its place was logged within the last AGAIN_S. `what` says in
-        words what failed."""
+        """Count an unexpected error, and log it unless its place (its type, and its line in this project) was logged
+        within the last AGAIN_S. `what` says in words what failed."""
         name, where = type(error).__name__, line_of(error)
         fault = not isinstance(error, _OUTSIDE)
         times = self._count(self._places, (name, where), fault)

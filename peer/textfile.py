@@ -26,7 +26,8 @@ def read_text(path: Path) -> str:
 
 
 def text_of(content: bytes, name: str) -> str:
-    """As `read_text`, for content that was read already. `name` is the file's name in errors."""
+    """Decode a file's content as UTF-8, without byte-order mark and with lines ending in `\\n`. Raises Invalid for
+    another encoding, with `name` as the file's name."""
     plain = plain_bytes(content, name)
     try:
         return plain.decode()
