@@ -33,8 +33,8 @@ class Broadcasts:
         return member in self._tier_of
 
     def put(self, member: str, message: bytes) -> None:
-        """Queue news about `member` in place of older news about it. If the queue is full, one message is dropped
-        (`_drop_one`)."""
+        """Queue news about `member`, as not sent yet, in place of older news about it. If the queue is full, the oldest
+        of the messages that were sent most often is dropped."""
         self.discard(member)
         self._tiers[0][member] = message
         self._tier_of[member] = 0

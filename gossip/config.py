@@ -81,7 +81,7 @@ class Config:
         return shortest, shortest * self.suspicion_max_multiplier
 
     def reminder_s(self, members: int) -> float:
-        """Seconds between two reminders of an accusation."""
+        """Seconds after which a member that believes an accusation repeats it to the accused, in a cluster of `members`."""
         return self.suspicion_s(members)[0] / (self.reminders + 1)
 
     def confirmations_wanted(self, members: int) -> int:

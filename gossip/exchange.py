@@ -55,12 +55,13 @@ def encode_state(
 
 
 def encode_probe(cluster_id: str, sender: str, kind: int, member: str) -> bytes:
-    """Encode a PROBE of `member`, or the PROBE_REPLY of `member`."""
+    """Encode a probe or its reply. If `kind` is PROBE, `member` is the id of the member that should answer; if it is
+    PROBE_REPLY, of the one that answers."""
     return bytes(msgpack.packb((_FORMAT, cluster_id, bytes.fromhex(sender), kind, bytes.fromhex(member))))
 
 
 def decode(cluster_id: str, payload: bytes) -> Content:
-    """Decode a request or a reply. Raises Malformed or Stranger."""
+    """Decode a request or a reply. Raises Malformed, or Stranger if it names another cluster than `cluster_id`."""
     if len(payload) > EXCHANGE_BYTES:
         raise Malformed(f"an exchange has {len(payload)} bytes; at most {EXCHANGE_BYTES} are allowed")
     try:

@@ -77,7 +77,8 @@ class Host(Protocol):
         """Probe a member over TCP. If it answers, `acknowledged_by_tcp` is called with the sequence."""
 
     def merge(self, sender: str, entries: list[Entry]) -> None:
-        """Adopt each belief of `sender` that overrules this member's own; `Swim.merge` names the exceptions."""
+        """Adopt each belief of `sender` that overrules this member's own. But a member that is dead there and living
+        here becomes only suspect, and an unknown one that is dead or has left is not added."""
 
     def own_entry(self) -> tuple[bytes, int, int, int]:
         """This member, as an entry of an exchange: (encoded record, boot, incarnation, state)."""

@@ -52,6 +52,7 @@ class Record:
     flags: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
+        """Raise ValueError if a field is out of its bounds."""
         if len(self.id) != 2 * ID_BYTES or bytes.fromhex(self.id).hex() != self.id:
             raise ValueError(f"member id {self.id!r} is not {2 * ID_BYTES} lowercase hex digits")
         _text("name", self.name, NAME_BYTES)

@@ -29,7 +29,7 @@ T = TypeVar("T", bound=Indexed)
 
 
 class Roster(Generic[T]):
-    """The set. `rng` is the source of its random choices."""
+    """A set of items to draw from at random. `rng` is the source of its choices."""
 
     def __init__(self, rng: Rng) -> None:
         self._rng = rng

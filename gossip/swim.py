@@ -96,7 +96,8 @@ class Swim:
             self.send(source, encode(Alive(self.me, self.raw)))
 
     def _answer(self, message: Ping | PingRequest | Ack | Nack, source: Address) -> None:
-        """Handle a message that belongs to a probe."""
+        """Handle a message of a probe from `source`: answer a Ping that is meant for this member, and pass the other
+        kinds to the prober."""
         if type(message) is Ping:
             if message.target == self.me.id:
                 self.send(source, encode(Ack(message.sequence, self.me.id)))
@@ -126,8 +127,9 @@ class Swim:
         return self._sync.serve(payload)
 
     def answered(self, clock: float, token: int, reply: bytes | None) -> None:
-        """End the `Exchange` of `outbox` that has this token, with its reply or with None if there was none
-        (`Sync.answered`). Raises Malformed or Stranger for a bad reply."""
+        """Take the reply to the `Exchange` from `outbox` that has this token; None if there was none. A membership in
+        the reply is merged, and the reply to a probe counts as its Ack. Raises Malformed or Stranger for a bad
+        reply."""
         self._observe(clock)
         self._sync.answered(token, reply)
 
@@ -172,8 +174,8 @@ class Swim:
 
     @property
     def announced(self) -> bool:
-        """Whether the queue has no news about this member. Queued news stay there while there is no member to send them
-        to."""
+        """Whether the latest news about this member, such as its leaving, were sent often enough; True if there were
+        none. Stays False while there is no member to send them to."""
         return self.me.id not in self._broadcasts
 
     def learn(self, clock: float, records: Iterable[bytes]) -> None:

@@ -90,7 +90,7 @@ class Sync:
         self._ask_someone()
 
     def _ask_someone(self) -> None:
-        """Compare memberships with a random living member."""
+        """Begin to compare memberships with a random living member, if there is one."""
         target: Member | None = self._host.members.living.pick()
         if target is not None:
             self.compare(target.address)
