@@ -5,7 +5,7 @@ the later addresses in DIR/cluster.json, for its next start.
 
 ADDR-1  Of the addresses that a member stated, the one with the highest (boot, incarnation) counts, in whatever order
     they arrive.
-ADDR-2  An address says where to call, not which member answers there: only the member id in the greeting shows that. So
+ADDR-2  An address says where to call, not which member answers there: only the member id in the hello shows that. So
     it does no harm to call a member at an address that another member has by now.
 ADDR-3  Addresses are reused. A missing member may be at a former address of another member or of this peer.
 """
@@ -87,7 +87,8 @@ class AddressBook:
         return stated[1] if stated is not None else None
 
     def latest(self, wanted: Callable[[str], bool] = lambda member: True) -> list[Address]:
-        """The last known address of each of the `wanted` members."""
+        """For each member of the ring whose id is `wanted`, the address that it stated last, or else the one with which
+        it joined."""
         return [self.of(member) or joined for member, joined in self._ring.items() if wanted(member)]
 
     def places(self, wanted: Callable[[str], bool] = lambda member: True) -> list[Address]:

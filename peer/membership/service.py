@@ -155,8 +155,8 @@ class Membership:
         self._flush()
 
     async def stop(self, leave: bool) -> None:
-        """Stop. With `leave`, tell the other members first, so that they need not detect a failure. That takes up to
-        LEAVE_S."""
+        """Stop gossip, and close the port. With `leave`, first tell the other members, for up to LEAVE_S, so that they
+        need not detect a failure. Does nothing unless gossip is running."""
         if not self._running:
             return
         if leave:
@@ -187,7 +187,8 @@ class Membership:
         return await self._contact(self._sample(self._book.places())) or await self._contact(self._book.seeds)
 
     def update(self, *, epoch: tuple[int, int] | None = None, flags: frozenset[str] | None = None) -> None:
-        """Announce a newer epoch, or other flags, of this peer."""
+        """Set this peer's epoch or flags (None keeps the value), and spread its new record. Does nothing if neither has
+        changed, or if this peer is leaving."""
         self._swim.update(time.monotonic(), epoch=epoch, flags=flags)
         self._flush()
 
@@ -317,6 +318,7 @@ class Membership:
         self._timer = asyncio.get_running_loop().call_later(delay, self._on_timer)
 
     def _spawn(self, work: Awaitable[None], name: str) -> None:
+        """Run `work` in a task, which `stop` cancels."""
         task: asyncio.Task[None] = asyncio.ensure_future(work)
         task.set_name(name)
         self._tasks.add(task)
