@@ -288,7 +288,7 @@ def _day(certificate: x509.Certificate) -> str:
 
 
 def _state(path: Path) -> Hashable:
-    """A value that changes when the file is replaced or rewritten."""
+    """A value that changes when the file is replaced or rewritten; the errno if it cannot be examined."""
     try:
         found = path.stat()
     except OSError as error:
@@ -316,4 +316,5 @@ def _read(path: Path) -> bytes:
 
 
 def ignore_hangup() -> None:
-    """Handle SIGHUP while no certificate is in use: there is nothing to reload."""
+    """Do nothing. This is the handler of SIGHUP while no certificate is in use, because the signal would end the
+    process."""
