@@ -56,8 +56,8 @@ Done = Callable[["Result | AtollError"], None]
 
 
 class Job:
-    """One transfer, as the client keeps it. From `started` until it reports, only the worker thread may use the
-    caller's memory (BULK-1)."""
+    """The state of one transfer. From when the worker thread sets `started` until it reports the result, only that
+    thread may use `payload` and `into` (BULK-1)."""
 
     __slots__ = (
         "cancelled", "connection", "deadline", "dialling", "done", "expired", "header",
@@ -85,7 +85,8 @@ class Job:
         self.cancelled = False  # by the caller, which says nothing about the peer
 
     def extend(self, now: float) -> None:
-        """Move the deadline to `silence_s` after `now` (loop time), but not beyond LONGEST_S from the call (BULK-4)."""
+        """Put the deadline off to `silence_s` after `now` (loop time), but not beyond LONGEST_S after the job was made
+        (BULK-4)."""
         self.deadline = min(max(self.deadline, now + self.silence_s), self.until)
 
     def has_moved(self, now: float) -> bool:
@@ -208,7 +209,8 @@ class BulkClient:
             self._loop.call_soon(self._tell, done, error, job.request_id)
 
     def _advance(self) -> None:
-        """Start waiting transfers, the oldest first, as far as BULK-2 allows."""
+        """Start waiting transfers, the oldest first, while fewer than `threads` run. Those whose peer has `per_member`
+        running go on waiting (BULK-2)."""
         skipped: list[Job] = []
         while self._waiting and len(self._running) < self._most_threads:
             job = self._waiting.popleft()
@@ -283,7 +285,8 @@ class BulkClient:
             self._fail(job, frames.again(error))
 
     def _tell(self, done: Done, result: Result | AtollError, request_id: str) -> None:
-        """Call `done` in the context of the client's request. An exception that it raises is logged."""
+        """Call `done(result)` with `request_id` as the current request id, and clear that id afterwards. An exception
+        of `done` is logged."""
         CURRENT.set(request_id)
         try:
             done(result)
@@ -361,7 +364,8 @@ class BulkClient:
         self._fail(job, Unavailable(f"no bulk connection to peer {job.route.id} in time"))
 
     async def close(self) -> None:
-        """Fail all transfers, also running ones, and wait up to CLOSE_TIMEOUT_S for each thread. Idempotent."""
+        """Fail all transfers, also running and later ones, and close all connections. Waits up to CLOSE_TIMEOUT_S for
+        each thread. Idempotent."""
         self._closing = True
         self._fail_waiting(list(self._waiting), Unavailable("this peer is shutting down"))
         for job in list(self._running):

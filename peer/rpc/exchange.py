@@ -97,7 +97,7 @@ class Exchange:
                 caught(f"a gossip exchange with {session.where} failed", e)
 
     async def close(self) -> None:
-        """Drop the exchanges that are being served. Idempotent."""
+        """Drop the exchanges that are being served, and refuse further ones. Idempotent."""
         self._closing = True
         tasks = list(self._serving)
         for task in tasks:

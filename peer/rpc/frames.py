@@ -2,7 +2,7 @@
 
     frame    = u32 length (big-endian) | sealed bytes (the length counts these, tag included)
     calls    = one sealed frame holds a msgpack array: all messages of one turn of the event loop
-    message  = [REQUEST, id, body] or, for a request of a client, [REQUEST, id, body, its id]
+    message  = [REQUEST, id, body] or, on behalf of a client, [REQUEST, id, body, id of the client's request]
              | [REPLY, id, body] | [FAILED, id, [class, code, text]] | [GOODBYE, 0, nil]
 
 Every decoder here reads bytes of an authenticated peer that may be faulty or hostile. It raises no exception but

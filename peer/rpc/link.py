@@ -63,7 +63,8 @@ class Owner(Protocol):
 
 
 class Link(asyncio.Protocol):
-    """One call connection. `Peers` creates it once the hellos are exchanged."""
+    """One call connection. `Peers` creates it once the hellos are exchanged. `address` is the one that this side
+    dialled; None for an inbound connection."""
 
     def __init__(
         self, session: Session, owner: Owner, loop: asyncio.AbstractEventLoop, address: tuple[str, int] | None
@@ -370,7 +371,8 @@ def pack_message(message: Message) -> bytes:
 
 
 def finish(done: Done, result: list[Any] | AtollError, request_id: str) -> None:
-    """Call `done` with a result, in the context of the client's request. An exception it raises is logged."""
+    """Make `request_id` the current request id, which it stays, and call `done(result)`. An exception of `done` is
+    logged."""
     CURRENT.set(request_id)
     try:
         done(result)

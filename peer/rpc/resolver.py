@@ -41,7 +41,8 @@ async def resolve(host: str, port: int, kind: int, family: int = 0, flags: int =
 
 
 def resolve_blocking(host: str, port: int, kind: int) -> Found:
-    """As `resolve`, for a thread that may block."""
+    """The addresses of a host name or IP address, for sockets of the type `kind`. Blocks for up to LOOKUP_S. Raises
+    OSError if the name is malformed, unknown, or not resolved by then."""
     query = host, port, 0, kind, 0, 0
     with _explained():
         return _address(query) or _begin(query).result(LOOKUP_S)
@@ -86,7 +87,7 @@ def _begin(query: tuple[Any, ...]) -> Future[Found]:
 
 
 def _run(query: tuple[Any, ...], answer: Future[Found]) -> None:
-    """The thread of one look-up."""
+    """The thread of one look-up: ask the system, and give `answer` the result or the error."""
     try:
         found = lookup(*query)
         error: Exception | None = None

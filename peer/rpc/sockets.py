@@ -81,7 +81,8 @@ async def run_steps(sock: socket.socket, steps: Steps) -> Session:
 
 
 def run_steps_blocking(sock: socket.socket, steps: Steps) -> Session:
-    """As `run_steps`, in a thread, on a blocking socket with SO_RCVTIMEO and SO_SNDTIMEO set."""
+    """Run a handshake on a blocking socket that has SO_RCVTIMEO and SO_SNDTIMEO set. Raises what the steps raise,
+    OSError (BlockingIOError after a timeout), or EOFError if fewer bytes came than a step asked for."""
     try:
         step = next(steps)
         while True:
