@@ -170,10 +170,12 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         parts: int = 0,
         resume: bool = True,
     ) -> Stored:
-        """Store an object; as `Client.put`. `data` may also be an asynchronous iterable of blocks.
+        """Store an object: bytes, a path, a binary file, or an iterable of blocks, which may be asynchronous.
+        `Client.put` describes the options and the errors.
 
         Files are read in threads. A synchronous iterable is read on the event loop, or with `parts` in threads. If the
-        connection breaks while a stream is waiting for its next block, the request is not repeated: it raises Unavailable.
+        connection breaks while a stream is waiting for its next block, the request is not repeated: it raises
+        Unavailable.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
@@ -218,7 +220,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         size_hint: int | None = None,
         version: str | None = None,
     ) -> AsyncDownload:
-        """Open an object for reading; as `Client.get`."""
+        """Open an object for reading. Returns once a peer has begun to answer; the AsyncDownload delivers the bytes.
+        `Client.get` describes the options and the errors."""
         await self._learn(transfer=True)
         incoming = Incoming(
             bucket,
@@ -240,8 +243,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         return await self._run(objects.stat(bucket, key, version))
 
     async def same_bytes(self, data: Data, info: ObjectInfo) -> bool | None:
-        """Whether `data` has the same bytes as an object; None if the ETag cannot be compared (`Client.same_bytes`).
-        The data is read in a thread."""
+        """Whether `data` has the same bytes as an object, by size and ETag; None if the ETag cannot be compared, as
+        after an upload in parts through S3. Downloads nothing. `data` is read in a thread, which consumes a stream."""
         await self._learn(transfer=True)
         return await asyncio.to_thread(same_bytes, source_of(data), info, self._core.chunk_bytes)
 
@@ -291,7 +294,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         page_limit: int | None = None,
         metadata: bool = False,
     ) -> AsyncIterator[ObjectInfo | Prefix]:
-        """Every object whose key begins with `prefix`, fetched page by page; as `Client.list`."""
+        """Every object whose key begins with `prefix`, in the order of the keys, fetched page by page. `Client.list`
+        describes the options."""
         while True:
             page = await self.list_page(
                 bucket, prefix, delimiter=delimiter, after=after, limit=page_limit, metadata=metadata
@@ -334,7 +338,12 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
     # inside
 
     async def _learn(self, *, transfer: bool) -> None:
-        """Refresh the list of peers and the chunk size if that is due, as `Client._learn`. Raises no AtollError."""
+        """Refresh the list of peers and the chunk size if that is due. An AtollError is swallowed. Raises RuntimeError
+        if the client is closed, or belongs to another open event loop.
+
+        `transfer`: the request that follows transfers an object. If another task is refreshing already, only a transfer
+        waits for it, and only while the cluster is still unknown.
+        """
         self._settle()
         if not self._core.should_learn(transfer=transfer):
             return
@@ -446,8 +455,11 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         *,
         learn: bool = True,
     ) -> T:
-        """Run one call, with retries at other peers, and return its parsed answer. Arguments and errors as for
-        `Client._run`."""
+        """Run one call, with retries at other peers, and return its parsed answer.
+
+        `body`: the bytes of a put. `preferred`: the peers to try first. `learn`: first refresh the list of peers if
+        that is due. Raises the final AtollError (`attempts`), or the body's own error if reading it fails.
+        """
         self._settle()
         if learn:
             await self._learn(transfer=False)

@@ -28,12 +28,13 @@ Wait = Callable[[str, Attempts], Waiting]
 
 
 class AsyncDownload(DownloadBase):
-    """The bytes of one object. Iterate over its blocks, or call `read` or `save`. `Download` says more."""
+    """The bytes of one object: iterate over its blocks, or call `read` or `save`. Each closes it at the end. If a peer
+    fails, another one delivers the rest. `Download` lists the errors."""
 
     def __init__(
         self, send: Send, wait: Wait, incoming: Incoming, attempts: Attempts, progress: Progress | None
     ) -> None:
-        """`send` is `AsyncClient.send`, `wait` is `Core.waiting`."""
+        """`send` is `AsyncClient.send`, `wait` is `Core.waiting`. No request is sent before `open`."""
         self._send = send
         self._wait = wait
         self._waiting: Waiting | None = None
@@ -56,7 +57,11 @@ class AsyncDownload(DownloadBase):
         return b"".join([block async for block in self])
 
     async def save(self, path: str | os.PathLike[str], *, overwrite: bool = True) -> int:
-        """Save all remaining bytes to a file, as `Download.save`. Returns their number."""
+        """Save all remaining bytes to a file. Returns their number.
+
+        The file appears at `path` only after all bytes were received and, if possible, compared with the ETag. With
+        `overwrite` False, raises FileExistsError if something is at `path` by then.
+        """
         total = 0
         with ExitStack() as stack:
             # In a thread, because opening a pipe waits for its reader.
@@ -172,7 +177,8 @@ class AsyncDownload(DownloadBase):
 
 
 class AsyncMetered(Metered):
-    """As `Metered`, for aiohttp: the body is an asynchronous iterator."""
+    """The body of a put for aiohttp. `stream` yields the bytes of a source, and counts and hashes them anew with each
+    attempt."""
 
     def __init__(self, source: Source | AsyncSource, chunk_bytes: int, progress: Progress | None) -> None:
         super().__init__(_Never() if isinstance(source, AsyncSource) else source, chunk_bytes, progress)

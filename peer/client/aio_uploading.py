@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class Run(Protocol):
-    """`AsyncClient._run`."""
+    """`AsyncClient._run`: runs one call, with retries at other peers."""
 
     async def __call__(self, call: Call[T], body: AsyncMetered | None = None) -> T: ...
 

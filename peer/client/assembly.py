@@ -148,7 +148,8 @@ class Assembly:
     # the parts that peers have
 
     def is_empty_of_file(self, begun: Begun) -> bool:
-        """Whether an upload has no parts yet, and has the metadata `mtime`, which `atoll put` adds for a file."""
+        """Whether an unfinished upload has no parts yet, and was begun for a file: its metadata have an `mtime` of any
+        value, which `atoll put` adds."""
         return not begun.parts and _OF_FILE in begun.headers
 
     @property
@@ -168,8 +169,11 @@ class Assembly:
     def find(
         self, first: Piece, pieces: Callable[[], Iterator[Piece] | None], tell: Callable[[str], None]
     ) -> Steps[bool]:
-        """Look for an unfinished upload that can be resumed (see the module's docstring), and adopt it. Returns whether
-        there is one; if not, the caller must `adopt` a new one. Rejected uploads are counted for `leftover_message`.
+        """Look for an unfinished upload to this key that can be resumed, and adopt it. Returns whether there is one; if
+        not, the caller must `adopt` a new one. Rejected uploads are counted for `leftover_message`.
+
+        An upload can be resumed if its headers match, and its first or last part has the bytes of the body. One without
+        parts can if it was begun for a file and the body is no stream.
 
         `first` is the first part of the body. `pieces()` returns all parts again, and None for a stream.
         `tell(sentence)` is called if parts of an earlier attempt are used.

@@ -56,7 +56,10 @@ class Fate(enum.Enum):
 
 
 class AttemptError(Exception):
-    """An attempt that failed. Only the client's own code sees this error."""
+    """An attempt that failed with `cause`. Only the client's own code sees this error.
+
+    `moved`: the attempt transferred enough bytes to count as progress. `pause_s`: the peer's Retry-After.
+    """
 
     whole = True
     """Whether the peer may have received the whole body of the request. No peer applies a body that was cut off."""
@@ -72,7 +75,8 @@ class AttemptError(Exception):
 
 
 class Attempts:
-    """The attempts of one request."""
+    """The retry state of one request. It is retried for `patience_s`, unless it has a patience of its own. Among
+    healthy peers, the `preferred` ones are tried first."""
 
     def __init__(
         self,
@@ -110,7 +114,8 @@ class Attempts:
 
     @property
     def may_give_up(self) -> bool:
-        """Whether the present attempt may be given up because its peer is silent (`pulse`, PULSE-2)."""
+        """Whether the present attempt may be given up if its peer is silent: the request may be repeated, and has lost
+        fewer than MOST_GIVEN_UP answers (PULSE-2)."""
         return self._request.repeat is not Repeat.NEVER and self._lost < MOST_GIVEN_UP
 
     def pick(self) -> str:
@@ -137,9 +142,11 @@ class Attempts:
             self._book.abandoned(peer)
 
     def failed(self, failure: AttemptError, *, can_repeat: bool = True) -> float:
-        """End the attempt with a failure. Returns the seconds to wait before the next `pick`, or raises the final error.
+        """End the attempt with a failure. Returns the seconds to wait before the next `pick`.
 
-        `can_repeat` is False when the request's body cannot be produced a second time.
+        Raises the final error instead if the patience is used up, or the body cannot be read again (`can_repeat`
+        False), or a request with Repeat.NEVER may have been applied. That error is UnknownOutcome for a write that any
+        attempt may have applied.
         """
         peer = self._peer
         assert peer is not None
@@ -159,7 +166,8 @@ class Attempts:
         return self._pause_s(failure)
 
     def _over(self, *, worked: bool | None) -> None:
-        """End the attempt, and tell the peer book its result. `worked` as for `PeerBook.done`."""
+        """End the attempt, and tell the peer book. `worked` True ends the peer's back-off, False starts or lengthens
+        it, and None leaves it."""
         assert self._peer is not None
         self._book.done(self._peer, worked=worked, cost_s=self._clock() - self._began)
         self._peer = None

@@ -23,7 +23,7 @@ BLOCK_BYTES = 512 * 1024
 KEPT_BYTES = 4 * 1024 * 1024
 """A body that can be read only once is kept in memory up to this size."""
 KEPT_BLOCKS = 4096
-"""The same for its number of blocks."""
+"""The most blocks of such a body that are kept."""
 SHRANK = "FileShrank"
 """The error code if a file becomes shorter while it is sent."""
 
@@ -167,7 +167,8 @@ class IterableSource:
 
 
 class AsyncSource:
-    """As `IterableSource`, for an asynchronous iterable."""
+    """Blocks of unknown total length from an asynchronous iterable, which is read only once. They can be sent again
+    while all that was read fits in KEPT_BYTES and KEPT_BLOCKS."""
 
     size: int | None = None
 

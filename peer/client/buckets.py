@@ -47,9 +47,11 @@ class BucketOperations:
 
     @Operation
     def create_bucket(self, name: str, *, shards: int | None = None) -> Call[bool]:
-        """Create a bucket. Returns True if it is new, and False if you have it already; it is not changed then.
+        """Create a bucket. Returns True if it is new, and False if you have it already; it is not changed then. After a
+        lost answer, False may also mean that the first attempt created it.
 
-        Raises Conflict if another tenant has a bucket of this name, and Invalid if the name is malformed.
+        `shards`: into how many shards its keys are divided, for good; None: the peers' default. Raises Conflict if
+        another tenant has a bucket of this name, and Invalid if the name is malformed.
         """
         if shards is not None and shards < 1:
             raise Invalid(f"{shards} shards: a bucket has at least one", code="InvalidArgument")
@@ -136,7 +138,7 @@ class BucketOperations:
 
 
 def _change(name: str, setting: str, what: str, body: Mapping[str, Any]) -> Call[BucketInfo]:
-    """The call that changes a setting of the bucket `name`. It has a long timeout, because each shard of the bucket has
-    to apply the change."""
+    """The call that PUTs `body` to the route `setting` of the bucket `name`. `what` is the request in words. It has a
+    long timeout, because each shard of the bucket has to apply the change."""
     path = f"{wire.bucket_path(name)}/{setting}"
     return send("PUT", path, what, body, BucketInfo.from_json, silence_s=wire.STREAM_SILENCE_S)

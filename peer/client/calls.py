@@ -39,8 +39,9 @@ A step is a call, a pause in seconds, or a function that reads files. An AtollEr
 def read(
     path: str, what: str, parse: Callable[[dict[str, Any]], T], patience_s: float | None = None
 ) -> Call[T]:
-    """Build a GET call whose answer is JSON, read by `parse`. `what` and `patience_s` as for Request. With
-    `patience_s`, each attempt also has the shorter timeout SIDE_SILENCE_S."""
+    """Build a GET call whose answer is JSON, read by `parse`. `what` is the request in words, for messages. With
+    `patience_s` it is retried for that long, not for the client's patience, and each attempt has the shorter timeout
+    SIDE_SILENCE_S."""
     silence_s = wire.SILENCE_S if patience_s is None else wire.SIDE_SILENCE_S
     request = Request("GET", path, what, Repeat.FREELY, patience_s=patience_s, silence_s=silence_s)
     return Call(request, lambda status, headers, body: parse(parse_json(body, what)))

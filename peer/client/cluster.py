@@ -137,7 +137,8 @@ class ClusterOperations:
 
     @Operation
     def set_replicas(self, replicas: int, *, plan: bool = False) -> Call[dict[str, Any]]:
-        """Set the number of copies that the cluster keeps of everything. `plan` as for `change_node`. Raises Conflict."""
+        """Set the number of copies that the cluster keeps of everything. With `plan` nothing changes, and the result
+        has the partitions and bytes that would move. Raises Conflict."""
         return _change_ring("ring/replicas", "set replicas", {"replicas": replicas}, plan=plan)
 
     @Operation

@@ -57,8 +57,8 @@ class _Response(http.client.HTTPResponse):
 
 
 def _lines(file: BinaryIO) -> Iterator[bytes]:
-    """The status line, all headers together, then the empty line. Repeated without end, because 100 Continue may come
-    first."""
+    """Read the head of an answer, and yield it as three items: the status line, all header lines joined, and the empty
+    line. Goes on with the next head, because 100 Continue may come first."""
     while True:
         yield file.readline(MAX_HEAD_BYTES + 1)
         headers = b""
@@ -72,7 +72,7 @@ def _lines(file: BinaryIO) -> Iterator[bytes]:
 
 class Answer:
     """The head of an answer, and its body as a stream. Read the body to its end, or call `close`; the garbage collector
-    does so, too."""
+    does so, too. Either calls `release(reusable)` once, which gives the connection back."""
 
     _release: Callable[[bool], None] | None = None
 

@@ -26,7 +26,7 @@ than it saves."""
 LEARN_EVERY_S = 30.0
 """How often the client asks for the peers of the cluster."""
 LEARN_AGAIN_S = 5.0
-"""The same after a question that failed. Until then the client uses the peers that it knows."""
+"""How soon it asks again after a question that failed. Until then the client uses the peers that it knows."""
 LOOK_AGAIN_S = 1.0
 """After a failed request the client asks at once, unless the last answer is younger than this."""
 TELL_EVERY_S = 2.0
@@ -103,10 +103,10 @@ class Core:
         return self._clock() >= self._learn_at
 
     def failed(self, failure: AttemptError, request: Request, body: Metered | None) -> bool:
-        """Set `failure.moved` and `failure.whole` from how much of the body the attempt has sent.
+        """Called after a failed attempt. Sets `failure.moved` and `failure.whole` from how much of `body` was sent.
 
-        Returns whether to refresh the list of peers at once. `look_again` decides that if the connection was lost or
-        there is a `body`; otherwise it is False.
+        Returns whether to refresh the list of peers at once, and then makes that due. That is so if the connection was
+        lost or there is a `body`, unless `look_again` refuses, as it does soon after a refresh.
         """
         # If a proxy answered instead of a peer, the bytes of the body did not arrive: that is no progress.
         lost = failure.fate is Fate.LOST and not isinstance(failure.cause, AtollError)
@@ -225,7 +225,11 @@ class Core:
 
 
 def retryable(error: AtollError, headers: Mapping[str, str]) -> AttemptError | None:
-    """The AttemptError for an error answer after which a retry may help; None if the error is final."""
+    """The AttemptError for an error answer after which a retry may help; None if the error is final.
+
+    Retried are a peer's 429 or 5xx whose `retry` is true, a proxy's 502 to 504, which counts as a lost answer, and
+    TlsRequired, which counts as not sent.
+    """
     # Plain HTTP was sent to a port with TLS: the request was not read, and other peers may still take plain HTTP.
     if error.code == "TlsRequired":
         return AttemptError(Fate.NOT_SENT, error)

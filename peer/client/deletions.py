@@ -23,10 +23,11 @@ KeyOrVersion = str | tuple[str, str]
 
 
 class Deletions:
-    """Deletes up to MOST objects, with several requests if necessary.
+    """The state of deleting up to MOST objects. Sends nothing: run `call` and `take` its result while objects are
+    `left`.
 
-    Objects that could not be deleted because there was no majority are named again. All requests have the same
-    operation id, so that one that arrives late does not delete what was written since.
+    An object whose deletion failed with a retryable error, as without a majority, is in the next request again. All
+    requests have the same operation id, so that one that arrives late does not delete what was written since.
     """
 
     def __init__(self, bucket: str, keys: Sequence[KeyOrVersion]) -> None:

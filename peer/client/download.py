@@ -43,6 +43,8 @@ class Download(DownloadBase):
         attempts: Attempts,
         progress: Progress | None,
     ) -> None:
+        """Send the first request, with retries, and wait for the head of its answer. Raises the AtollError of a
+        refusal, or when the retries are used up."""
         self._core = core
         self._connections = connections
         self._sleep = sleep

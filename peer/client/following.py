@@ -151,8 +151,9 @@ class Following:
         return sorted(self._urls, key=lambda url: (url == self._last, url in self._doubtful))
 
     def _learn(self, event: Event) -> None:
-        """From a `cluster` event, add the peers' addresses and note which peers may be dead. If most known addresses
-        are outdated, only those in the event are kept. Does nothing for other events, or if pinned."""
+        """From a `cluster` event, add the peers' addresses and note which peers may be dead. If the list then has far
+        more addresses than the event, keep only those of the event, even without the given endpoints. Does nothing for
+        other events, or if pinned."""
         if event.kind != "cluster" or self._pinned:
             return
         known = {}

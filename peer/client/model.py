@@ -432,6 +432,8 @@ class UsageInfo:
 
     @classmethod
     def from_json(cls, kind: str, entry: Mapping[str, Any], *, complete: bool) -> UsageInfo:
+        """Make it from an entry about a "tenant", "user" or "bucket" (`kind`). `complete`: all peers have finished
+        counting."""
         return cls(
             kind, str(entry["name"]), int(entry["bytes"]), int(entry["objects"]), entry.get("max_bytes"),
             entry.get("max_objects"), str(entry.get("tenant") or ""), complete,

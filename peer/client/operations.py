@@ -48,6 +48,7 @@ class Operation(Generic[P, T]):
     @overload
     def __get__(self, client: CoroutineClient, owner: type) -> Callable[P, Coroutine[Any, Any, T]]: ...
     def __get__(self, client: object, owner: type) -> Any:
+        """Return the operation itself. The overloads only give the types of the methods that replace it in the clients."""
         return self
 
 
@@ -71,8 +72,8 @@ class ClientBase:
     @classmethod
     def from_profile(cls, name: str | Profile | None = None, **options: Any) -> Self:
         """A client for a profile in ~/.config/atoll/config.toml; without a name, for the default profile. `name` may
-        also be a Profile. `options`: further arguments of the client, such as `pin`. Raises NotFound or Invalid as
-        `load_profile`."""
+        also be a Profile. `options`: further arguments of the client, such as `pin`. Raises NotFound if there is no
+        such profile, and Invalid for a mistake in it or in the file."""
         profile = name if isinstance(name, Profile) else load_profile(name)
         return cls(
             profile.endpoints,

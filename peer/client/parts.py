@@ -65,7 +65,7 @@ def cuts_of(size: int) -> Iterator[Cut]:
 
 
 class PartsHasher:
-    """Computes the ETag of an object that was uploaded in these parts, from its bytes."""
+    """Computes, from an object's bytes, the ETag that it has if it was uploaded in parts of the sizes in SIZES."""
 
     def __init__(self, chunk_bytes: int) -> None:
         self._chunk_bytes = chunk_bytes

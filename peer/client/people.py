@@ -264,7 +264,8 @@ class AccountOperations:
 
     @Operation
     def sign_out(self, *, everywhere: bool = False) -> Call[None]:
-        """End the session of this client, or all sessions of its user."""
+        """End the session of this client, or with `everywhere` all sessions of its user. The client goes on sending the
+        ended token until the next `sign_in`."""
         path = "/v1/auth/logout" + wire.query({"everywhere": "true" if everywhere else None})
         return Call(json_request("POST", path, "sign out", {}), nothing, ok=(204,))
 

@@ -26,6 +26,7 @@ class Piece(NamedTuple):
     """The temporary file with its bytes, if there is one."""
 
     def close(self) -> None:
+        """Remove the temporary file, if there is one."""
         if self.file is not None:
             self.file.close()
 

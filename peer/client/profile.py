@@ -58,7 +58,8 @@ class Profile:
 
 
 def config_path() -> Path:
-    """The path of the file with the profiles."""
+    """The path of config.toml, which has the profiles: in ATOLL_CONFIG_HOME, else in `atoll/` of XDG_CONFIG_HOME or
+    ~/.config."""
     if home := os.environ.get("ATOLL_CONFIG_HOME"):
         return Path(home) / FILE_NAME
     base = os.environ.get("XDG_CONFIG_HOME")

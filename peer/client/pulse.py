@@ -176,8 +176,8 @@ class Pulse:
             return not any(peer.waiting for peer in self._peers.values())
 
     def check(self) -> list[str]:
-        """Give up requests that wait at silent peers, as far as PULSE-1 and PULSE-2 allow. Returns the peers to probe
-        now; call `probed` for each of them."""
+        """Give up the requests that have waited for SILENT_S at a silent peer, if they may be repeated and another peer
+        is believed to answer (PULSE-1, PULSE-2). Returns the peers to probe now; call `probed` for each of them."""
         now = self.clock()
         known = self._book.urls()
         with self._lock:

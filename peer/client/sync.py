@@ -219,7 +219,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         return self._run(objects.stat(bucket, key, version))
 
     def same_bytes(self, data: Data, info: ObjectInfo) -> bool | None:
-        """Whether `data` has the same bytes as an object. Compares size and ETag, and downloads nothing.
+        """Whether `data` has the same bytes as an object. Compares size and ETag, and downloads nothing. Reading `data`
+        consumes a stream.
 
         Returns None if the ETag cannot be compared, as after an upload in parts through S3.
         """

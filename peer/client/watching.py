@@ -20,7 +20,7 @@ class Watcher:
     """
 
     def __init__(self, pulse: Pulse, unconnected: Callable[[str], http.client.HTTPConnection]) -> None:
-        """`unconnected` is `Connections.unconnected`."""
+        """`unconnected(url)` makes a new connection for a probe, outside the client's pool."""
         self._pulse = pulse
         self._unconnected = unconnected
         self._closed = False
