@@ -76,6 +76,13 @@ def test_what_is_said(believes: dict[int, Any], agree: bool | None, words: str) 
     assert ("agree" in found[1]) == (agree is True and len([b for b in believes.values() if b is None]) < 4)
 
 
+def test_a_peer_that_is_cut_off_is_told_with_those_it_considers_gone() -> None:
+    """Goal: the number in that sentence leaves out a peer that it only suspects, and one that it alone considers alive."""
+    believes: dict[int, Any] = {n: {9: "dead"} for n in range(1, 9)}
+    believes |= {1: dict.fromkeys(range(2, 7), "dead") | {7: "suspect"}, 9: None}
+    assert "peer-1 considers 5 of 8 others gone, but most peers do not" in said(views(9, believes))[1]
+
+
 def test_many_differences_are_bounded() -> None:
     """Goal: with hundreds of differences only a few sentences are shown, with the number of the others."""
     found = said(views(300, {n: {n % 300 + 1: "dead"} for n in range(1, 301)}))

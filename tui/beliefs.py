@@ -188,9 +188,8 @@ def _disputes(beliefs: Beliefs, found: Differing) -> list[str]:
     sentences: list[str] = []
     explained: set[str] = set()
     for one in _cut_off(beliefs, found):
-        lost = [member for observer, member in found.odd if observer == one.id]
         sentences.append(
-            f"{one.name} considers {len(lost)} of {len(beliefs.members) - 1} others gone, but most peers do not: "
+            f"{one.name} considers {_lost(one, found)} of {len(beliefs.members) - 1} others gone, but most peers do not: "
             f"it seems to be cut off"
         )
         explained.add(one.id)
@@ -224,15 +223,18 @@ def _cut_off(beliefs: Beliefs, found: Differing) -> list[Observer]:
     reporting = beliefs.reporting
     cut = []
     for one in reporting:
-        lost = sum(
-            (one.id, member) in found.odd
-            and found.usual.get(member) == "alive"
-            and one.opinion_of(member) not in UP
-            for member, _ in beliefs.members
-        )
+        lost = _lost(one, found)
         if lost >= 2 and 2 * lost > len(beliefs.members) - 1:
             cut.append(one)
     return cut if 2 * len(cut) < len(reporting) else []
+
+
+def _lost(one: Observer, found: Differing) -> int:
+    """How many members the observer considers gone (neither alive nor suspect) although their usual state is "alive"."""
+    return sum(
+        (one.id, member) in found.odd and usual == "alive" and one.opinion_of(member) not in UP
+        for member, usual in found.usual.items()
+    )
 
 
 def _dispute(
