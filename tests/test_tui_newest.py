@@ -33,6 +33,17 @@ def test_what_several_peers_saw_is_one_line() -> None:
     assert folded(entries, 1) == lines[1:] and folded([], 3) == []
 
 
+def test_the_reporter_is_left_out_only_if_the_message_names_it() -> None:
+    """Goal: a longer name or word that contains the reporter's name does not count as naming it."""
+
+    def line(node: str, message: str) -> str:
+        return entry_lines(folded([said(node, message, 0)], 1)).plain.partition(" ")[2]
+
+    assert line("peer-1", "peer-10 is dead") == "peer-1: peer-10 is dead"
+    assert line("top", "the download stopped") == "top: the download stopped"
+    assert line("peer-1", "peer-10 took over from peer-1.") == "peer-10 took over from peer-1."
+
+
 def test_what_happens_again_is_told_again() -> None:
     """Goal: if a peer reports the same event again, or another one reports it much later, that is another line."""
     again = [said("peer-1", "peer-4 is dead", 0), said("peer-1", "peer-4 is dead", 5)]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import islice
@@ -56,9 +57,14 @@ def entry_lines(lines: Sequence[FoldedEntry]) -> Text:
         entry = line.entry
         text.append("\n" if number else "")
         text.append(f"{entry.clock} ", style="bright_black")
-        if len(line.nodes) == 1 and entry.node and entry.node not in entry.message:
+        if len(line.nodes) == 1 and entry.node and not _names(entry.message, entry.node):
             text.append(f"{entry.node}: ", style="bold")
         text.append(entry.message, style=entry.colour)
         if len(line.nodes) > 1:
             text.append(f" ({len(line.nodes)} peers say so)", style="bright_black")
     return text
+
+
+def _names(message: str, peer: str) -> bool:
+    """Whether the message contains the peer's name as a whole word: "peer-10" does not name "peer-1"."""
+    return re.search(rf"(?<![\w-]){re.escape(peer)}(?![\w-])", message) is not None
