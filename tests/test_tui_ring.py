@@ -345,6 +345,20 @@ def test_where_a_key_lives(size: tuple[int, int]) -> None:
     play(events(), story, size=size, client=client)
 
 
+def test_whose_partitions_while_a_key_is_shown() -> None:
+    """Goal: after a lookup `o` marks the peer's partitions, as the legend says. Escape brings the key's marks back."""
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await pilot.press(*asks("photos/a/b.jpg"), "enter")
+        await answered(app, pilot, lambda: bool(app.query_one("#ring-rows", Rows).rows))
+        text = await shown(app, pilot, "o")
+        assert "peer-1 owns" in text and "█··███··███··███" in text
+        text = await shown(app, pilot, "escape")
+        assert "owns" not in text and "◉" in text
+
+    play(events(), story, size=(200, 60), client=Asked(answer()))
+
+
 def test_further_chunks_and_age() -> None:
     """Goal: `m` shows further chunks, and after the last ones the first again. The lookup is repeated regularly, and its age
     is shown if that fails."""

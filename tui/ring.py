@@ -134,13 +134,11 @@ class Ring(Page):
             widget.update(text)
 
     def _marks(self) -> Marks:
-        """What to mark on the map: the looked-up key, or else the partitions of the selected peer."""
-        found = self._lookup.found
-        if found is not None:
-            return Marks(spots=found.spots)
+        """What to mark on the map: the partitions of the selected peer, or else the looked-up key."""
         if self._whose is not None and self._table is not None:
             return Marks(held=self._table.now.held.get(self._whose, ()))
-        return Marks()
+        found = self._lookup.found
+        return Marks() if found is None else Marks(spots=found.spots)
 
     def _legend(self, state: State, view: MapView) -> Text:
         """The number of partitions in each class, the selected peer, and a note if the ring is outdated."""
