@@ -21,7 +21,7 @@ from tui.model import (
     size_words,
     tolerance,
 )
-from tui.partitions import pending_in, ranks_of, standing_of, table_of, with_pending
+from tui.partitions import CLASSES, pending_in, ranks_of, standing_of, table_of, with_pending
 from tui.peers import PEER_COLUMNS
 from tui.ringview import health_around
 from tui.rows import fitting
@@ -166,6 +166,16 @@ def test_health_around_is_the_worst_in_each_slot() -> None:
 def test_words_for_numbers(words: str, expected: str) -> None:
     """Goal: sizes, ages and shares are shortened with the right unit."""
     assert words == expected
+
+
+def test_the_circle_has_a_colour_for_every_class_and_is_solid_where_all_copies_are_there() -> None:
+    """Goal: as the help says, the thin circle is dotted only where a copy is missing or on its way."""
+    drawn = {
+        name: [cell for row in draw(30, 15, [], [name], [], braille=True) for cell in row] for name in CLASSES
+    }
+    assert all(cell.colour for cells in drawn.values() for cell in cells if cell.char != " ")
+    dots = {name: [cell.char for cell in cells] for name, cells in drawn.items()}
+    assert dots["moved"] == dots["full"] != dots["moving"]
 
 
 @pytest.mark.parametrize("braille", [True, False])

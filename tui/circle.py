@@ -22,6 +22,7 @@ BAND_INNER = 0.76  # of the radius
 CIRCLE_AT = 0.62  # of the radius
 HEALTH_COLOURS = {
     "full": "green",
+    "moved": "cyan",
     "moving": "cyan",
     "degraded": "yellow",
     "unavailable": "red",
@@ -143,7 +144,7 @@ def _dot(
         return arc.colour
     if abs(distance - CIRCLE_AT * radius) <= 0.55 and health:
         mark = health[min(int(turn * len(health)), len(health) - 1)]
-        if mark == "unavailable" or (mark != "full" and (x + y) % 2):
+        if mark == "unavailable" or (mark not in ("full", "moved") and (x + y) % 2):
             return None
         return HEALTH_COLOURS.get(mark, "")
     return None
