@@ -19,7 +19,7 @@ PARTITIONS_A_STEP: Final = 64
 
 
 class Counting(Worker):
-    """Keeps the sums of one peer complete."""
+    """Counts the rows of this peer's partitions into its sums: the bytes and objects of each bucket and user."""
 
     name = "usage"
 
@@ -30,9 +30,9 @@ class Counting(Worker):
 
     @property
     def sums(self) -> Sums | None:
-        """The sums under the present ring; None while its format level is too low for accounts. The first access makes
-        the acceptor keep sums. The first one after a change of the ring tells the sums which partitions this peer
-        owns."""
+        """This peer's running totals of bytes and objects, by bucket and user; None without a ring, or while its format
+        level is too low for accounts. The first access makes the acceptor keep the totals. The first access after each
+        change of the ring also tells them which partitions this peer owns."""
         epoch = self._replica.epochs.current
         if epoch is None or epoch.format_level < LEVEL:
             return None

@@ -113,7 +113,9 @@ class Credentials:
     # --- access keys, also for signatures of S3
 
     def known(self, access_key: str) -> Holder | None:
-        """As `of_key`, but only from caches; None also at the first use of a key, and if a record has to be read."""
+        """Return the principal and secret of an access key from caches, without waiting. None if the key cannot be
+        used, or if the caches cannot tell: the caller then asks `of_key`. The root key is always known. Records that
+        are about to age out are read again in the background."""
         epoch = self._replica.epoch
         if access_key == epoch.root_access_key:
             return Holder(ROOT, epoch.root_secret_key)
@@ -165,10 +167,10 @@ class Credentials:
         return _principal(found[1], found[2], session=found[0])
 
     async def of_pass(self, text: str, path: str = "", *, renews: bool = False) -> Principal:
-        """Return the user of the session for which a pass was made, and note the session's use. With `path`, `text` is
-        the signature in the address with that path. With `renews`, accept a pass until `passes.RENEWED_S` after its
-        end, to exchange it for a new one. Raises Denied (401) if the pass is not valid for `path` or the session has
-        ended; Unavailable."""
+        """Return the principal of the session for which the pass `text` was made, and note the session's use. `path`:
+        the path of the request if `text` is the signature of a signed address; "" for an ordinary pass. With `renews`,
+        accept a pass until `passes.RENEWED_S` after its end, to exchange it for a new one. Raises Denied (401) if the
+        pass is invalid, has expired, or was made for another path, or if the session has ended; Unavailable."""
         given = self._passes.open(text, renews=renews)
         found = await self._signed_in(given.row) if given.path == path else None
         if found is None:

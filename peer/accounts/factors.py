@@ -89,7 +89,8 @@ class Factors:
         return SecondFactorRequired(ticket, kinds)
 
     async def send(self, ticket: str, kind: str, origin: Origin) -> None:
-        """Send a new code for a sign-in that waits; earlier ones are void. Raises Denied, Invalid, Unavailable."""
+        """Send a new code by `kind` (EMAIL or HOOK) for the waiting sign-in of this ticket; earlier codes are void.
+        Raises Invalid if the sign-in does not accept that kind; Denied, Unavailable."""
         proof, user = await self.waiting(ticket)
         if kind == TOTP or kind not in proof.about.split():
             raise Invalid(f"no code can be sent by {kind[:20]!r} here", code="InvalidArgument")
@@ -136,8 +137,8 @@ class Factors:
         return await self._proofs.use_step(app, step)
 
     def _step(self, proof: Proof, code: str) -> int | None:
-        """Return the time step to which a code of an app belongs; None if it matches none of STEPS around the present
-        one."""
+        """Return the time step to which a code of an app belongs, by the secret sealed in `proof`; None if it matches
+        none of STEPS around the present one. It is not checked whether the step was used."""
         totp = pyotp.TOTP(self._sealer.open(proof.sealed, proof.key).decode())
         present = self._env.wall_us() // SECOND_US // STEP_S
         for step in STEPS:
@@ -234,7 +235,8 @@ class Factors:
 
 
 def _throttled(user: User, origin: Origin) -> bytes:
-    """The subject for which codes are counted (FACTOR-1)."""
+    """The subject for which codes are counted: the user with the network if the user has signed in from there before,
+    else the user with all other networks together (FACTOR-1)."""
     return user.id + (origin.network if knows(user, origin.network) else "elsewhere").encode()
 
 

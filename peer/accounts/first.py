@@ -18,8 +18,8 @@ log = logging.getLogger(__name__)
 
 async def make_first(env: Env, users: Users, name: str, password: str) -> None:
     """Create an operator of this name, unless the cluster has an operator. All peers may do so at once, and may die at
-    any moment. While registers cannot be reached, or another peer is creating the operator, try again. Any other
-    AtollError is logged and not raised."""
+    any moment. While registers cannot be reached, or another peer is creating the operator, try again without a time
+    limit. Any other AtollError is logged and not raised."""
     pause_s = PAUSE_S
     while True:
         try:

@@ -95,7 +95,7 @@ class Fresh(Generic[R]):
 
 
 def _seen(task: asyncio.Task[R | None]) -> None:
-    """Ignore the error of a read in the background: a request that needs the record later reads it again, and gets the
-    error."""
+    """Retrieve and drop the error of a finished read in the background. A request that needs the record later reads it
+    again."""
     if not task.cancelled() and task.exception() is not None:
         assert isinstance(task.exception(), AtollError)

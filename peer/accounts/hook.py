@@ -30,7 +30,8 @@ class CodeHook:
     """Sends codes to the command or URL that `--code-hook` names."""
 
     def __init__(self, target: str) -> None:
-        """Raises Invalid if the command has unbalanced quotes."""
+        """`target`: an http or https URL, or else a command line, which runs without a shell. Raises Invalid if the
+        command has unbalanced quotes."""
         self._url = target if target.startswith(("https://", "http://")) else ""
         try:
             self._command = [] if self._url else shlex.split(target)

@@ -175,9 +175,15 @@ class Links:
 
     async def count(self, link: Link, network: str, content: bytes, *, continued: bool) -> None:
         """Count a download, before its first byte (GUEST-2). `content` names the version of the object. `continued`:
-        the request has a Range; it is not counted if this network has recently begun a download of `content` (GUEST-3).
-        Raises NotFound if the limit is reached (410) or the link was revoked (404); Unavailable. For a link without a
-        limit, nothing is raised, and only requests without a Range are counted, later (GUEST-4)."""
+        the request has a Range header.
+
+        For a link with a limit, the count is stored before this returns. A `continued` request is not counted if this
+        network has recently begun a download of `content` (GUEST-3). Raises NotFound if the limit is reached (410) or
+        the link was revoked (404); Unavailable.
+
+        For a link without a limit, the count is stored later, a `continued` request is never counted, and nothing is
+        raised (GUEST-4).
+        """
         if not link.most:
             if not continued:
                 self._count_later(link)

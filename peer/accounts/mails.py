@@ -41,7 +41,8 @@ class Mails:
         )
 
     def known(self, name: str) -> Mail:
-        """For the owner of an address that somebody has used for another account."""
+        """Compose the mail that tells the owner of the account `name` that somebody gave its address for another
+        account."""
         return self._mail(
             f"You have an account at {self._host}",
             f"Somebody has tried to use this address for another account. It belongs to your account {name}. If you"
@@ -66,7 +67,8 @@ class Mails:
         )
 
     def _how_to_use(self, what: str, code: str) -> str:
-        """How to use a code: by a link, or typed. Browsers do not send the part of the link after `#` to a server."""
+        """The end of a sentence that offers a code as a link, and for typing. `what` names the page that the link
+        opens: "confirm" or "reset". The code follows the link's `#`, so browsers do not send it to a server."""
         return f"at\n\n{self._url}/#/~{what}/{code}\n\nor with this code: {code}"
 
     def _mail(self, subject: str, *paragraphs: str) -> Mail:

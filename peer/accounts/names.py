@@ -76,8 +76,9 @@ Holds = Callable[[bytes], Awaitable[bool]]
 
 
 async def claim(table: Table[Reference], key: bytes, owner: bytes, holds: Holds) -> bool:
-    """Reserve a name for an owner whose record has it already (NAME-1). Return False if another owner holds it. Raises
-    Unavailable."""
+    """Make `owner` the owner of the name whose key in `table` is `key`, and return True. The owner's record must have
+    the name already (NAME-1). If the name points to another owner, `holds(id)` says whether that one's record still has
+    it: then return False, else take the name over. Raises Unavailable."""
     mine = Reference(owner, {CLAIM: secrets.token_bytes(8)})
     for _ in range(TRIES):
         seen = await table.get(key)
@@ -93,8 +94,8 @@ async def claim(table: Table[Reference], key: bytes, owner: bytes, holds: Holds)
 
 
 async def release(table: Table[Reference], key: bytes, owner: bytes, holds: Holds) -> None:
-    """Free a name that this owner had. If the owner has it again (`holds`), or another owner has it, change nothing.
-    Raises Unavailable."""
+    """Delete the entry `key` of `table`, to free a name that `owner` had. Change nothing if the entry points to another
+    owner, or if `holds(owner)` says that the owner's record has the name again. Raises Unavailable."""
     seen = await table.get(key)
     if seen is not None and seen.id == owner and not await holds(owner):
         await table.change(key, lambda current: None if current == seen else current)

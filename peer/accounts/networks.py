@@ -18,6 +18,7 @@ class Origin(NamedTuple):
     """The User-Agent of the program."""
 
     def __str__(self) -> str:
+        """ "AGENT (NETWORK)", or the network alone if there is no agent."""
         return f"{self.agent} ({self.network})" if self.agent else self.network
 
 

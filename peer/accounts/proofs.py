@@ -36,7 +36,7 @@ TRIES: Final = 5
 
 
 class Proofs:
-    """The rows, as one peer sees and changes them."""
+    """The rows behind codes, tickets and authenticator apps (`Proof`), as one peer sees and changes them."""
 
     def __init__(self, env: Env, tables: Tables, sealer: Sealer) -> None:
         self._env = env
@@ -46,7 +46,8 @@ class Proofs:
 
     async def begin(self, user: User, kind: str, life_s: float, *, code: str = "", about: str = "") -> str:
         """Store a row that expires after `life_s`, and return the ticket that names it. `code`: what the user has to
-        enter in addition, "" for nothing; `about`: see `Proof.about`. Raises Unavailable."""
+        enter besides the ticket, "" for nothing. `about`: the kinds of factors that a sign-in accepts, separated by
+        blanks, or the e-mail address that is to be confirmed. Raises Unavailable."""
         secret = user.id + secrets.token_bytes(TICKET_BYTES - ID_BYTES)
         proof = Proof(
             user.id, kind, _id(secret), until_us=self._env.wall_us() + int(life_s * SECOND_US),
@@ -97,7 +98,8 @@ class Proofs:
         return user
 
     async def change_code(self, proof: Proof, code: str) -> None:
-        """Accept another code, and no longer the former ones. Raises Denied if the row is gone."""
+        """Replace the codes of the stored row by this one. Its tries and its expiry stay. Raises Denied if the row is
+        gone."""
         await self._table.change(
             proof.key, lambda now: expired() if now is None else now._replace(marks=(self.mark(now, code),))
         )

@@ -147,8 +147,9 @@ class Quotas:
         usage.reserved = self._reserved
 
     async def of(self, bucket: Bucket, user: bytes) -> Allowance | None:
-        """Return what limits a write to this bucket by this user; None if there are no limits, or if this peer itself
-        writes. See `peer.objects.allowance`."""
+        """Return the allowance through which a write of `user` (b"" for none) to this bucket reserves room within the
+        limits of bucket, tenant and user. Nothing is reserved yet. None if none of them has limits, if the ring's
+        format level is too low for accounts, or if no client caused the write, as in upkeep."""
         if CALLER.get() is None or self._replica.epoch.format_level < LEVEL:
             return None
         found = []
@@ -228,8 +229,12 @@ class Quotas:
 
     async def reserve(self, one: LimitedAccount, wanted: Amount, taken: Amount = NOTHING) -> None:
         """Reserve `wanted` in one account: from this peer's block if it fits, otherwise by asking all peers. The caller
-        ends the reservation with `Ledger.store` or `Ledger.give_back`. `taken`: what the same request has reserved
-        before. Raises Denied (QuotaExceeded), after reading the limits again; Unavailable."""
+        ends the reservation with `Ledger.store` or `Ledger.give_back`.
+
+        If only other reservations are in the way, pause and ask again, up to TRIES times in all. `taken` is what the
+        same request has reserved before; waiting cannot free that. Raises Denied (QuotaExceeded), after reading the
+        limits again; Unavailable.
+        """
         ledger = self.ledger(one.account)
         if ledger.take(wanted, one.limits, self._env.now()):
             return
@@ -262,7 +267,8 @@ class Quotas:
     ) -> Amount | None:
         """Ask all peers whether `wanted` fits. If so, reserve it, refill this peer's block, and return None. Otherwise
         return what the account has stored. With `tight`, all peers first release the unused rest of their blocks, and
-        this one's is not refilled. `exact`: as for `Labels`."""
+        this one's is not refilled. Without `exact`, a tenant's usage may include a bucket that it no longer has, which
+        saves reads."""
         peers = len(self._replica.epoch.everybody)
         most = Amount(*one.limits)
         block = Amount(
@@ -289,8 +295,9 @@ class Quotas:
             ledger.asked = NOTHING
 
     async def _totals(self, one: LimitedAccount, tight: bool, exact: bool) -> Totals:
-        """Ask all peers what is stored and reserved. Raises Unavailable, also if they answer too slowly (QUOTA-2).
-        `tight` and `exact`: as for `_ask`."""
+        """Ask all peers what the account has stored and reserved. With `tight`, they first release the unused rest of
+        their blocks. Without `exact`, a tenant's usage may include a bucket that it no longer has. Raises Unavailable,
+        also if the peers answer too slowly TRIES times (QUOTA-2)."""
         labels = await one.labels(exact)
         for _ in range(TRIES):
             began_s = self._env.now()
@@ -301,7 +308,8 @@ class Quotas:
 
 
 class Allowance:
-    """See `peer.objects.allowance`."""
+    """The room that one request reserves in the accounts that limit it. Leaving its `with` block ends the reservations.
+    Implements `peer.objects.allowance.Allowance`."""
 
     def __init__(self, quotas: Quotas, limited: Sequence[LimitedAccount]) -> None:
         self._quotas = quotas
@@ -309,7 +317,8 @@ class Allowance:
         self._taken = NOTHING
 
     async def need(self, size: int, objects: int = 0) -> None:
-        """Reserve room within every limit, or none at all. See `peer.objects.allowance.Allowance`."""
+        """Reserve `size` more bytes and `objects` more objects in every limited account. Raises Denied (QuotaExceeded)
+        or Unavailable; this call has then reserved nothing."""
         wanted = Amount(size, objects)
         if wanted == NOTHING:
             return

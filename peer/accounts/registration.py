@@ -37,7 +37,8 @@ REGISTERED_MOST: Final = 50
 
 
 class Registration:
-    """Registers people at one peer."""
+    """Registers people at one peer. `mode`: OFF, CONFIRM or OPEN. `domains`: the e-mail domains that an address may
+    have; empty: all."""
 
     def __init__(
         self, users: Users, proofs: Proofs, throttles: Throttles, outbox: Outbox, mails: Mails, audit: Audit, mode: str,
@@ -55,8 +56,10 @@ class Registration:
     async def register(
         self, name: str, email: str, password: str, origin: Origin, operation: bytes = b""
     ) -> User:
-        """Make an account. If the returned user is NEW, its address has to be confirmed first. `operation`: see
-        `NewUser`. Raises Denied (RegistrationClosed, TooManyTries), Invalid, Conflict (NameTaken), Unavailable."""
+        """Make an account. If the returned user is NEW, it cannot sign in before `confirm` gets the code that is mailed
+        to `email`. In any case the user has the address only after `confirm`. `operation`: a random id of the request,
+        so that a repeated request makes no second account. Raises Denied (RegistrationClosed, TooManyTries), Invalid,
+        Conflict (NameTaken), Unavailable."""
         if self.mode == OFF:
             raise Denied("only operators can make accounts here; ask one", code="RegistrationClosed")
         new = NewUser(name, self._allowed(email), password=check_password(password), operation=operation)
@@ -87,7 +90,9 @@ class Registration:
         self._outbox.begin("a mail for an address", partial(self._mail_from, origin, user, email))
 
     async def _mail_from(self, origin: Origin, user: User, email: str) -> None:
-        """As `_mail`, counted against the limit of the sender's network. Raises Denied after REGISTERED_MOST."""
+        """Count a mail against the limit of the sender's network, then mail the code that confirms the address
+        (`_mail`). Raises Denied if the network has caused REGISTERED_MOST mails within an hour, or the address has got
+        MAILS_MOST."""
         await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
         await self._mail(user, email)
 

@@ -15,9 +15,12 @@ LOOK: Final = 100
 
 
 async def delete_tenant(accounts: Accounts, buckets: Buckets, tenant: Tenant) -> None:
-    """Delete a tenant that has no users and buckets. Raises Conflict (TenantNotEmpty) if it has any, and Denied for the
-    operators' tenant. `tenant` is the record for which the deletion was decided: raises Conflict (TenantChanged) if its
-    `more` has changed since, as it does when the tenant's creation completes."""
+    """Delete a tenant that has no users and buckets. Raises Conflict (TenantNotEmpty) if it has any, Denied for the
+    operators' tenant, and NotFound if it is gone.
+
+    `tenant` is the record on which the caller based its decision. Raises Conflict (TenantChanged) if the field `more`
+    of the stored record differs, as it does once the tenant's creation has completed.
+    """
     if tenant.id == OPERATORS:
         raise Denied("the operators' tenant cannot be deleted: it has the buckets of the root key")
     await _check_empty(accounts, buckets, tenant)  # also first, as the mark locks out its users

@@ -94,7 +94,8 @@ class Reports:
         return await self._tenants.fresh.get(id) or Tenant(id, id.hex(), 0, limits=UNLIMITED)
 
     async def _page(self, after: str, limit: int, knows: Callable[[str], bool] = lambda name: True) -> Report:
-        """Report the usage of one page of buckets. The arguments are those of `Buckets.list`."""
+        """Report the usage of up to `limit` buckets after the name `after`, among those that the caller may see and
+        whose names `knows` accepts. The report has no tenants and users."""
         found, rest = await self._buckets.list(after, limit, knows)
         held, complete = await self._held(found)
         lines = [
@@ -104,8 +105,8 @@ class Reports:
         return Report((), (), lines, rest, complete)
 
     async def _walk(self) -> AsyncIterator[tuple[list[tuple[Bucket, Amount]], bool]]:
-        """Yield the active buckets of the caller's tenant, or of all within `unrestricted`, page by page: pairs
-        (bucket, usage), and whether the count is complete."""
+        """Yield the active buckets of the caller's tenant, page by page: pairs (bucket, usage), and whether the count
+        is complete. Inside `with unrestricted()`, yield those of all tenants."""
         after: str | None = ""
         while after is not None:
             found, after = await self._buckets.list(after, LIST_MOST)

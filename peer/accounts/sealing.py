@@ -23,7 +23,7 @@ NONCE_BYTES: Final = 12
 
 
 class Sealer:
-    """Seals with AES-256-GCM under one key."""
+    """Seals with AES-256-GCM, under a key that is derived from the cluster key and `label`."""
 
     def __init__(self, cluster_key: bytes, label: bytes = LABEL) -> None:
         self._cipher = AESGCM(HKDF(hashes.SHA256(), 32, salt=None, info=label).derive(cluster_key))

@@ -50,8 +50,9 @@ class Sessions:
         self._noting: set[bytes] = set()
 
     async def begin(self, user: User, client: str = "") -> NewSession:
-        """Begin a session. `user` is the record that the password was checked against. `client`: see `Session.client`.
-        May end the user's least recently used sessions (MOST). Raises Unavailable."""
+        """Begin a session. `user` is the record that the password was checked against. `client`: the User-Agent and
+        network of the request, for display. May end the user's least recently used sessions (MOST). Raises
+        Unavailable."""
         secret = user.id + secrets.token_bytes(TOKEN_BYTES)
         token = base64.urlsafe_b64encode(secret).decode().rstrip("=")
         now_us = self._env.wall_us()
@@ -103,7 +104,8 @@ class Sessions:
         self.fresh.forget(user + session)
 
     def is_void(self, session: Session, user: User) -> bool:
-        """Whether a session is void for its user (SESSION-1)."""
+        """Whether a session is too old, was not used for too long, or has another generation than its user, as after a
+        new password (SESSION-1)."""
         return session.generation != user.generation or self.is_over(session)
 
     def is_over(self, session: Session) -> bool:

@@ -66,15 +66,20 @@ class SignIn:
     # --- in and out
 
     async def login(self, login: str, password: str, origin: Origin) -> NewSession:
-        """Begin a session. `login`: name or e-mail address. Raises SecondFactorRequired, other Denied, Invalid,
-        Unavailable."""
+        """Check the password, and begin a session. `login`: name or e-mail address. A wrong password counts as a try,
+        and the outcome is written to the audit log. Raises SecondFactorRequired if a code is needed as well (`code`
+        then completes the sign-in), other Denied, Invalid, Unavailable."""
         user = await self._users.of_login(_short(login, password))
         return await self._noted("session.begin", user, origin, self._login(login, user, password, origin))
 
     async def _login(self, login: str, user: User | None, password: str, origin: Origin) -> NewSession:
-        """Check the password, and begin a session. `user` is None if `login` names no account. Raises as `_prove`.
-        Raises SecondFactorRequired if the user has second factors, or if many wrong passwords were tried (THROTTLE-3),
-        the network is new to the user, and a code can be mailed."""
+        """Check the password, and begin a session. `user` is None if `login` names no account. Raises Denied for a
+        wrong password, too many tries, or an account that cannot be used; Unavailable.
+
+        Raises SecondFactorRequired if the user has second factors. A user without any is mailed a code, with the same
+        error, if all of this holds: many wrong passwords were tried (THROTTLE-3), the network is new to the user, and a
+        mail can be sent.
+        """
         # The generation is a part of the key, so that a new password resets the tries.
         account = folded(login.strip()) if user is None else user.id + user.generation.to_bytes(8, "big")
         user = await self._prove(account, user, password, origin)
@@ -97,8 +102,9 @@ class SignIn:
         return await self._begin(user, origin)
 
     async def make_link(self, user: User) -> str:
-        """Return a ticket that begins one session of this user within LINK_S, without the password. It is void once the
-        password has changed. Raises Denied if the account cannot be used; Unavailable."""
+        """Return a ticket that begins one session of this user within LINK_S, without the password (`by_link`). It is
+        void once all sessions of the user were ended, as by a new password. Raises Denied if the account cannot be
+        used; Unavailable."""
         await self._check_usable(user)
         return await self._proofs.begin(user, LINK, LINK_S)
 
@@ -133,7 +139,7 @@ class SignIn:
     async def logout(self, principal: Principal, origin: Origin, *, everywhere: bool = False) -> None:
         """End the session of the request, or with `everywhere` all sessions of its user. With an access key and without
         `everywhere`, nothing ends. It is no error if the session has ended already: the client may repeat a request
-        whose answer was lost. Raises as `Principal.need_user`."""
+        whose answer was lost. Raises Denied for the root key, and for an access key with grants."""
         principal.need_user()
         user = await self._users.get(principal.caller.user)
         if everywhere:
@@ -150,8 +156,8 @@ class SignIn:
     # --- passwords
 
     async def set_password(self, principal: Principal, old: str, new: str, origin: Origin) -> None:
-        """Change the password of the sender. All its other sessions end. Raises Denied if the old one is wrong; Invalid,
-        Conflict, Unavailable."""
+        """Change the password of the sender, and notify the user by mail. All its other sessions end. Raises Denied if
+        the old one is wrong; Invalid, Conflict, Unavailable."""
         check_password(new)
         user = await self.prove_again(principal, old, origin)
         changed = await self._noted("user.password", user, origin, self._users.set_password(user, new))
@@ -161,7 +167,8 @@ class SignIn:
 
     async def prove_again(self, principal: Principal, password: str, origin: Origin) -> User:
         """Return the user who sends a request, if the password is right. It protects what a stolen session must not be
-        able to do. The try is counted as in `_prove`. Raises Denied, Invalid, Unavailable."""
+        able to do. Wrong passwords are limited for each network, with a count apart from that of sign-ins. Raises
+        Denied, also for the root key and for an access key with grants; Invalid, Unavailable."""
         principal.need_user()
         _short("", password)
         user = await self._users.get(principal.caller.user)
@@ -184,8 +191,9 @@ class SignIn:
         self._outbox.mail(user.email, self._mails.reset(user.name, ticket, RESET_S // 60))
 
     async def reset(self, code: str, password: str, origin: Origin) -> None:
-        """Set a new password with a code from a mail; all sessions end. The code is void once the password has changed.
-        Raises Denied, Invalid, Conflict, Unavailable."""
+        """Set a new password with a code from a mail, and notify the user by mail; all sessions end. The code is void
+        once all sessions of the user were ended, as by a new password. Raises Denied, Invalid, Conflict,
+        Unavailable."""
         check_password(password)
         proof = await self._proofs.find(RESET, code)
         user = await self._proofs.owner(proof)

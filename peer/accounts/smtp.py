@@ -23,8 +23,9 @@ class Smtp:
     is required unless HOST is a loopback address, so codes and the password never cross a network in clear."""
 
     def __init__(self, url: str, password: str, sender: str, *, tls: ssl.SSLContext | None = None) -> None:
-        """`sender`: the From address, "" for atoll@HOST. `tls`: a context that accepts a certificate which this machine
-        does not trust; with it, STARTTLS is always required. Raises Invalid."""
+        """`sender`: the From address, "" for atoll@HOST. `tls`: the context that verifies the server's certificate;
+        None: the machine's default. With `tls`, STARTTLS is required for a loopback address, too. Raises Invalid if
+        `url` is malformed or contains a password."""
         parts = urlsplit(url)
         try:
             port = parts.port

@@ -1,7 +1,8 @@
 """The worker that removes records which have expired, or whose user is gone. Such records have no effect any more, so
 this is not urgent.
 
-Once an hour each peer looks at its own copies of the records, in the shards whose first living owner it is.
+Once an hour (`--upkeep-every`) each peer looks at its own copies of the records, in the shards whose first living owner
+it is.
 
 SWEEP-1  A record is removed only if its value in the register has expired. So an outdated copy does no harm.
 SWEEP-2  A record is also removed if its user is gone. Such records are left when a peer dies while it deletes or creates
@@ -76,9 +77,11 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         return None if record[0] == ROOT_USER else (tables.users, record[0])
 
     def named(key: bytes, reference: Reference) -> tuple[Table[Any], bytes]:
+        """The table and id of the user or tenant to which a name points."""
         return tables.users if key.startswith(KIND) else tables.tenants, reference.id
 
     def made_for(key: bytes, tenant: Tenant) -> tuple[Table[Any], bytes] | None:
+        """The table and id of the user for whom a tenant was made; None if it was made for none."""
         user = (tenant.more or {}).get(MADE_FOR)
         return None if user is None else (tables.users, user)
 

@@ -74,8 +74,12 @@ class Tenants:
         operation: bytes = b"",
         more: dict[str, Any] | None = None,
     ) -> tuple[Bucket, bool]:
-        """Create a bucket for a client, as `Buckets.create` does. Peers accept requests of a tenant's users for some
-        seconds after the tenant is gone. In that case, remove the bucket again and raise NotFound (TENANT-1)."""
+        """Create a bucket for the caller's tenant (`Buckets.create`). Return it, and whether it was created: a bucket
+        that the tenant has already is returned as it is.
+
+        Peers accept requests of a tenant's users for some seconds after the tenant is gone. In that case, remove the
+        new bucket again and raise NotFound (TENANT-1).
+        """
         bucket, created = await buckets.create(name, shards, operation, more)
         if created and bucket.tenant != OPERATORS:
             try:
@@ -112,7 +116,8 @@ class Tenants:
             )
 
         def finish(now: Tenant) -> Tenant | AtollError:
-            """Keep the tenant, unless the sweep took it for one whose creation had failed."""
+            """Remove the mark by which the sweep finds unfinished creations (MADE_FOR). Conflict if the sweep is
+            deleting the tenant already."""
             if now.state == DELETING:
                 return Conflict(
                     "the tenant was removed during its creation; try again", code="TenantChanged", status=409
@@ -151,8 +156,9 @@ class Tenants:
         return await self._tables.tenants.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[Tenant]:
-        """Tenants whose name contains `text`, in the order of names; not the operators'. `start` and the page are as in
-        `finding.find`. Raises Unavailable."""
+        """Up to `limit` tenants whose name contains `text`, in the order of names; not the operators'. `start`: b"" at
+        the beginning, else `next` of the page before. A page may be short or empty although more follow. Raises
+        Unavailable."""
         hits = await find([Index(self._tables.names, KIND)], text, start, limit)
         tenants = await read_records(self._tables.tenants.get, [hit.id for hit in hits.found])
         known = zip(tenants, hits.found, strict=True)

@@ -72,7 +72,8 @@ class Throttles:
     # --- passwords
 
     async def enter(self, account: bytes, network: str) -> None:
-        """Count a try at the password of an account, before the password is checked. Raises Denied, Unavailable."""
+        """Count a try of this network at the password of an account, before the password is checked. Raises Denied
+        (TooManyTries) if it has had `tries` within the hour already; Unavailable."""
         await self.take("own", account + network.encode(), self._tries)
 
     async def is_pressed(self, account: bytes, network: str) -> bool:

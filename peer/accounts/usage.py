@@ -77,10 +77,11 @@ Reserved = Callable[[Sequence[bytes], bool], list[Amount]]
 
 
 class Usage:
-    """Asks all peers for their sums, and answers the same question for this one.
+    """Asks all peers for their sums, and answers the same question for this one. A *label* names the sums of one bucket
+    or user (`peer.objects.weights`). An *account* names the bucket, tenant or user for which coordinators reserve room.
 
-    `lacks()` says which members may lack rows. `reserved(accounts, tight)` returns what this peer has reserved for
-    accounts; with `tight` it releases the unused part first. `quotas` assigns it later, because it needs this object.
+    `lacks()` says which members may lack rows. The attribute `reserved(accounts, tight)` returns what this peer has
+    reserved for accounts; with `tight` it releases the unused part first. `Quotas` sets that attribute when it is made.
     """
 
     def __init__(self, replica: Replica, counting: Counting, lacks: Callable[[], MissingRows]) -> None:
@@ -103,6 +104,7 @@ class Usage:
         silent, behind = frozenset(message.silent), frozenset(message.behind)
 
         def counts(owners: tuple[str, ...]) -> bool:
+            """Whether this peer counts the partitions that have these owners (USAGE-1)."""
             answering = [owner for owner in owners if owner not in silent]
             return (
                 next((owner for owner in answering if owner not in behind), next(iter(answering), "")) == me
@@ -137,7 +139,8 @@ class Usage:
 
     async def total(self, labels: Sequence[bytes], account: bytes, *, tight: bool) -> Totals:
         """Return what these labels hold together, and what is reserved for an account. `held` and `reserved` of the
-        result have one item each. `tight`: as for `ask`. Raises as `ask`."""
+        result have one item each. With `tight`, peers first give up reservations that no request uses. Raises
+        Unavailable, and 501 below format level 3."""
         told = await self.ask(
             labels[:LABELS_MOST], (account,), tight=tight
         )  # reservations first: what is stored meanwhile must not be missed

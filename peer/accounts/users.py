@@ -95,8 +95,8 @@ class Users:
         return user
 
     async def of_login(self, login: str) -> User | None:
-        """As `find`, but return None if there is no such user. It reads as many rows then, so its duration does not
-        reveal that. Raises Unavailable."""
+        """Return the user with this name or e-mail address, regardless of capitals; None if there is none. As many rows
+        are read in both cases, so the duration does not reveal whether the user exists. Raises Unavailable."""
         login = login.strip()
         by_email = "@" in login
         table, key = (
@@ -113,8 +113,9 @@ class Users:
         return await self._tables.users.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[User]:
-        """Return users whose name contains `text`, in the order of names, then those who match only by their e-mail
-        address. `start` and the page are as in `finding.find`. Raises Unavailable."""
+        """Return up to `limit` users whose name contains `text`, in the order of names, then those who match only by
+        their e-mail address. `start`: b"" at the beginning, else `next` of the page before. A page may be short or
+        empty although more follow. Raises Unavailable."""
         names = Index(self._tables.names, KIND)
         indexes = [names, Index(self._tables.emails)] if text.strip() else [names]
         hits = await find(indexes, text, start, limit)
@@ -233,8 +234,8 @@ class Users:
 
     async def demote(self, user: User) -> User:
         """Make an operator a plain user. If it is in the operators' tenant, which has the buckets of the root key, the
-        same change moves it to a tenant of its own. That tenant is created first, even if it is not needed. Raises
-        NotFound, Unavailable."""
+        same change moves it to a new tenant of its own. That tenant is always created, and stays empty if the user was
+        in another one. Raises NotFound, Unavailable."""
         own = await self._tenants.create_for(user._replace(tenant=secrets.token_bytes(ID_BYTES)))
         try:
             return await self.change(
@@ -272,11 +273,13 @@ class Users:
         wanted = [email, self._env.wall_us()]
 
         def begin(now: User) -> User:
+            """Note the address as wanted. Set it at once if it needs no claim: it is "", or the user has it already."""
             if not email or folded(email) == folded(now.email):
                 return _with_wanted(now, None)._replace(email=email)
             return _with_wanted(now, wanted)
 
         def end(now: User) -> User | Conflict:
+            """Set the claimed address; Conflict if the record no longer notes it as wanted by this call."""
             if _wanted_email(now) != wanted:
                 return Conflict(
                     "the e-mail address was changed meanwhile; check it, and try again", status=409
