@@ -64,8 +64,9 @@ def is_own(host: str) -> bool:
 
 
 def own_address_entry(config: PeerConfig, before: Any) -> dict[str, str]:
-    """Return {OWN: the advertised address} for DIR/peer.json, if the machine has that address. Otherwise keep the value
-    in `before`, the file's present content ("" if it has none): the network may not be up yet."""
+    """Return the entry {OWN: address} for DIR/peer.json. The address is that of `--advertise`, or else `--host`, if the
+    machine has it now. If not, the network may not be up yet, so the entry is taken from `before`, the file's present
+    content; "" if that has none."""
     kept = before.get(OWN, "") if isinstance(before, dict) else ""
     advertised = config.advertise or config.host
     return {OWN: advertised if is_own(advertised) else str(kept)}

@@ -34,9 +34,12 @@ KEY_FILES = (ROOT_FILE, "ca.pem", KEY_FILE)
 def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str:
     """Found a cluster in `config.data` if there is none (FOUND-1, FOUND-2). Return a sentence that says what was done.
 
-    `others` are the directories of the other peers. Raises StartupError if `secrets` or one of `others` is missing, if
-    a used directory has no cluster key, if the directories belong to different clusters, or if another founding is
-    running; then nothing was founded. Also raises what `run.found` raises.
+    `secrets` is the directory from which peers read the cluster key. If it has none, KEY_FILES are copied there, also
+    from a cluster that exists already. `others` are the directories of the other peers.
+
+    Raises StartupError if `secrets` or one of `others` is missing, if a used directory has no cluster key, if the
+    directories belong to different clusters, or if another founding is running; then nothing was founded. Raises an
+    AtollError if the founder's start fails.
     """
     for path in (secrets, *others):
         if not path.is_dir():

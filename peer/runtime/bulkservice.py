@@ -71,9 +71,12 @@ class BulkService:
         self._pool = pool
 
     def handle(self, sender: str, header: list[Any], buffer: Buffer | None, length: int) -> Answer:
-        """Answer one transfer: the status, the payload if any, and what to call when the payload has been sent. A
-        `sender` without a member id ("") is refused. So is one that is not in this peer's ring, unless its header names
-        a newer epoch."""
+        """Store the chunk of a put, whose `length` bytes are in `buffer`, or read the chunk of a get. Blocks. Return
+        the status, the payload if any, and what to call when the payload has been sent.
+
+        A `sender` without a member id ("") is refused. So is one that is not in this peer's ring, unless its header
+        names a newer epoch. Raises Unavailable if a get finds no free buffer within BUFFER_S.
+        """
         kind = header[0] if header else None
         log.debug("bulk %s of %d bytes from %s", kind, length, sender or "a stranger")
         epoch = self._replica.epochs.current

@@ -16,9 +16,9 @@ def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
     """The cluster key in the directory. If it has none, first store one: that of `--cluster-key-file`, or else, with
     `--found`, a random one.
 
-    Until the peer has entered a ring, a key in the options replaces the one in the directory, which a refused start may
-    have left. Raises StartupError if there is no key, if the named file is missing or damaged, or if the options name
-    that of another cluster.
+    Until the peer has entered a ring, the key of `--cluster-key-file` replaces the one in the directory, which a
+    refused start may have left. Afterwards a different key raises StartupError. So does a named file that is missing or
+    damaged, and having no key at all.
     """
     kept = directory.cluster_key()
     given = read_cluster_key(config.cluster_key_file) if config.cluster_key_file is not None else None

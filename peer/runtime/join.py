@@ -63,7 +63,7 @@ def member_of(config: PeerConfig, me: str, capacity_bytes: int) -> Member:
 def record_of(
     config: PeerConfig, me: str, name: str, boot: int, epoch: tuple[int, int], flags: frozenset[str]
 ) -> Record:
-    """This peer's gossip record when it starts."""
+    """This peer's gossip record when it starts. `epoch`: (generation, number) of the epoch in force."""
     s3, api, peer = config.ports
     return Record(
         id=me, name=name, host=config.advertised_host, peer_port=peer, s3_port=s3, api_port=api, boot=boot,
@@ -85,8 +85,8 @@ def founding_epoch(config: PeerConfig, member: Member) -> Epoch:
 async def enter(config: PeerConfig, member: Member, replica: Replica, peers: Peers) -> None:
     """Found a ring or be admitted to one, and store its epoch. The member id must be durable already.
 
-    Raises StartupError if a seed refuses this peer or if there is no room for the epoch; Invalid and Unavailable as
-    `join`.
+    Raises StartupError if a seed refuses this peer or if there is no room for the epoch, Invalid if the only seed is
+    this peer, and Unavailable if no seed admits it within JOIN_FOR_S.
     """
     epoch = founding_epoch(config, member) if config.found else await join(config, member, peers)
     try:
@@ -256,6 +256,8 @@ async def admit(
     member, replaces, again = message.member, message.replaces, message.again
 
     async def decide(change: Callable[[Epoch], Epoch]) -> Epoch:
+        """Change the ring by `change`, and return the decided epoch. Raises Unavailable if the format level is no
+        longer that of `ring`."""
         return await replica.change_ring(lambda base: change(_of_level(base, ring.format_level)))
 
     try:

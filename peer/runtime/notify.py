@@ -29,6 +29,8 @@ class Supervisor:
     """The supervisor of this process, if there is one."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ, pid: int | None = None) -> None:
+        """`environment` has NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID. The watchdog is not pinged if WATCHDOG_PID
+        names another process than `pid`; None: this one."""
         address = environment.get("NOTIFY_SOCKET", "")
         self._address = "\0" + address[1:] if address.startswith("@") else address
         if not self._address.startswith(("/", "\0")):

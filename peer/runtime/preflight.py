@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 
 def unsafe_switches() -> frozenset[str]:
     """The safeguards that ATOLL_UNSAFE_FOR_TESTS switches off, for negative controls in tests: no_row_sync,
-    no_data_sync, no_directory_sync.
+    no_data_sync, no_directory_sync. If there are any, log that as critical.
 
     A peer without them loses acknowledged writes when the power fails. Only this function reads the variable. Raises
     StartupError for an unknown name.

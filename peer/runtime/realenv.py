@@ -158,8 +158,8 @@ class DiskThreads:
     def read(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
-        """Read and verify a record, as `ChunkFiles.read`. `done` gets the payload's length, or NotFound, Corrupt or
-        Unavailable. Up to SMALL_BYTES, `done` may be called before this returns."""
+        """Read the record at `extent` into `buffer`, and verify it against `name`. `done` gets the payload's length, or
+        NotFound, Corrupt or Unavailable. Up to SMALL_BYTES, `done` may be called before this returns."""
         if extent.length <= SMALL_BYTES:
             try:
                 cached = self._files.read_cached(extent, name, buffer)
@@ -172,7 +172,9 @@ class DiskThreads:
     def verify(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
-        """As `read`, but always in a thread, and bypassing the page cache where the file system supports O_DIRECT."""
+        """Read the record at `extent` into `buffer` and verify it against `name`, always in a thread, and bypassing the
+        page cache where the file system supports O_DIRECT. `done` gets the payload's length, or NotFound, Corrupt or
+        Unavailable."""
         self._run(lambda: self._files.read(extent, name, buffer, direct=True), done)
 
     def some(

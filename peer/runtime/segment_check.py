@@ -37,6 +37,7 @@ async def open_segments(
     before: dict[bytes, Extent | None] = {}
 
     def named() -> Iterator[tuple[bytes, Extent]]:
+        """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`."""
         for name, extent in named_extents(
             rows, holder.found_damaged, lambda name: before.update({name: None})
         ):
@@ -45,6 +46,7 @@ async def open_segments(
             yield name, extent
 
     def missing(name: bytes, extent: Extent, why: str) -> None:
+        """Add a chunk whose bytes are gone to `lost`. If it is marked as lost already, only drop it from `before`."""
         if name in before:
             del before[name]
             return

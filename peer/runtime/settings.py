@@ -5,8 +5,8 @@ peer writes its options to DIR/peer.json (`PeerConfig.to_json`), and `remembered
 needs no option but the directory.
 
 A new option is
-1. a field of `PeerConfig`, with one type (or None) and a default. It is remembered, unless it is named in `_ONCE`.
-2. its bounds, if it has any: an entry in `LIMITS` or `HEALING`, which also name the option, or a check in `_problems`.
+1. a field of `PeerConfig`, with one type (or None) and a default. It is remembered, unless it is in `_ONCE` or `_SECRET`.
+2. its bounds, if it has any: an entry in `LIMITS`, `HEALING` or `ACCOUNTS`, or a check in `_problems`.
 3. an entry in `peer_options` (tools/cli/peer_command.py), and in `_SIZES` or `_TIMES` there if it has a unit.
 4. its use, where `peer.runtime.assembly` builds the parts of a peer.
 5. a row in docs/settings.md.
@@ -153,7 +153,7 @@ class PeerConfig:
     """The interval at which the peer reads and verifies all of its chunks, if `scrub_bytes_per_s` allows it."""
     scrub_bytes_per_s: int = 20 << 20
     upkeep_every_s: float = 3600.0
-    """The pause between two searches for objects that have expired."""
+    """The pause between two searches for objects, and for records of accounts, that have expired."""
     lifecycle_day_s: float = 86_400.0
     """The length of a day in lifecycle rules."""
 
@@ -179,6 +179,7 @@ class PeerConfig:
     """The e-mail domains allowed for such accounts, separated by commas; empty: all."""
 
     def __post_init__(self) -> None:
+        """Raise Invalid for the first wrong option."""
         for problem in _problems(self):
             raise Invalid(problem, code="InvalidArgument")
 
@@ -270,7 +271,8 @@ def damaged_message(path: Path, why: str = "") -> str:
 
 
 def _is_kind(value: Any, kind: type) -> bool:
-    """Whether a value from JSON has the type that `PeerConfig.to_json` writes for a field of this type."""
+    """Whether a value from JSON has the type that `PeerConfig.to_json` writes for a field of this type. A text or path
+    must also be printable."""
     if kind in (str, Path):
         return isinstance(value, str) and value.isprintable()
     return isinstance(value, kind if kind is not float else int | float) and (
