@@ -16,7 +16,9 @@ from peer.status.sources import Sources
 
 
 def about(sources: Sources) -> dict[str, Any]:
-    """The answer to the message INFO. Raises Unavailable before this peer is in a ring.
+    """What this peer reports about itself, as the answer to the message INFO: the figures of its process, storage,
+    requests and healing, its condition, and its view of the other members. Raises Unavailable before this peer is in a
+    ring.
 
     Peers of older versions do not send all keys. These may be missing: `traffic`, `durations`, `pending` (a bitmap of
     the partitions that still move here), `believes`, `heard_s` and `called_at` (for each member not believed alive: its

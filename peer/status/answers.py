@@ -27,8 +27,9 @@ Cluster = Mapping[str, Any]
 def answers_of(cluster: Cluster) -> dict[str, Any]:
     """The state of a cluster in words. `cluster` is the overview that `ClusterView.overview_of` makes.
 
-    Returns `title`, `told` (the sentence below it), `look` (FINE, MIND or ACT), `answers` to the four questions, `remedies`
-    (the most urgent first), and `todo` (the first remedy, or None).
+    Returns `title`, `told` (the sentence below it), `look` (FINE, MIND or ACT), `answers`, `remedies` (the most urgent
+    first), and `todo` (the first remedy, or None). `answers` says whether people can work, whether anything is lost,
+    whether another peer may fail, and when the cluster is whole again.
     """
     answers = [_work(cluster), _lost(cluster), _another(cluster), _whole(cluster)]
     title, look = _title(cluster, answers[0]["look"])
@@ -78,7 +79,8 @@ def _spare(cluster: Cluster) -> int:
 
 
 def _title(cluster: Cluster, work: str) -> tuple[str, str]:
-    """The title, and how serious the state is (FINE, MIND or ACT). `work` is the `look` in the result of `_work`."""
+    """The title, and how serious the state is (FINE, MIND or ACT). `work`: how serious the answer to "Can people work?"
+    is."""
     down, codes = len(_down(cluster)), {reason["code"] for reason in cluster["reasons"]}
     if work == ACT:
         return "Not all can work", ACT

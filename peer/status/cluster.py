@@ -74,8 +74,9 @@ class ClusterView:
         return Snapshot(epoch, self._replica.me, views, told, infos.silent, infos.offsets)
 
     async def infos(self, anew: bool = False) -> dict[str, dict[str, Any]]:
-        """Member id -> what that peer reports about itself, for all peers that answered just now. The answers may be a
-        second old, but with `anew` they are later than this call."""
+        """Poll the living peers. Return member id -> what that peer reports about itself, for those that answered, this
+        one included. A poll that has just run or is under way is reused, so the answers may be a second old. With
+        `anew`, a new poll is made."""
         await self._infos.refresh(anew)
         return {member.id: self._infos.of(member.id) for member in self.snapshot().answering}
 
@@ -117,7 +118,9 @@ class ClusterView:
     # --- health
 
     def ready(self) -> tuple[bool, list[str]]:
-        """Whether this peer is ready to serve clients, and the reasons why not."""
+        """Whether this peer is ready to serve clients, and the reasons why not. It is ready if it takes part in the
+        ring, believes a majority alive, has a writable disk with room, is not recovering, and lacks no master key.
+        Raises Unavailable before this peer has a ring."""
         reasons, info = self.waits_for(), self._own_info()
         if (epoch := self._replica.epochs.current) is not None:
             reached = sum(self.lives(member.id) for member in epoch.members)
@@ -160,11 +163,13 @@ class ClusterView:
         return verdict(snapshot, self._count(snapshot), self.waits_for())
 
     def safe_without(self, name: str) -> bool:
-        """Whether every partition keeps its majority if this node is stopped, too. Raises NotFound."""
+        """Whether every partition keeps its majority if this node is stopped, too. Raises NotFound, and Unavailable if
+        this peer is meant and is not in the ring."""
         return self._count(self.snapshot(), (self.find(name).id,))["unavailable"] == 0
 
     def _count(self, snapshot: Snapshot, gone: tuple[str, ...] = ()) -> dict[str, int]:
-        """The result of `health.count` for this snapshot. Members in `gone` count as dead."""
+        """How many partitions are full, degraded and unavailable, and how many more failures are tolerated
+        (`health.count`). Members in `gone` count as dead."""
         return count(snapshot, self._partitions.grouped(snapshot.epoch), gone)
 
     # --- views

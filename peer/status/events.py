@@ -2,7 +2,7 @@
 
 There are two kinds. A **happening** (`membership`, `epoch`, `log`) is sent once, as soon as this peer knows of it; a new
 client also gets the last 200 entries of the log. A **state** (`cluster`, `repair`, `ring`, `views`, `history`, `requests`)
-is sent whole at first, and again when it has changed, about once a second. `history` is the newest sample of the last hour.
+is sent whole at first, and again when it has changed, about once a second. `history` has only the newest sample.
 So a client that follows both kinds is always up to date without polling. `requests` is sent last after every look at the
 cluster: when it arrives, the states that the client has are current.
 

@@ -76,9 +76,13 @@ class Hour:
         self._before: dict[str, Counted] = {}
 
     def add(self, slot: int, infos: Mapping[str, Info]) -> None:
-        """Take a sample of what the peers have counted since the last one. `infos` has what each peer reported just
-        now. A peer that was missing in the previous call, or has restarted since, is included from the next sample on,
-        or at once if it started less than two slots ago. If no peer can be included, no sample is added."""
+        """Append the sample for `slot`: the rates and latencies of all peers since the previous call. `infos` has what
+        each peer reported just now.
+
+        A peer without earlier counters, because it was missing in the previous call or has restarted, is left out of
+        this sample. The exception is a peer that started at most two slots ago: it counts from its start. If all peers
+        are left out, no sample is added.
+        """
         before, self._before = self._before, {member: counters_of(info) for member, info in infos.items()}
         rates, took, peers = [0.0] * 4, [0] * (2 * CLASSES), 0
         for member, now in self._before.items():
@@ -135,8 +139,8 @@ class History:
                 caught("a sample of the last hour failed", error)
 
     async def check(self) -> None:
-        """Take a sample of the slot that has just ended, if this peer is a keeper (HIST-2). Otherwise call
-        `Hour.pause`."""
+        """Take a sample of the slot that has just ended, if this peer is a keeper: one of the KEEPERS living members
+        with the lowest ids (HIST-2). Otherwise forget the peers' last counters (`Hour.pause`)."""
         slot = self._slot(0) - 1
         if self._replica.me not in self._keepers():
             self._hour.pause()
@@ -144,7 +148,7 @@ class History:
         self._hour.add(slot, await self._cluster.infos())
 
     def _keepers(self) -> list[str]:
-        """The members that take samples (HIST-2)."""
+        """The members that take samples: the KEEPERS living ones with the lowest ids (HIST-2)."""
         return sorted(member.id for member in self._cluster.snapshot().living)[:KEEPERS]
 
     def _slot(self, ago_s: int) -> int:

@@ -31,7 +31,7 @@ class Interface(NamedTuple):
 
 
 def interface_of(member: Member | None) -> dict[str, str | None] | None:
-    """{"ip", "mac"} of the interface that has the advertised address of `member`, which is this peer. None if `member`
+    """{"ip", "mac"} of the interface that has the address in `member`, this peer's entry in the ring. None if `member`
     is None or no interface is found. Cached for KEPT_S at most.
 
     If no interface has that address, as with a host name or behind a NAT, the first one with a MAC address is taken.

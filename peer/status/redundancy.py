@@ -48,8 +48,9 @@ class Redundancy:
 
     def to_map(self) -> dict[str, Any]:
         """The field `redundancy` of the overview. `whole`: whether all copies are there. `objects`: the estimated
-        number of all objects. `lacking`, `left_s` and `message` are the results of `_judge`; an empty message is
-        replaced by one that says that all copies are there."""
+        number of all objects. `lacking`: the estimated number that lack a copy, 0 if unknown; for damage, chunks or
+        rows. `left_s`: the seconds until they have it, None if unknown. `message`: all this in a sentence, about the
+        worst cause only."""
         lacking, left_s, message = self._judge()
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
         return {
@@ -76,10 +77,10 @@ class Redundancy:
                 return found
         return 0, None, ""
 
-    # --- reasons why copies are missing, the worst first; results as of `_judge`, or None
+    # --- reasons why copies are missing, the worst first
 
     def _of_the_dead(self) -> tuple[int, float | None, str] | None:
-        """The result of `_judge` for copies whose owners are dead; None if there are none."""
+        """(objects that lack a copy, seconds left, sentence) for copies whose owners are dead; None if there are none."""
         before = self._epoch.previous
         # A member that only the new ring has is still taking over its first partitions: no copy is missing with it.
         dead = self._dead if before is None else self._dead.intersection(before.member_ids)
@@ -99,8 +100,8 @@ class Redundancy:
         return lacking, None, message
 
     def _of_moves(self) -> tuple[int, float | None, str] | None:
-        """The result of `_judge` for copies that new owners still have to get; None if no data moves and the ring is
-        not being changed."""
+        """(objects that lack a copy, seconds left, sentence) for copies that new owners still have to get; None if no
+        data moves and the ring is not being changed."""
         merging, fetching = self._sum("merging"), self._sum("fetching")
         if not (merging or fetching or self._epoch.kind == "joint"):
             return None
@@ -109,8 +110,8 @@ class Redundancy:
         return lacking, left_s, f"{what}{self._time_left(left_s, self._epoch_members())}."
 
     def _of_those_behind(self) -> tuple[int, float | None, str] | None:
-        """The result of `_judge` for living members that are behind or silent, or for which hints wait; None if there
-        are none."""
+        """(objects that lack a copy, seconds left, sentence) for living members that are behind or silent, or for which
+        hints wait; None if there are none. Each hint counts as one object; without hints the number is 0."""
         waiting = {target: count for target, count in self._waiting().items() if count}
         if not (self._behind or waiting):
             return None
@@ -133,8 +134,8 @@ class Redundancy:
         )
 
     def _of_damage(self) -> tuple[int, float | None, str] | None:
-        """The result of `_judge` for damaged or lost copies, or for any other fault that needs repair; None unless
-        `unhealed` was given."""
+        """(damaged or missing chunks, else damaged rows; None; sentence). The number is 0 for any other fault that
+        needs repair. Returns None if `unhealed` is False."""
         if not self._unhealed:
             return None
         chunks, rows = self._sum("missing") + self._sum("damaged"), self._sum("damaged_rows")
@@ -151,7 +152,7 @@ class Redundancy:
         )
 
     def _of_few_peers(self) -> tuple[int, float | None, str] | None:
-        """The result of `_judge` if there are fewer peers than replicas; else None."""
+        """(all objects, None, sentence) if there are fewer owners than replicas; else None."""
         epoch = self._epoch
         if epoch.table.width >= epoch.replicas:
             return None
@@ -221,7 +222,8 @@ class Redundancy:
     def _lacking(
         self, lacking: int, left_s: float | None, members: Collection[str]
     ) -> tuple[int, float | None, str]:
-        """The result of `_judge` for `lacking` objects that lack a copy until these members have fetched it."""
+        """(`lacking`, `left_s`, a sentence that so many objects lack a copy). The sentence ends with the time left, or
+        with why some of `members` cannot fetch the copies."""
         return lacking, left_s, f"{self._subject(lacking)} lack a copy{self._time_left(left_s, members)}."
 
     def _subject(self, lacking: int) -> str:

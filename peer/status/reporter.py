@@ -78,7 +78,8 @@ class Reporter:
         self._journal.note(INFO, RING, f"ring_{epoch.kind}", message, what)
 
     def flags(self, flags: frozenset[str], info: Info) -> None:
-        """Write changes of this peer's own flags about its disk (`vitals`). `info` as for `check`."""
+        """Write an entry for each flag of this peer's disk (slow, full, read-only) that was set or cleared since the
+        last call. `info` is what this peer reports about itself now (`about`), and supplies the causes."""
         raised, lowered, self._flags = flags - self._flags, self._flags - flags, flags
         condition: Info = info["condition"]
         for flag in sorted(raised & ENDED.keys()):

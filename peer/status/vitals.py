@@ -30,7 +30,8 @@ before."""
 
 
 class _Disk:
-    """A disk that is watched. While it is slow or read-only, it is tested by writing a small file at `path`."""
+    """A disk that is watched. While it is slow or read-only, it is tested by writing a small file: beside `path` if
+    that is the database, in it if it is the directory of segments."""
 
     def __init__(self, monitor: DiskMonitor, path: Path) -> None:
         self.monitor = monitor
@@ -84,7 +85,7 @@ class Vitals:
 
     @property
     def flags(self) -> frozenset[str]:
-        """The health flags that this peer has set now, such as FULL or READ_ONLY."""
+        """The gossip flags that this peer has set now: faults such as FULL or READ_ONLY, and `members.TLS`."""
         return self._flags
 
     def flag(self, states: Iterable[tuple[str, bool]]) -> None:
@@ -139,8 +140,8 @@ class Vitals:
 
     def info(self) -> dict[str, Any]:
         """The condition in detail, for `about`: the slowest operation of a `slow` disk, why a disk is `read_only` (""
-        if none is), a recent standstill of the event loop (`blocked`), and the time that a sync takes on the slowest
-        disk (`sync_s`)."""
+        if none is), a recent standstill of the event loop (`blocked`), the number of all `standstills` and the
+        `longest_standstill_s`, and the time that a sync takes on the slowest disk (`sync_s`)."""
         synced = [took_s for disk in self._disks if (took_s := disk.monitor.sync_s()) is not None]
         return {
             "slow": self._slow(),

@@ -40,7 +40,8 @@ class WorkersView:
         return self.listed_of(await self._peers.infos())
 
     def listed_of(self, infos: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
-        """As `listed`, made from `infos`, which has what each peer reports about itself, by member id."""
+        """{"workers": the workers of the members in `infos`, "failed": the other members}. `infos` has what each peer
+        reports about itself, by member id. No peer is asked."""
         workers: list[dict[str, Any]] = []
         for member in self._members():
             if member.id in infos:
