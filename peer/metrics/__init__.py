@@ -1,6 +1,6 @@
 """The metrics of a peer in Prometheus' formats (GET /metrics; docs/monitoring.md lists every metric).
 
-These modules count nothing themselves. Each room of a peer counts its own work in plain integers, which takes almost no
+These modules count nothing themselves. Each part of a peer counts its own work in plain integers, which takes almost no
 time. The modules read these numbers for each request:
 
     page       the registry of one peer, and its rendering
@@ -20,5 +20,5 @@ client or peer, so the number of series depends on the version alone.
 To add a metric, `yield` it in the module of its subject and add a row to docs/monitoring.md. If the module needs another
 part of the peer, pass that part in `page`.
 
-May import every room of `peer` but `runtime`. Start reading at `page`.
+May import every package of `peer` but `runtime`. Start reading at `page`.
 """

@@ -1,4 +1,4 @@
-"""Makes Prometheus' metric families from numbers that other rooms have counted.
+"""Makes Prometheus' metric families from numbers that other parts of the peer have counted.
 
 Names follow Prometheus' rules: base units (seconds, bytes), and `_total` at the end of counters.
 """
@@ -21,12 +21,12 @@ Sample = tuple[tuple[str, ...], float]
 
 
 def gauge(name: str, text: str, value: float) -> Metric:
-    """A family without labels, for a value that can rise and fall. `text` is its HELP line, here and below."""
+    """A family without labels, for a value that can rise and fall. `text` is its HELP line."""
     return GaugeMetricFamily(name, text, value=value)
 
 
 def gauges(name: str, text: str, labels: Iterable[str], samples: Iterable[Sample]) -> Metric:
-    """A family with labels, for values that can rise and fall."""
+    """A family with labels, for values that can rise and fall. `text` is its HELP line, `labels` the labels' names."""
     family = GaugeMetricFamily(name, text, labels=list(labels))
     for values, number in samples:
         family.add_metric(values, number)
@@ -34,12 +34,14 @@ def gauges(name: str, text: str, labels: Iterable[str], samples: Iterable[Sample
 
 
 def counter(name: str, text: str, value: float) -> Metric:
-    """A family without labels, for a number that only grows. `name` has no `_total`; the sample's name gets it."""
+    """A family without labels, for a number that only grows. `text` is its HELP line. `name` has no `_total`; the
+    sample's name gets it."""
     return CounterMetricFamily(name, text, value=value)
 
 
 def counters(name: str, text: str, labels: Iterable[str], samples: Iterable[Sample]) -> Metric:
-    """A family with labels, for numbers that only grow. `name` as for `counter`."""
+    """A family with labels, for numbers that only grow. `text` is its HELP line, `labels` the labels' names. `name` has
+    no `_total`; the samples' names get it."""
     family = CounterMetricFamily(name, text, labels=list(labels))
     for values, number in samples:
         family.add_metric(values, number)
@@ -49,7 +51,8 @@ def counters(name: str, text: str, labels: Iterable[str], samples: Iterable[Samp
 def histogram(
     name: str, text: str, labels: Iterable[str], samples: Iterable[tuple[tuple[str, ...], Durations]]
 ) -> Metric:
-    """A family with labels, for histograms of durations."""
+    """A family with labels, for histograms of durations in seconds. `text` is its HELP line, `labels` the labels'
+    names. Each sample is (the labels' values, the histogram)."""
     family = HistogramMetricFamily(name, text, labels=list(labels))
     for values, took in samples:
         family.add_metric(values, list(took.cumulative()), took.total_s)
