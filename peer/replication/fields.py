@@ -209,8 +209,9 @@ class Decoder(Generic[R]):
             raise self._refusal(fields) from None
 
     def own(self, message: tuple[Any, ...]) -> R:
-        """Make the record of a message from this peer itself. It is checked only if a field has to be converted or is
-        left out; then this may raise ProtocolError."""
+        """Make the record of a message from this peer itself, if possible without checks. A message is checked, and may
+        raise ProtocolError, only if it omits an optional field or its type has a field that must be converted, such as
+        a list."""
         if self._quick is None or len(message) <= self._most:
             return self(message)
         record: R = _new(self._record, message[1:])

@@ -51,7 +51,8 @@ def chunk_value(size: int, back: bytes) -> bytes:
 
 
 def size_in(item: bytes, value: bytes) -> int:
-    """How many bytes of a chunk are kept here for this hint's target."""
+    """The length in bytes of the chunk that is kept here with this hint; 0 if none is, as for the hint of a register.
+    `item` is the hint's key without the target."""
     return int.from_bytes(value[:4], "big") if item[0] == CHUNK else 0
 
 
@@ -254,15 +255,16 @@ class Hints:
         self._rows.commit(writes, committed)
 
     def _count(self, key: bytes, keys: int, size: int) -> None:
-        """Count the change that a commit made to one hint: `keys` is 1 if it is new, -1 if it was deleted, else 0.
-        `size` is the change in bytes."""
+        """Count the change that a commit made to one hint: `keys` is 1 if it is new, -1 if it was deleted, else 0. `size`
+        is the change in bytes. This updates `counts`, and `kept` unless `count_some` has yet to reach the hint."""
         if keys:
             self.counts["kept" if keys > 0 else "delivered"] += 1
         if self._counted is None or key < self._counted:  # else `count_some` will count it
             self._add(key, keys, size)
 
     def _add(self, key: bytes, keys: int, size: int) -> None:
-        """Add to the number of hints, and of bytes, that are kept for the hint's target."""
+        """Add `keys` hints and `size` bytes to what `kept` has for the target of the hint `key`. A target without hints
+        is removed."""
         target = key[:TARGET_BYTES].hex()
         kept = self.kept.get(target)
         if kept is None:

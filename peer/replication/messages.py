@@ -195,7 +195,8 @@ class Merged(NamedTuple):
 
 
 class Boots(NamedTuple):
-    """Reply: OK, the replier's table before this request; `table`: [member, boot, sequence, nonce], the sender first"""
+    """Reply: OK, the replier's table before this request; `table`: [member, boot, sequence, nonce], the sender first;
+    `before`: the sender's commit sequence when it started; `lineage`: its starts as [boot, nonce], the present one last"""
 
     tag: f.Tag
     table: Annotated[
@@ -462,7 +463,7 @@ def decode(message: Sequence[Any]) -> Message:
 
 
 def own(message: tuple[Any, ...]) -> Message:
-    """Make the record of an array that this peer sends to itself."""
+    """Make the record of an array that this peer sends to itself. Most such arrays are not checked (`Decoder.own`)."""
     return DECODERS[message[0]].own(message)
 
 

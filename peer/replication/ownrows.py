@@ -31,7 +31,8 @@ class OwnRows:
         return next(filter(self._replica.may_be_alive, owners), "") == self._replica.me
 
     def live(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Yield (row key, payload) for the rows with this prefix, from `start` on, without tombstones and damaged rows."""
+        """Yield (row key, payload) for the rows with this prefix, from the row key `start` on, without tombstones and
+        damaged rows."""
         start, end = start or prefix, prefix_end(prefix)
         while start:
             page = self._rows.scan("rows", start, end, ROWS_A_PAGE)

@@ -103,7 +103,8 @@ class Round(Answers):
         self._hedge: Cancellable | None = None
 
     def start(self, targets: Sequence[str], spares: Sequence[str] = ()) -> asyncio.Future[bool]:
-        """Ask all targets, and return the future. The spares are asked after a failure or as a hedge."""
+        """Ask all targets, and return the future. The spares are asked after a failure or as a hedge. `need` must be at
+        least 1, or a round without targets never ends."""
         self._spares = list(spares)
         self._left += len(targets)
         if self._spares:
@@ -200,7 +201,7 @@ def ask_majority(
 ) -> Round:  # fmt: skip
     """Start a round that succeeds when a majority of the owners, of each set, have said OK. `order` has all owners, in
     the order in which to ask them. With one set only a majority is asked at first, and the others are spares; with two
-    sets all are asked at once. `late`: see `Round`."""
+    sets all are asked at once. `late(member)` is called for each member that has not answered when a hedge is sent."""
     if owners.joint:
         joint = JointRound(env, send, message, owners, deadline_s, late)
         joint.start(order)
@@ -285,7 +286,8 @@ class AcceptRound(Round):
                 missed(member, self._message[2], self._message[3])
 
     def _settle(self) -> None:
-        """As `Round._settle`, but wait for the remaining owners while all answers are refusals for lack of room."""
+        """End the round as failed if it can no longer succeed. But wait for the remaining owners while all answers are
+        refusals for lack of room."""
         no_room = self.refusals and all(reply[0] in NO_ROOM for _, reply in self.refusals)
         if self._left and no_room and not self.oks and not self.silent:
             return
@@ -298,7 +300,8 @@ class AcceptRound(Round):
 
 
 class JointAcceptRound(JointRound, AcceptRound):
-    """As `AcceptRound`, for two sets of owners."""
+    """An `AcceptRound` in a joint epoch: sends an accept to the old and the new owners, and needs a majority of each
+    set."""
 
     def __init__(
         self, env: Env, send: Send, message: tuple[Any, ...], owners: Owners, deadline_s: float,
@@ -355,7 +358,7 @@ class ReadRound(Answers):
         late: Callable[[str], None] | None = None,
     ) -> None:  # fmt: skip
         """`value` is the READ message and `ballot` the BALLOT message. The attribute `value` gets the first OK reply to
-        the READ. `late`: see `Round`."""
+        the READ. `late(member)` is called for each member that has not answered when a hedge is sent."""
         self.future: asyncio.Future[bool] = env.future()
         self.refusals = []
         self.silent = []

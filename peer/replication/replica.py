@@ -158,7 +158,8 @@ class Replica:
         self.env.spawn(self.identity.report(lambda: list(self.epoch.voters())), "boot reports")
 
     def serve(self, kind: type[M], handler: Handler[M], *, votes: bool = True) -> None:
-        """Set the `handler` for messages of this kind. With `votes`, the checks MSG-1 and MSG-2 come first.
+        """Set the `handler` for messages of this kind. With `votes`, it gets a message only if the sender is in this
+        peer's epoch and this peer's identity is confirmed (MSG-1, MSG-2).
 
         Chunks, healing and the views of the cluster use the replica and also answer messages. Each sets its handlers
         when it is created, before the first message can arrive.
@@ -227,14 +228,16 @@ class Replica:
         return self.newly_owned(partition_in(row_key))
 
     def cleaned(self, partitions: Iterable[int]) -> None:
-        """Answer for these partitions from now on. Called when PROGRESS-1 holds for them."""
+        """Answer for these partitions from now on. Called when this new owner has durably deleted their rows from an
+        earlier time as owner (PROGRESS-1)."""
         owned = bytearray(self._owned)
         for partition in partitions:
             owned[partition] = _ANSWERS
         self._owned = bytes(owned)
 
     def unclean(self, partition: int) -> bool:
-        """Whether this new owner does not answer for the partition yet (PROGRESS-1)."""
+        """Whether this peer is a new owner of the partition that does not answer for it yet, because it must first
+        delete any rows from an earlier time as owner (PROGRESS-1)."""
         return self._owned[partition] == _UNCLEAN
 
     def fallbacks(self, partition: int) -> tuple[str, ...]:
@@ -285,8 +288,9 @@ class Replica:
         await self.registers.settle(row_key, gate=gate, above=self.acceptor.promised(row_key))
 
     async def change_ring(self, transform: Callable[[Epoch], Epoch]) -> Epoch:
-        """Have the cluster decide a change of the ring (`ring.changes`). Return the epoch that is then in force; it is
-        joint if data has to move.
+        """Have the cluster decide `transform(present epoch)`, a change from `ring.changes`. `transform` is called again
+        after each attempt, until it returns its argument. Return the epoch that is then in force; it is joint if data
+        has to move.
 
         Raises RingRefused (nothing changed) or Unavailable (the change may be decided later).
         """
@@ -298,8 +302,9 @@ class Replica:
     # --- messages
 
     def send(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-        """Send a message to a member. A message to this peer itself does not use the network. Never raises: `done` gets
-        the error, because the caller may have sent the same message to other members already."""
+        """Send a message to a member. A message to this peer itself does not use the network and has no deadline, and
+        its `done` may run before this returns. Never raises: `done` gets the error, because the caller may have sent
+        the same message to other members already."""
         if member == self.me:
             self.handle(self.me, own(message), once(done))
         else:
@@ -323,7 +328,8 @@ class Replica:
             )
 
     def _handle(self, sender: str, message: Any, reply: Reply) -> None:
-        """Pass a message to its handler, or refuse it (MSG-1 to MSG-3). Kinds served with `votes=False` are not
+        """Pass a message to its handler, after these checks: the sender's epoch, this peer's confirmed identity, and
+        for a request about a row also fence and ownership (MSG-1 to MSG-3). Kinds served with `votes=False` are not
         checked. Raises what the handler raises."""
         kind = type(message)
         handler = self._row_handlers.get(kind)
@@ -447,7 +453,8 @@ class Replica:
         self._own()
 
     def _own(self) -> None:
-        """Compute for which partitions this peer answers (MSG-3, MSG-4)."""
+        """Compute for which partitions this peer answers: those that it owns, except new ones that are not clean yet
+        (MSG-3), and none while it recovers after an override (MSG-4)."""
         owned = bytearray(PARTITIONS_MOST)  # a key may name a partition that this ring does not have
         for partition, owners in enumerate(self._owners):
             if self.me in owners.everyone and not self.recovering:

@@ -24,7 +24,7 @@ REST_MOST_S = 0.5
 WAIT_S = 0.05
 """Waits for the limit of bytes that are shorter than this are skipped, and added to the wait of a later piece."""
 BUSY_PER_S = 20.0
-"""From this many requests about rows a second, as coordinator or owner, a peer counts as busy."""
+"""A peer counts as busy from this many requests about its rows a second, those that it sends to itself included."""
 SAMPLE_S = 0.25
 
 

@@ -91,7 +91,8 @@ def names_operation(value: bytes, op_id: bytes, since: bytes = b"") -> bool | No
 
 
 def encode_row(key: bytes, ballot: bytes, side_id: int, value: bytes) -> bytes:
-    """The stored row of a register: see the top of the module."""
+    """The stored row of a register, with a checksum that also covers `key`. `side_id` is the key of its inline bytes in
+    the table `side`; 0 if it has none."""
     body = _HEADER.pack(0, _VERSION, ballot, side_id)[4:] + value
     return zlib.crc32(body, zlib.crc32(key)).to_bytes(4, "big") + body
 

@@ -216,7 +216,7 @@ class PassWorker(Worker):
         self._failures = 0
 
     def start(self) -> None:
-        """Make the next pass due now, and wake the worker."""
+        """Make the next pass due now, and wake the worker. During a pass no further one follows from this."""
         self._next_s = self.env.now()
         self.wake()
 

@@ -35,8 +35,9 @@ class Earlier:
         return list(found)
 
     def replaced(self, old: Epoch | None, new: Epoch) -> tuple[list[Write], Callable[[], None]]:
-        """Prepare to keep the table that `new` replaces. Return the writes to add to the commit that installs `new`
-        after `old`, and a function that updates `tables`, to call once the commit is durable."""
+        """Prepare to keep the tables that `new` replaces: that of `old`, and `new.previous`. A kept table that equals the
+        one of `new` is dropped, as are the oldest beyond KEPT. Nothing changes yet: return the writes to add to the commit
+        that installs `new` after `old`, and a function that updates `tables`, to call once the commit is durable."""
         tag = new.generation << 40 | new.number
         before = {old.generation << 40 | old.number: old.table} if old is not None else {}
         if new.previous is not None and new.previous not in before.values():

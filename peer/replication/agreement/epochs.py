@@ -112,9 +112,9 @@ class Epochs:
         installed: Callable[[Epoch], None],
         raised: Callable[[], None] = lambda: None,
     ) -> None:
-        """`holds_rows()` says whether this peer holds rows, or has purged some. `installed(epoch)` is called when
-        another epoch is in force. `raised()` is called when the database has become ready for a higher format level
-        (`self.level`)."""
+        """`holds_rows()` says whether this peer holds rows, or has purged some. `installed(epoch)` is called when a
+        newer epoch is durable and in force, but not for the one on the disk at the start. `raised()` is called when the
+        database has become ready for a higher format level (`self.level`)."""
         self._env = env
         self._rows = rows
         self._me = me
@@ -147,15 +147,16 @@ class Epochs:
 
     @property
     def fenced(self) -> bool:
-        """Whether rows of the current epoch are refused (EPOCH-1, EPOCH-3)."""
+        """Whether this peer refuses requests about rows of the current epoch: a proposer has fenced it (EPOCH-1), or
+        the commit of a newer epoch is pending (EPOCH-3)."""
         return self._fenced or self._installing > self.tag
 
     # --- acceptor
 
     def on_prepare(self, message: messages.EpochPrepare, reply: Reply) -> None:
-        """Promise the ballot durably, and answer with the accepted epoch and whether this peer holds rows. If the
-        message asks for a fence and this peer holds no rows, fence this peer, too (EPOCH-1). CONFLICT if a ballot as
-        high was promised."""
+        """Promise the ballot for the next epoch durably. Answer with the ballot and epoch that this peer has accepted,
+        if any, and whether it holds rows. If the message asks for a fence and this peer holds no rows, fence this peer,
+        too (EPOCH-1). CONFLICT if a ballot as high was promised."""
         ballot = message.ballot
         if ballot <= self._promised:
             return reply((CONFLICT, self._promised))
@@ -166,8 +167,8 @@ class Epochs:
         return None
 
     def on_accept(self, message: messages.EpochAccept, reply: Reply) -> None:
-        """Accept the epoch and answer OK once that is durable; CONFLICT if a higher ballot was promised, FAILED if the
-        epoch cannot follow the current one (EPOCH-5)."""
+        """Vote for the proposed epoch, without installing it, and answer OK once that is durable; CONFLICT if a higher
+        ballot was promised, FAILED if the epoch cannot follow the current one (EPOCH-5)."""
         ballot, value = message.ballot, message.epoch
         if ballot < self._promised:
             return reply((CONFLICT, self._promised))

@@ -72,7 +72,7 @@ class Identity:
         unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
         """`on_amnesia` is called if the answers to a report (`report_to`) show, while this peer runs, that it is an old
-        copy."""
+        copy. `unsafe` names safeguards that a simulation switches off."""
         self._env = env
         self._rows = rows
         self._send = send
@@ -173,8 +173,9 @@ class Identity:
         return (BOOTS, 0, [mine, *self._known()], self._before, self._lineage)
 
     def on_boots(self, message: messages.Boots, reply: Reply) -> None:
-        """Record the sender's table, and answer with what this peer knew before. The answer waits until new starts are
-        durable; higher commit sequences are stored later. If the sender is an old copy, its table is ignored (ID-4)."""
+        """Record the starts that the sender lists, its own and those of others, and answer with the starts that this
+        peer knew before. The answer waits until new starts are durable; higher commit sequences are stored later. If
+        the sender is an old copy, nothing is recorded, and the answer shows it the evidence (ID-4)."""
         table, sender_before, lineage = message.table, message.before, message.lineage
         before = self._known()
         if self.confirmed:  # ID-5
@@ -215,9 +216,9 @@ class Identity:
             del starts[min(starts)]
 
     def _forget_continued(self, member: str, before: int, lineage: Sequence[Start]) -> None:
-        """Forget the member's earlier starts that its present data includes (`_continues`, which explains the
-        arguments). They are no longer needed: the record of its present start exposes every old copy that they
-        would."""
+        """Forget the member's earlier starts that its present data includes. The record of its present start exposes
+        every old copy that they would. `lineage` lists the member's starts, the present one last, and `before` is the
+        commit at which its data was when that start began."""
         starts = self._seen.get(member, {})
         for start in [start for start in starts if start != lineage[-1]]:
             if lineage[-1] in starts and _continues(start, starts[start], before, lineage):
@@ -290,8 +291,12 @@ class Identity:
 
 
 def _continues(known: Start, sequence: int, before: int, lineage: Sequence[Start]) -> bool:
-    """Whether a peer's data includes the start `known`, of which others have seen the commits up to `sequence`. The
-    peer has this lineage, and its data was at commit `before` when it started."""
+    """Whether a peer's data includes the start `known`, of which others have seen the commits up to `sequence`. If not,
+    the data is an old copy.
+
+    `lineage` lists the peer's own starts, the present one last; `before` is the commit at which its data was when the
+    present one began. A start older than the whole lineage is judged by `sequence` alone.
+    """
     if known == lineage[-1]:
         return True
     if known[0] >= lineage[0][0] and known not in lineage:

@@ -34,8 +34,8 @@ READS: Final = max(NEEDS)
 
 
 def needs(level: int) -> Needs:
-    """What a ring of this level needs of a peer. For a level above READS these are the needs of READS, as the peer
-    refuses such a ring anyway (EPOCH-5)."""
+    """The database format and the wire level that a peer needs in a ring of this format level. For a level above READS
+    these are the needs of READS, as the peer refuses such a ring anyway (EPOCH-5)."""
     return NEEDS[min(max(level, 1), READS)]
 
 

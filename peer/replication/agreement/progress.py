@@ -20,7 +20,8 @@ _MOST = 1 << 17
 
 
 class Progress:
-    """The state of each partition in one joint epoch: 0 at first, CLEAN once PROGRESS-1 holds, MERGED at the end."""
+    """The state of each partition in one joint epoch: 0 at first, CLEAN once this peer has deleted its rows from an
+    earlier time as owner (PROGRESS-1), MERGED at the end."""
 
     def __init__(self, rows: RowStore) -> None:
         self._rows = rows

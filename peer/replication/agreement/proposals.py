@@ -71,7 +71,8 @@ class _FenceFirst(Exception):
 
 
 class _Plan:
-    """How to change one epoch, corrected by what earlier attempts of the proposal have shown."""
+    """How to change one epoch, corrected by what earlier attempts of the proposal have shown. `tag` is that epoch's.
+    With `joint`, owners change in two steps, through a joint epoch."""
 
     def __init__(self, tag: int, joint: bool) -> None:
         self.tag = tag
@@ -263,7 +264,8 @@ def all_stay(base: Epoch, wanted: Epoch) -> bool:
 
 
 def needs_no_fence(base: Epoch, wanted: Epoch) -> bool:
-    """Whether `wanted` may follow `base` while rows are being written (JOINT-3)."""
+    """Whether `wanted` may follow `base` while rows are being written: one of the two is joint, or every partition
+    keeps its set of owners (JOINT-3)."""
     return base.kind == "joint" or wanted.kind == "joint" or same_owners(base.table, wanted.table)
 
 

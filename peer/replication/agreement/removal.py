@@ -15,24 +15,26 @@ Decide = Callable[[Change], Awaitable[Epoch]]
 
 
 def without_dead(base: Epoch, member_id: str) -> Epoch:
-    """The ring that `remove_dead` produces from `base`, if no other change intervenes. Raises ChangeRefused if the
-    member cannot be removed: too few members would be left, or the ring is being changed and that change waits for
-    others."""
+    """The final ring that `remove_dead` leads to from `base`, if no other change intervenes. Nothing is decided. Raises
+    ChangeRefused if too few members would be left, or if `base` is joint and that change can complete without the
+    member."""
     if base.kind == "final" or not waits_for(base, member_id):
         return removed(base, member_id)
     return redone_without(aborted(base), base, member_id)
 
 
 async def remove_dead(decide: Decide, base: Epoch, member_id: str) -> Epoch:
-    """Have a member removed that will not come back. Return the epoch that is then in force.
+    """Have a member removed that will not come back. Return the epoch that is then in force, which may still include it.
 
-    `decide` has a change decided (`Replica.change_ring`). The removal was judged for the ring `base`; if another ring
-    is in force, nothing happens, except as said below.
+    `decide` has a change decided (`Replica.change_ring`), and its errors are raised: RingRefused, Unavailable. `base`
+    is the ring for which the removal was judged.
 
-    If `base` is a change in progress that waits for the member, it is aborted and made anew without the member
-    (`redone_without`). After an interruption between these two steps, the ring is as it was before that change. If the
-    change does not wait for the member, the removal is tried on the ring in force, and refused while that is joint.
-    Raises what `decide` raises: RingRefused, Unavailable.
+    If `base` is final, the member is removed. If `base` is a change that waits for the member, that change is aborted
+    and made anew without the member (`redone_without`); an interruption in between leaves the ring as it was before the
+    change. In both cases nothing happens if another ring is in force by now.
+
+    If `base` is a change that does not wait for the member, the removal is tried on whatever ring is in force, and is
+    refused while that is joint.
     """
     if base.kind == "final":
         return await decide(lambda ring: removed(ring, member_id) if ring == base else ring)
@@ -46,12 +48,11 @@ async def remove_dead(decide: Decide, base: Epoch, member_id: str) -> Epoch:
 
 
 async def take_place(decide: Decide, base: Epoch, old_id: str, member: Member, *, same: bool) -> Epoch:
-    """Have `member` join in the place of the dead member `old_id`, in one change. Return the epoch that is then in
-    force.
+    """Have `member` join in the place of the dead member `old_id`, in one change. Return the epoch that is then in force.
 
     `same` says that `member` is the dead member itself, which has lost its data. It then gets the weight, zone and
-    state that it had. If a change of the ring waits for the dead member, that change is aborted and made anew with the
-    new member. Raises what `decide` raises.
+    state that it had. `base` is the ring that the caller saw; if it is a change that waits for the dead member, that
+    change is aborted and made anew with the new member. Raises what `decide` raises.
     """
     if base.kind == "joint" and waits_for(base, old_id):
         back = aborted(base)

@@ -89,10 +89,13 @@ class Chunks:
         return name
 
     async def refer(self, name: bytes, attempt: bytes, back: bytes) -> None:
-        """Add a reference to a stored chunk, and return once it is durable on a majority of the chunk's owners. If that
-        fails, as when too few owners hold the bytes, the chunk is read and put again; then fallbacks count as in `put`.
-        For each owner that lacks the chunk a hint is kept. `attempt` and `back` are as in `put`. Raises as `get` and
-        `put`."""
+        """Add a reference to a stored chunk, and return once it is durable on a majority of the chunk's owners. The
+        reference says that the put `attempt` needs the chunk; `back` is the row key of the head that will name the attempt.
+
+        If that fails, as when too few owners hold the bytes, the chunk is read and put again; then fallbacks count
+        towards the majority. For each owner that lacks the chunk a hint is kept. Raises Corrupt if no member holds the
+        chunk, Unavailable or Full.
+        """
         try:
             await Put(self._shared, name, attempt, back).run()
         except AtollError:
@@ -100,7 +103,9 @@ class Chunks:
             await Put(self._shared, name, attempt, back, buffer, length, self.give).run()
 
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
-        """As `refer`, for any number of chunks. Owners commit up to NAMES_MOST references at once."""
+        """Add a reference of `attempt` to each of these stored chunks, and return once each is durable on a majority.
+        From format level 2 on, owners commit up to NAMES_MOST at once; chunks that get no majority that way go through
+        `refer` one by one. Raises as `refer`; references already added stay."""
         if self._ring.epoch.format_level < 2:
             return await self._refer_each(names, attempt, back)
         for at in range(0, len(names), NAMES_MOST):
@@ -137,10 +142,11 @@ class Chunks:
         return data
 
     async def pull(self, name: bytes, also: Sequence[str] = ()) -> tuple[Buffer, int]:
-        """As `get`, but for a copy that this peer lacks: its own store is tried only in the final search of all members
-        (CHUNK-4). The members in `also` are asked before that search. The buffer is one for replicas: return it with
-        `give_pulled`.
+        """Fetch a chunk that this peer lacks, for a repair. Return a buffer with the verified bytes, and their length;
+        nothing is stored here. The buffer is one for replicas: return it with `give_pulled`.
 
+        The other owners are asked in turn, then former owners, fallbacks and the members in `also`. This peer's own
+        store is tried only in the final search of all members (CHUNK-4). Errors and read repair are those of `get`.
         Repairs do not hedge: no client is waiting, and a second request would add load.
         """
         places = [member for member in self._places(name, also) if member != self._me]
@@ -187,8 +193,8 @@ class Chunks:
         return self._ring.send(owner, message, REPAIR_S, lambda _: self._repairing.discard(one))
 
     def on_repair(self, message: messages.Repair, reply: Reply) -> None:
-        """Answer a REPAIR message with OK at once. The chunk is reported to `on_bad_copy`, after any running commit of
-        its row."""
+        """Handle another peer's notice that this peer lacks a good copy of a chunk, and answer OK at once. After any
+        running commit of the chunk's row, call `on_bad_copy`, which has the chunk fetched from `message.source`."""
         self.store.settled(message.name, lambda: self.on_bad_copy(message.name, message.source))
         reply((OK,))
 

@@ -188,8 +188,8 @@ class Get:
             self._shared.env.spawn(self._next(), "hedged read of a chunk")
 
     def _waits_for_owners(self) -> int:
-        """How many answers the get waits for (`Watchdog`): 0 while a member is left in `_places` or a request waits for
-        a buffer, else 1."""
+        """How many of the asked members must make progress, or else the `Watchdog` ends the get. It is 1, but 0 while
+        another member can still be asked or a request waits for a buffer."""
         return int(not self._places and self._left == len(self._pending))
 
     def _give_up(self) -> None:

@@ -75,8 +75,8 @@ class Put:
         self._began_s = shared.env.now()
 
     async def run(self) -> None:
-        """Return once a majority of the slots is filled; other transfers continue for a moment. Without a majority,
-        raises Full if any owner or fallback had no room, else Unavailable."""
+        """Return once a majority of the slots, one for each owner, is filled by the owner or a fallback; other transfers
+        continue for a moment. Without a majority, raises Full if any owner or fallback had no room, else Unavailable."""
         shared, ring = self._shared, self._ring
         self._begin()
         timers = []

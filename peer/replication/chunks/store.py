@@ -99,7 +99,8 @@ class OtherEpoch(Refused):
 
 
 def answer_to(error: AtollError | None) -> tuple[Any, ...]:
-    """The reply to another peer for the end of a change: OK, or the status for the error."""
+    """The reply that tells another peer how its write ended: OK for None, STALE for OtherEpoch, IS_FULL, READ_ONLY, or
+    FAILED with the code and text of any other error."""
     if error is None:
         return (OK,)
     if isinstance(error, OtherEpoch):
@@ -121,7 +122,7 @@ class ChunkStore:
         self, env: Env, rows: RowStore, disk: Disk, ring: Ring, pool: BufferPool, hints: Hints,
         unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
-        """`pool`: the buffers for receiving replicas."""
+        """`pool`: the buffers for receiving replicas. `unsafe` names safeguards that a simulation switches off."""
         self.hints = hints
         self.name_of = disk.name_of
         """`name_of(buffer, length, done)` computes the name of a payload without blocking the loop."""
@@ -187,8 +188,9 @@ class ChunkStore:
     def commit(
         self, name: bytes, extent: Extent, attempt: bytes, back: bytes, done: Ended, instead_of: str = ""
     ) -> None:  # fmt: skip
-        """The second half of `put`: commit the chunk's row and the reference for an extent that is synced. Arguments as
-        in `put`. Never raises."""
+        """The second half of `put`: commit the chunk's row, which names the synced `extent`, and the reference
+        (`attempt`, `back`). With `instead_of`, a hint for that owner is in the same commit. `done` gets None or the
+        error. The extent is released after an error, and if this peer has the chunk already. Never raises."""
         if name in self._committing:
             self._committing[name].append(lambda: self.commit(name, extent, attempt, back, done, instead_of))
             return
@@ -232,7 +234,8 @@ class ChunkStore:
     def refer(self, name: bytes, attempt: bytes, back: bytes, done: Ended, instead_of: str = "") -> None:
         """Add a reference to a chunk that this peer holds. Calls `done(None)` when it is durable, or `done(error)`:
         NotFound if the peer does not hold the bytes, Full, ReadOnly, Unavailable, or Corrupt if the rows cannot be
-        read. Never raises. `attempt`, `back` and `instead_of` are as in `put`."""
+        read. Never raises. `back` is the row key of the head that will name `attempt`. With `instead_of`, a hint for
+        that owner is in the same commit."""
         if name in self._committing:
             self._committing[name].append(lambda: self.refer(name, attempt, back, done, instead_of))
             return
@@ -250,8 +253,9 @@ class ChunkStore:
     def refer_all(
         self, names: Sequence[bytes], attempt: bytes, back: bytes, done: Callable[[list[bool] | AtollError], None]
     ) -> None:  # fmt: skip
-        """As `refer` for many chunks, in one commit. `done` gets an error, or a list that says for each chunk whether
-        this peer holds it and so has added the reference. Never raises."""
+        """Add a reference (`attempt`, `back`) to each of these chunks that this peer holds, in one commit. `done` gets
+        an error, or a list that says for each chunk whether this peer holds it and so has added the reference. Never
+        raises."""
         for name in names:
             if name in self._committing:
                 self._committing[name].append(lambda: self.refer_all(names, attempt, back, done))
@@ -272,8 +276,9 @@ class ChunkStore:
     def _refer(
         self, key: bytes, back: bytes, writes: list[Write], new: bool, done: Ended, instead_of: str, size: int
     ) -> None:  # fmt: skip
-        """As `_add` for one reference. If the chunk is kept for another owner, the hint for that owner is in the same
-        commit. `new`: whether the reference did not exist before. `size`: the chunk's length in bytes, for the hint."""
+        """Commit the reference row `key` together with `writes`. If the chunk is kept for the owner `instead_of`, the
+        hint for that owner is in the same commit. `new`: whether the reference did not exist before. `size`: the
+        chunk's length in bytes, for the hint."""
         if not instead_of:
             return self._add({key: new}, back, writes, done)
         hint, hinted = self.hints.write_of(instead_of, key, size, back)
@@ -324,8 +329,8 @@ class ChunkStore:
 
     def on_store(self, message: messages.StoreChunk, reply: Reply) -> None:
         """Store a small chunk, and answer OK once bytes and reference are durable. BUSY if too many writes are queued,
-        FAILED if the bytes exceed SMALL_BYTES or do not match the name, else as `answer_to`. Larger chunks come by bulk
-        transfer."""
+        FAILED if the bytes exceed SMALL_BYTES or do not match the name, else the status of the error (`answer_to`).
+        Larger chunks come by bulk transfer."""
         if self._rows.congested:
             return reply((BUSY,))
         if len(message.data) > SMALL_BYTES or blake3(message.data).digest() != message.name:
@@ -356,7 +361,7 @@ class ChunkStore:
 
     def on_add_ref(self, message: messages.AddRef, reply: Reply) -> None:
         """Add a reference, and answer OK once it is durable, or MISSING if this peer does not hold the bytes. BUSY if
-        too many writes are queued; other errors as `answer_to`."""
+        too many writes are queued; any other error is answered with its status (`answer_to`)."""
         if self._rows.congested:
             return reply((BUSY,))
 
@@ -367,7 +372,8 @@ class ChunkStore:
 
     def on_add_refs(self, message: messages.AddRefs, reply: Reply) -> None:
         """Add references to the chunks that this peer holds. When they are durable, answer with a list that says for
-        each chunk whether it is held. BUSY if too many writes are queued; other errors as `answer_to`."""
+        each chunk whether it is held. BUSY if too many writes are queued; any other error is answered with its status
+        (`answer_to`)."""
         if self._rows.congested:
             return reply((BUSY,))
 
@@ -527,7 +533,9 @@ class ChunkStore:
     def _remove(
         self, chunk: bytes, state: int, extent: Extent | None, writes: list[Any], done: Callable[[int | None], None]
     ) -> None:  # fmt: skip
-        """Commit `writes`, which must delete the chunk's row, then release the extent. `done` as in `remove`."""
+        """Commit `writes`, which must delete the chunk's row, then release the extent. `state` and `extent` are what
+        that row says. `done` gets the number of bytes released, 0 for a lost chunk or a damaged row, or None if the
+        commit fails."""
         name = chunk[2:]
         if not self._unchecked:
             self._committing[name] = []
@@ -595,8 +603,8 @@ class ChunkStore:
         self.damaged += 1
 
     def found_again(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
-        """Mark chunks as live again whose bytes an earlier start had not found, for example because a disk was not
-        mounted. The bytes are not verified now; each read verifies them."""
+        """Mark these chunks, each (name, extent), as live again. An earlier start had not found their bytes, for
+        example because a disk was not mounted. The bytes are not verified now; each read verifies them."""
         keys = [(self.key_of(name), extent) for name, extent in extents]
 
         def committed(error: AtollError | None) -> None:
@@ -607,9 +615,9 @@ class ChunkStore:
         self._rows.commit([("chunks", key, encode_chunk_row(key, LIVE, at)) for key, at in keys], committed)
 
     def lost(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
-        """Mark chunks as lost, because a start found rows whose bytes are not there. `done` is called when that is
-        durable or has failed. Once it is durable, no reference can be added until the bytes are stored again. There are
-        no extents to release."""
+        """Mark these chunks, each (name, extent), as lost, because a start found rows whose bytes are not there. `done`
+        is called when that is durable or has failed. Once it is durable, no reference can be added until the bytes are
+        stored again. There are no extents to release."""
         writes: list[Write] = []
         live = 0
         for name, extent in extents:

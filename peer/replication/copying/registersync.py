@@ -166,7 +166,8 @@ class RegisterDataset:
     async def settle(self, key: bytes, pulled: Pulled) -> None:
         """Have the value accepted anew by a majority, and wait until this owner has accepted a higher ballot than
         before; that commit may still be pending. Raises what `settle_row` raises, or Unavailable if this owner's accept
-        does not follow within SETTLE_S. Does nothing while `void_promises` is set."""
+        does not follow within SETTLE_S. Does nothing during the recovery after an override (`void_promises`), as no
+        peer votes then."""
         if self.void_promises:
             return
         before = self._acceptor.ballot_of(key)

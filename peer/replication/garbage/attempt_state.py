@@ -101,8 +101,8 @@ class AttemptStates:
         reply((OK, [self._names(back, attempt) for back, attempt in message.pairs[:PAIRS_MOST]]))
 
     def _names(self, back: bytes, attempt: bytes) -> bool:
-        """Whether this peer's copy of the head, or of a row in `Naming.elsewhere`, names the attempt. A damaged row
-        does not count; an intact one whose payload cannot be decoded does."""
+        """Whether this peer's copy of the head, or of a row to which its record may have moved (`Naming.elsewhere`),
+        names the attempt. A damaged row does not count; an intact one whose payload cannot be decoded does."""
         for row in (self._first_row(back), *self._elsewhere(back, attempt)):
             with contextlib.suppress(Corrupt):
                 if self._named_in(row, payload_of(self._stored(row)[0].value), attempt):
@@ -121,8 +121,8 @@ class AttemptStates:
     # --- an owner of chunks asks
 
     async def named(self, pairs: Sequence[Pair]) -> list[bool | None]:
-        """For each pair, ask one owner of the head whether its own rows name the attempt (`_names`). None if that owner
-        failed or refused."""
+        """For each pair (head's row key, attempt), ask one owner of the head whether its own rows name the attempt
+        (`_names`). None if that owner failed or refused."""
         found: dict[Pair, bool | None] = dict.fromkeys(pairs)
         batches: dict[str, list[Pair]] = {}
         for pair in found:
@@ -138,8 +138,9 @@ class AttemptStates:
         return [found[pair] for pair in pairs]
 
     async def wanted(self, pairs: Sequence[Pair]) -> list[bool | None]:
-        """For each pair, whether the head or a row in `Naming.elsewhere` names the attempt now. One owner's yes is
-        believed; otherwise `_read` decides. None if a row cannot be read at the moment."""
+        """For each pair (head's row key, attempt), whether the head names the attempt now, or a row to which its record
+        may have moved does. One owner's yes is believed; otherwise quorum reads decide (`_read`). None if a row cannot
+        be read at the moment. False does not prove that the attempt is dead."""
         answers = await self.named(pairs)
         doubtful = [at for at, answer in enumerate(answers) if not answer]
         for at in range(0, len(doubtful), AT_ONCE):
@@ -150,9 +151,10 @@ class AttemptStates:
         return answers
 
     async def are_dead(self, pairs: Sequence[Pair]) -> list[bool | None]:
-        """For each pair, whether the attempt is dead (STATE-2). True is final. False: a head names it, or may still
-        come to name it. None: this cannot be decided at the moment. This writes: the heads of attempts that are over
-        get an identity change. Sets `silent`."""
+        """For each pair (head's row key, attempt), whether the attempt is dead: no head names it or ever will
+        (STATE-2). True is final. False: a head names it, or may still come to name it. None: this cannot be decided at
+        the moment. This writes: the heads of attempts that are over get an identity change. Sets `silent` to the names
+        of the coordinators that did not answer."""
         over = await self._over({attempt for _, attempt in pairs})
         verdicts: dict[Pair, bool | None] = dict.fromkeys(pairs)
         asked: list[Pair] = []
@@ -176,9 +178,9 @@ class AttemptStates:
         return list(await asyncio.gather(*tasks))
 
     async def _over(self, attempts: set[bytes]) -> dict[bytes, bool]:
-        """Ask the coordinators whether their attempts are over (ATTEMPT-1, ATTEMPT-2). Those of coordinators outside
-        the ring are over. An attempt is left out if it is malformed, or its coordinator does not know it or does not
-        answer. Sets `silent`."""
+        """Ask the coordinators of these attempts, and return attempt -> whether it is over (ATTEMPT-1, ATTEMPT-2).
+        Those of coordinators outside the ring are over. An attempt is left out if it is malformed, or its coordinator
+        does not know it or does not answer. Sets `silent` to the names of those that did not answer."""
         if self._never_ask:
             return dict.fromkeys(attempts, True)
         names = {member.id: member.name for member in self._cluster.epoch.everybody}
@@ -205,8 +207,9 @@ class AttemptStates:
         return over
 
     async def _decide(self, pair: Pair) -> bool | None:
-        """Whether an attempt that is over is dead, by the identity change of STATE-2. None if that cannot be decided
-        now. A dead attempt is remembered (`learn`)."""
+        """Whether an attempt that is over is dead: after an identity change of the head, neither the head nor a row to
+        which its record may have moved names the attempt (STATE-2). None if a row cannot be read or settled now, or the
+        shard has no gate. A dead attempt is remembered (`learn`)."""
         back, attempt = pair
         first = self._first_row(back)
         try:
@@ -228,7 +231,7 @@ class AttemptStates:
         return True
 
     async def _read(self, pair: Pair) -> bool | None:
-        """Whether the head or one of the rows `Naming.elsewhere` names the attempt now, by quorum reads;
+        """Whether the head or a row to which its record may have moved names the attempt now, by quorum reads;
         `_named_elsewhere` may also make an identity change. False if the shard has no gate. None if a row cannot be
         read now."""
         back, attempt = pair
@@ -243,9 +246,10 @@ class AttemptStates:
             return None
 
     async def _named_elsewhere(self, pair: Pair, gate: int) -> bool:
-        """Whether one of the rows `Naming.elsewhere` names the attempt. The caller must have read `Naming.first_row`
-        before (VERSION-8). If the back pointer is among these rows, an accept in flight may still write the attempt
-        there, so an identity change settles that row, too (STATE-2)."""
+        """Whether a row to which the record may have moved (`Naming.elsewhere`) names the attempt, by quorum reads. The
+        caller must have read the head (`Naming.first_row`) before, or a record that moves meanwhile is missed
+        (VERSION-8). If the back pointer is among these rows, an accept in flight may still write the attempt there, so
+        an identity change settles that row, too (STATE-2)."""
         for row in self._elsewhere(*pair):
             if row == pair[0]:
                 current = await self._registers.settle(row, gate=gate, above=b"")

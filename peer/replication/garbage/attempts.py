@@ -45,7 +45,8 @@ def coordinator_of(attempt: bytes) -> str:
 
 
 def place_of(attempt: bytes) -> bytes:
-    """The place of an attempt: 20 bytes that compare with ballots."""
+    """The attempt's fields in the order of a ballot: (number, member, boot), 20 bytes. Such places order the versions
+    of an object, and can be compared with ballots."""
     return attempt[12:] + attempt[:12]
 
 

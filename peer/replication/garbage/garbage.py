@@ -145,7 +145,8 @@ class Garbage(Worker):
 
     def failed(self, attempt: bytes, back: bytes, names: bytes, kind: int) -> None:
         """Called when a put ended without knowing whether its head was accepted. Its references are deleted once the
-        attempt proves to be dead. `names` and `kind` are as in `replaced`."""
+        attempt proves to be dead. `back` is the head's row key. `names` are the concatenated names of its chunks if
+        `kind` is 0, else those of the manifests of a head of that kind."""
         if len(self._failed) >= FAILED_MOST:
             self._forgotten += 1  # the walk finds them
             return
@@ -280,7 +281,8 @@ class Garbage(Worker):
         return True
 
     async def _are_dead(self, pairs: Sequence[Pair]) -> list[bool | None]:
-        """As `AttemptStates.are_dead`. `last_error` names the coordinators that did not answer."""
+        """For each (head's row key, attempt), whether the attempt is dead; None if undecided. This may make identity
+        changes (`AttemptStates.are_dead`). If coordinators did not answer, `last_error` names them."""
         answers = await self._states.are_dead(pairs)
         if silent := self._states.silent:
             names = ", ".join(silent)

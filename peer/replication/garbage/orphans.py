@@ -198,7 +198,8 @@ class Orphans:
         return asked
 
     async def _ask(self, member: str, message: tuple[Any, ...]) -> Any | None:
-        """As `ask_for_each`, but a member that gossip believes dead is not asked: then the result is None."""
+        """Send a member a message with a list of items, and return its list of answers, one for each item. None if it
+        fails or refuses, or if gossip believes it dead; then it is not asked."""
         if not self._cluster.may_be_alive(member):
             return None
         return await ask_for_each(self._env, self._cluster.send, member, message, ASK_S)
@@ -212,7 +213,8 @@ class Orphans:
         reply((OK, [self._store.references_of(chunk, REFERENCES_MOST) for chunk in chunks]))
 
     def on_held(self, message: messages.Held, reply: Reply) -> None:
-        """(HELD, tag, [[chunk's key, [attempt]]]) -> OK, [`ChunkStore.needs_no_copy` for each]."""
+        """(HELD, tag, [[chunk's key, [attempt]]]) -> OK, [for each chunk, whether this peer needs nothing of the
+        sender's copy and references (`ChunkStore.needs_no_copy`)]."""
         reply(
             (
                 OK,

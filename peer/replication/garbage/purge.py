@@ -178,9 +178,11 @@ class Purge(Worker):
         return count > CROWDED
 
     async def _floor_for(self, partition: int) -> bytes:
-        """The floor to propose for a partition in this pass; NONE if there is nothing to purge yet. If a clock ran
-        ahead, tombstones have ballots in the future; the newest is noted in `_ahead`, so that the next full pass purges
-        them."""
+        """The floor to propose for a partition in this pass; NONE if the partition has no tombstone at or below it.
+
+        If a clock ran ahead, tombstones have ballots in the future. A full pass notes the newest in `_ahead`, and the
+        next full pass raises its floor to that ballot.
+        """
         floor = self._floor if self._early else max(self._floor, self._ahead.pop(partition, NONE))
         newest, count, old = NONE, 0, False
         for found in self._tombstones(partition):

@@ -275,12 +275,12 @@ class AntiEntropy(Worker):
         return () if epoch.previous is None else epoch.previous.owners(partition)
 
     def to_fetch(self, gone: Collection[str]) -> int:
-        """How many comparisons with former owners are left, each of one partition's chunks; 1 while that is unknown. At
-        0 this peer needs nothing more from former owners.
+        """How many comparisons of chunks with former owners are left, each of one partition; 1 while that is unknown.
+        At 0 this peer needs nothing more from former owners.
 
-        The members `gone` are not waited for. If there are any, partitions that this peer has just gained must also
-        have been compared with their other owners. With `gone`, the result is also 1 until everything was compared once
-        with all living members, because a restarted peer no longer knows which partitions it has gained.
+        `gone` are dead members, whose comparisons do not count. If there are any, other owners must supply what they held.
+        So comparisons of newly gained partitions with their other owners count, too. And the result is 1 until everything
+        was compared once with all living members, because a restarted peer no longer knows which partitions it has gained.
         """
         epoch = self._epoch()
         if epoch is not self._seen or (gone and self.compared_s is None):

@@ -101,8 +101,8 @@ class ChunkDataset:
         return []
 
     async def _try_reference(self, key: bytes, back: bytes, pulled: Pulled) -> None:
-        """As `fetch_reference`, but raises only Full and ReadOnly. After any other AtollError the chunk is counted as
-        missing."""
+        """Store this reference, and fetch its chunk if that is missing here. Raises only Full and ReadOnly. After any
+        other AtollError the chunk is counted as missing, in `pulled` and in `missing`."""
         pulled.bytes += len(key) + len(back)
         try:
             await self.fetch_reference(key, back, pulled)
@@ -116,8 +116,8 @@ class ChunkDataset:
     def missing(self, within_s: float | None) -> int:
         """How many chunks a comparison failed to fetch when they were last requested; at most MISSING_MOST.
 
-        `within_s` is the age of the last comparison with all living members. Chunks that were found missing before it
-        are forgotten: they were fetched since, or are no longer needed. With None, all are kept.
+        Failures more than `within_s` ago are forgotten first; with None, none is. The caller passes the age of the last
+        comparison with all living members, which has requested every chunk again that is still needed.
         """
         if within_s is not None:
             since_s = self._env.now() - within_s

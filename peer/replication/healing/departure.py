@@ -30,8 +30,7 @@ class Overruled(Removed):
 class Departure:
     """Detects that the ring no longer includes this peer, and calls `on_removed` with the reason.
 
-    First the newest epoch is sent to the other members. If the peer is admitted again meanwhile, `on_removed` is not
-    called.
+    First the newest epoch is sent to its voters. If the peer is admitted again meanwhile, `on_removed` is not called.
     """
 
     def __init__(self, replica: Replica, on_removed: Callable[[Removed], None]) -> None:

@@ -67,7 +67,8 @@ class Eviction(Worker):
 
     def outlook(self) -> dict[str, str]:
         """Dead member's id -> whether and when it will be removed, as the end of a sentence that begins with "NAME is
-        dead". If this worker's last check is more than PAUSE_S ago, each text says how to resume it."""
+        dead". If this worker has not run for PAUSE_S, it counts as paused, and each text names the command that resumes
+        it."""
         if self._looked_s is None or self.env.now() - self._looked_s <= PAUSE_S:
             return {one.member: self._words(one) for one in self._prospects}
         epoch = self._replica.epochs.current

@@ -91,7 +91,8 @@ class Handoff(Worker):
         return self._hints.total + sum(self._left.values())
 
     def oldest_s(self) -> float | None:
-        """As `Hints.oldest_s`, for the hints kept here."""
+        """The longest time, in seconds, for which this process has kept hints for one target without a break; None if
+        it keeps none."""
         return self._hints.oldest_s()
 
     @property
@@ -258,8 +259,9 @@ class Handoff(Worker):
         """Redirect one page of the hints kept here, if a check is due. Return whether another page follows.
 
         If a target no longer owns the item, its hint is replaced by hints for the present owners other than this peer.
-        If this peer is leaving, hints for dead targets go to another keeper. A check is due in each new epoch, once
-        more after PASS_AGAIN_S, and all the time while this peer is leaving.
+        If this peer owns no partition, as when it drains or leaves, hints for dead targets go to another keeper. A
+        check is due in each new epoch, once more after PASS_AGAIN_S, and all the time while this peer owns no
+        partition. Raises the error of a failed commit or hand-over.
         """
         leaving = epoch.table.partitions_of(self._replica.me) == 0
         tag, again = self._replica.tag, self._pass_again_s and self.env.now() >= self._pass_again_s

@@ -66,8 +66,8 @@ _ENDS = {
 
 
 class Scrub(Worker):
-    """Scrubs one peer's disks. `unreferenced(chunk key)` is called for a chunk that has neither good bytes nor a
-    reference."""
+    """Scrubs one peer's disks. The argument `every_s` is the time from the start of one pass to the next.
+    `unreferenced(chunk key)` is called for a chunk that has neither good bytes nor a reference."""
 
     name = "scrub"
     every_s = 5.0
@@ -110,8 +110,8 @@ class Scrub(Worker):
         return self._phase == 0 and not self._cursor
 
     def rest_s(self) -> float:
-        """How long to rest: `self.every_s` between passes. During a pass, as long as the limit of bytes a second
-        demands, but no longer than that."""
+        """How long to rest: between passes `self.every_s`, which is a few seconds; during a pass, as long as the limit
+        of bytes a second demands, at most `self.every_s`."""
         if self._between_passes:
             return self.every_s
         return min(max(self._not_before_s - self.env.now(), REST_LEAST_S), self.every_s)
@@ -191,7 +191,7 @@ class Scrub(Worker):
 
     async def _check_chunk(self, key: bytes, row: bytes) -> int:
         """Check one chunk's row and bytes. Quarantine damaged bytes, and fetch good ones from another owner. Return the
-        size of its record in bytes, even if it was not read; that of the row if the row is damaged."""
+        bytes to charge to the rate limit: the size of the chunk's record, read or not, or of the row if that is damaged."""
         self.detail["chunks"] += 1
         try:
             state, extent = decode_chunk_row(key, row)

@@ -210,15 +210,16 @@ class Healing:
 
         behind          whether this peer may lack writes it missed
         recovering      whether it does not vote yet, after an operator's override
-        merging         partitions whose registers it still has to merge
-        fetching        partitions whose chunks it still has to fetch
+        merging         the number of partitions whose registers it still has to merge
+        fetching        the estimated number of partitions whose chunks it still has to fetch
         compared_s      age of the last comparison with all living members; None before the first
-        hints           member -> hints kept for it
+        hints           member -> the number of hints kept for it
         dropped_s       seconds since a hint was last dropped; a comparison that began later finds what was missed
-        missing         chunks that no member could send
-        damaged         chunks whose bytes are lost or quarantined here
-        damaged_rows    damaged rows
-        objects         rows of objects it holds, tombstones included, in `counted` partitions
+        missing         the number of chunks that no member could send
+        damaged         the number of chunks whose bytes are lost or quarantined here
+        damaged_rows    the number of damaged rows
+        objects         the number of its rows of objects, tombstones included, in the partitions that are counted
+        counted         the number of those partitions: the ones with a digest, or a part of one
         outlook         dead member -> whether and when it will be removed from the ring
         workers         what each worker does
         """

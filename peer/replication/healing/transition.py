@@ -355,8 +355,8 @@ class Transition(Worker):
         those that were asked. A peer that does not answer counts as 1.
 
         The peers that had some at the last request are asked first, and the others only if these have finished. In a
-        large ring most peers finish long before the last one. Members that are `gone` need not answer. If one does, it
-        is alive, and counts as 1 more.
+        large ring most peers finish long before the last one. A member in `gone` counts as 0 if it does not answer. If
+        it answers, 1 is added to its number, because it is alive and must be waited for after all.
         """
         some = [member for member in others if member in self._unfinished]
         left = await self._ask_left(some, gone) if some else 0

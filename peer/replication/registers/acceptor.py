@@ -86,7 +86,8 @@ class Acceptor:
         self, rows: RowStore, now: Callable[[], float], may_lack: Callable[[bytes], bool] = lambda _: False,
         unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
-        """`may_lack`: see `Gates`."""
+        """`may_lack(gate key)` says whether this owner is new and may not have merged that gate yet; then an absent
+        gate lets requests pass. `unsafe` names safeguards that a simulation switches off."""
         self._rows = rows
         self._now = now
         self._full_until_s = 0.0
@@ -336,8 +337,8 @@ class Acceptor:
         reply((OK, accepted.ballot, accepted.value, side))
 
     def ballot(self, message: messages.Ballot, reply: Reply) -> None:
-        """As `read`, but answer with the accepted ballot alone. If it is in memory, the row is not checked for
-        damage."""
+        """Answer with the accepted ballot alone, after any pending commit of the row (ACC-2). Other answers: the gate's
+        refusal, and ABSTAIN for a damaged row. If the ballot is in memory, the row is not checked for damage."""
         key = message.key
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
@@ -446,15 +447,15 @@ class Acceptor:
         return UNKNOWN if self.sums is None else self.sums.weigh(key, accepted.value)
 
     def _weight_before(self, key: bytes, entry: Entry) -> Weight | None:
-        """The weight of a row that has no pending commit, from `entry` if it is known there, else from the disk. None
-        if there is no row or it does not count. UNKNOWN if the row that is read is damaged, and while there are no
-        sums."""
+        """What a row without a pending commit adds to the sums of usage, from `entry` if it is known there, else from
+        the disk. None if there is no row or it does not count. UNKNOWN if the row that is read is damaged, and while
+        there are no sums."""
         if entry.weight is not UNKNOWN or self.sums is None:
             return entry.weight
         return None if entry.ballot == NONE else self._weight_of(key, self._rows.get("rows", key))
 
     def _weight_of(self, key: bytes, row: bytes | None) -> Weight | None:
-        """The weight of a stored row; UNKNOWN if it is damaged."""
+        """What a stored row adds to the sums of usage; None if it does not count, UNKNOWN if it is damaged."""
         try:
             return self._weight(key, decode_row(key, row))
         except Corrupt:

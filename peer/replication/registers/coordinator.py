@@ -99,7 +99,8 @@ class Current(NamedTuple):
         return newest_operation(self.value)
 
     def names(self, operation: bytes, since: bytes = b"") -> bool | None:
-        """Whether an operation is in the value's history; None if it may have been forgotten (`names_operation`)."""
+        """Whether an operation is in the value's history; None if the history is full and may have dropped it. `since`
+        is an operation chosen before this one was first tried: while the history has it, the result is not None."""
         return names_operation(self.value, operation, since)
 
 
@@ -177,9 +178,9 @@ class Registers:
         is the configuration generation of the bucket. With `want_side` the judge also gets the inline bytes. All
         ballots used are above `above`.
 
-        `follows` is the newest operation of the value (b"": none) before `operation` was first tried. It matters if the
-        history may have forgotten `operation`: with `follows`, UnknownOutcome is raised; without it, the change is
-        made, perhaps for the second time.
+        `follows` guards against making a repeated change twice. It is the operation that was the newest (b"": none)
+        before `operation` was first tried. If the history is full and has neither of the two, UnknownOutcome is raised.
+        With `follows` None, the change is made whenever the history lacks `operation`.
 
         Raises Unavailable, ReadOnly, GateRefused or Full (nothing changed), or UnknownOutcome (503; the change may be
         chosen later).
@@ -456,10 +457,10 @@ class _Change:
         return await self.shared.full_disks.refusal(self.shared.send, message, self.owners, self.prepared)
 
     async def _identity(self, ballot: bytes, member: str, best: Any, chosen: bool) -> Current | None:
-        """Return the value in `best`. Unless `chosen`, first have it accepted anew under `ballot` (REG-2). That accept
-        is skipped if owners lack room and a majority proves to hold the value already. None means that another attempt
-        is needed. Arguments as in `_decide`. Raises as `_failed`; with `self.anew`, a skipped accept raises the error
-        of `_lack_of_room`."""
+        """Return the value in `best`, the PREPARE reply of `member`. Unless `chosen`, first have it accepted anew under
+        `ballot` (REG-2). That accept is skipped if owners lack room and a majority proves to hold the value already.
+        None means that another attempt is needed. Raises as `_failed`. `Registers.settle` needs the accept
+        (`self.anew`), so for it a skipped one raises Full or Unavailable."""
         if chosen:
             return Current(best[1], payload_of(best[2]), best[3])
         if refusal := await self._lack_of_room(payload_of(best[2]), ballot):

@@ -43,13 +43,14 @@ def gate_payload(state: int, generation: int) -> bytes:
 
 
 def gate_passed(payload: bytes) -> int:
-    """The generation with which a request passes the gate that has this payload, whether the gate is open or closed."""
+    """The generation with which a request passes the gate that has this payload: the gate's generation g if it is open,
+    BEHIND - g if it is closed."""
     state, generation = msgpack.unpackb(payload)
     return int(generation if state == OPEN else BEHIND - generation)
 
 
 def is_gate(value: bytes) -> bool:
-    """Whether this register value is a gate's state, a tombstone, or empty."""
+    """Whether a gate may have this register value: (state, generation), a tombstone, or empty."""
     return _decode(value) is not _DAMAGED
 
 

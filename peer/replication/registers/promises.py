@@ -44,7 +44,9 @@ class Entry:
 
 
 class Promises:
-    """All promises of one owner. At most ENTRIES_KEPT registers have an entry in memory."""
+    """All promises of one owner. At most ENTRIES_KEPT registers have an entry in memory; all others count as promised
+    at the ballot `floor`, which is not the purge floor. Only H is durable: the greatest ballot counter that this owner
+    may have promised."""
 
     def __init__(self, rows: RowStore, unsafe: frozenset[str] = frozenset()) -> None:
         self._rows = rows

@@ -92,7 +92,8 @@ def answer_scan(
     reply: Reply,
 ) -> None:  # fmt: skip
     """Answer with the rows of each shard, or their digest. If the gate of one shard refuses, that refusal is the whole
-    answer (SCAN-3). `waits_for`: see `Acceptor` (SCAN-4)."""
+    answer (SCAN-3). `waits_for(gate key, resume)` says whether a commit of that gate is pending, and if so calls
+    `resume` after it; the scan then begins anew (SCAN-4)."""
     start, end, limit = message.start, message.end, min(message.limit, ROWS_MOST + 1)
     walk = min(message.walk, WALK_ROWS)
     answers: list[tuple[Any, ...]] = []
@@ -266,9 +267,9 @@ class Scans:
     async def page(
         self, space: Space, start: bytes, end: bytes, limit: int, gate: int, *, shard: int | None = None
     ) -> Page:
-        """List up to `limit` live keys from `start` (inclusive) to `end` (exclusive; b"": no end), of all shards or
-        only of `shard`. A page may be short, or even empty, although more keys follow: continue after `Page.bound`
-        until that is None.
+        """List up to `limit` live keys, but at most ROWS_MOST + 1, from `start` (inclusive) to `end` (exclusive; b"":
+        no end), of all shards or only of `shard`. A page may be short, or even empty, although more keys follow:
+        continue after `Page.bound` until that is None.
 
         `gate` is the generation of the bucket's configuration, or BEHIND - g to list behind gates that were closed at
         generation g. Raises Unavailable, or GateRefused if the bucket's configuration has changed. A key on which
@@ -376,7 +377,7 @@ class Scans:
         self, batches: dict[tuple[str, int], list[_Shard]], ask: _Range, *, second: bool = False
     ) -> list[_Asked]:
         """Send the requests for these batches, which map (member, mode) to shards, SHARDS_A_MESSAGE in each message.
-        `second`: as for `_ask`."""
+        `second` marks the second round, whose answers go to `answers` of each shard."""
         return [
             self._ask(member, mode, batch[at : at + SHARDS_A_MESSAGE], ask, second=second)
             for (member, mode), batch in batches.items()
@@ -386,7 +387,8 @@ class Scans:
     def _ask(
         self, member: str, mode: int, batch: list[_Shard], ask: _Range, *, second: bool = False
     ) -> _Asked:
-        """Send one owner the request for a batch of shards. `second`: whether this is the second round."""
+        """Send one owner the request for a batch of shards, without waiting. `mode` is ROWS or DIGEST. `second` marks
+        the second round, whose answers go to `answers` of each shard."""
         tag, start, end, limit, gate, walk = ask
         message: tuple[Any, ...] = (
             SCAN,
