@@ -35,7 +35,7 @@ def joined(base: Epoch, member: Member) -> Epoch:
     """Add a member, which gets its share of the partitions.
 
     Return `base` if it is in the ring already, even with another zone or weight. Raises ChangeRefused if its id is
-    known with another name or address, or if another member has its name.
+    known with another name or address, if another member has its name, or if `base` is joint.
     """
     known = base.member(member.id)
     if known is not None:
@@ -50,8 +50,9 @@ def joined(base: Epoch, member: Member) -> Epoch:
 
 
 def replaced(base: Epoch, old_id: str, member: Member) -> Epoch:
-    """Add `member` and remove `old_id` in one change, so that the new member gets most of the partitions of the old one.
-    If `old_id` is no member, `member` is only added; if `member` is in the ring already, `old_id` is only removed."""
+    """Add `member` and remove `old_id` in one change, so that the new member gets most of the partitions of the old
+    one. If `old_id` is no member, `member` is only added; if `member` is in the ring already, `old_id` is only removed.
+    Refused if `base` is joint, or if a third member has the name of `member`."""
     if base.member(old_id) is None:
         return joined(base, member)
     if base.member(member.id) is not None:
@@ -92,8 +93,8 @@ def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same:
 
 def drained(base: Epoch, member_id: str, *, leave: bool = False) -> Epoch:
     """Take all partitions from a member, which serves them until they have moved. Its state becomes DRAINING, or with
-    `leave` LEAVING, which marks it for a later `removed`. Refused if it is no member, or if it is active and fewer
-    active members than replicas would be left."""
+    `leave` LEAVING, which marks it for a later `removed`. Refused if it is no member, if `base` is joint, or if it is
+    active and fewer active members than replicas would be left."""
     member, state = _member(base, member_id), LEAVING if leave else DRAINING
     if member.state == state:
         return base
@@ -105,7 +106,8 @@ def drained(base: Epoch, member_id: str, *, leave: bool = False) -> Epoch:
 
 
 def undrained(base: Epoch, member_id: str) -> Epoch:
-    """Give a draining or leaving member its share of the partitions again."""
+    """Give a draining or leaving member its share of the partitions again; return `base` if it is active. Refused if it
+    is no member, or if `base` is joint."""
     member = _member(base, member_id)
     if member.state == ACTIVE:
         return base
@@ -114,8 +116,8 @@ def undrained(base: Epoch, member_id: str) -> Epoch:
 
 
 def removed(base: Epoch, member_id: str) -> Epoch:
-    """Remove a member; return `base` if it is not in the ring. The caller checks that it is dead or holds no partition
-    any more. Refused if it is active and fewer active members than replicas would be left."""
+    """Remove a member; return `base` if it is not in the ring. The caller checks that it is dead or holds no partition any
+    more. Refused if `base` is joint, or if the member is active and fewer active members than replicas would be left."""
     if base.member(member_id) is None:
         return base
     member = _member(base, member_id)
@@ -142,7 +144,8 @@ def redone_without(base: Epoch, joint: Epoch, member_id: str) -> Epoch:
 
 
 def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: str | None = None) -> Epoch:
-    """Set another capacity (`Member.weight`, in bytes) or zone for a member. None keeps the present value."""
+    """Set another capacity (`Member.weight`, in bytes) or zone for a member. None keeps the present value. Refused if
+    it is no member, or if `base` is joint. Raises ValueError for an invalid capacity or zone."""
     member = _member(base, member_id)
     wanted = replace(
         member,
@@ -156,8 +159,8 @@ def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: s
 
 
 def with_replicas(base: Epoch, replicas: int) -> Epoch:
-    """Set the number of replicas for all partitions. Raises ChangeRefused if it is not from 1 to MAX_REPLICAS, or if it
-    is raised above the number of active members."""
+    """Set the number of replicas for all partitions. Raises ChangeRefused if it is not from 1 to MAX_REPLICAS, if it is
+    raised above the number of active members, or if `base` is joint."""
     if type(replicas) is not int or not 1 <= replicas <= MAX_REPLICAS:
         raise ChangeRefused(
             "InvalidArgument", f"replicas are from 1 to {MAX_REPLICAS}, not {str(replicas)[:20]}"
@@ -175,7 +178,8 @@ def with_replicas(base: Epoch, replicas: int) -> Epoch:
 
 
 def upgraded(base: Epoch, level: int) -> Epoch:
-    """Raise the format level to `level`. Return `base` if it has that level or a higher one."""
+    """Raise the format level to `level`. Return `base` if it has that level or a higher one. Otherwise refused if
+    `base` is joint."""
     if base.format_level >= level:
         return base
     _final(base)

@@ -39,7 +39,9 @@ class Draft:
     """The owners of each partition, and the bookkeeping to exchange them one by one.
 
     `rows[partition]` are its owners, `places[member]` the partitions of a member, and `surplus[member]` its number of
-    replicas above the target (negative: below). `fresh` and `away` are explained in DRAFT-2.
+    replicas above the target (negative: below). `fresh[partition]` are the owners placed in this step, which have
+    copied nothing yet, and `away[partition]` is the member that gave up a live replica in this step, if any (DRAFT-2).
+    `rows` is changed in place.
     """
 
     def __init__(self, rows: list[list[int]], goal: Goal) -> None:
