@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from click.testing import CliRunner
@@ -58,6 +60,27 @@ def test_overlapping_absences_are_one(second: str) -> None:
             step(machine, reason)
             assert fleet.away_s(machine, 60.0) == now - 10.0
     assert not fleet.is_away(machine)
+
+
+def test_rates_of_gossip_cover_the_time_of_the_faults(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: traffic is counted over the same time as the members' seconds, however long the run goes on afterwards."""
+    run = Run(
+        1, Options(members=12, seconds=60.0, pace=replace(Pace(), away_long_s=10.0, evict_after_s=200.0))
+    )
+    air, readings = run.fleet.air, list[tuple[int, int, int]]()
+
+    async def read_before(phase: Callable[[], Awaitable[None]]) -> None:
+        readings.append((air.packets, air.bytes, air.tcp_bytes))
+        await phase()
+
+    monkeypatch.setattr(run.faults, "run", partial(read_before, run.faults.run))
+    monkeypatch.setattr(run.faults, "calm", partial(read_before, run.faults.calm))
+    result = run.run()
+    sound(result)
+    assert result.virtual_s > 240.0  # the run waited for a machine that was away for long
+    assert 0 < result.member_seconds <= 12 * 60.0
+    sent = [end - start for start, end in zip(*readings, strict=True)]
+    assert [result.datagrams, result.udp_bytes, result.tcp_bytes] == sent
 
 
 def test_hasty_removal_is_caught() -> None:

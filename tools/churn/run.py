@@ -35,7 +35,11 @@ class Options:
 
 @dataclass
 class Result:
-    """The result of a run. `problems` is empty if everything held. Times are in virtual seconds, except `cpu_s`."""
+    """The result of a run. `problems` is empty if everything held. Times are in virtual seconds, except `cpu_s`.
+
+    `datagrams`, `udp_bytes` and `tcp_bytes` are the gossip of all members during the churn, without the start and the calm
+    after it. `member_seconds` is the time that their processes ran during the churn, sampled once a minute.
+    """
 
     seed: int
     problems: list[str]
@@ -85,6 +89,7 @@ class Run:
         self.problems: list[str] = []
         self.converged_s = 0.0
         self.member_seconds = 0.0
+        self.datagrams = self.udp_bytes = self.tcp_bytes = 0
 
     def run(self) -> Result:
         """Run the simulation to its end. A crash, deadlock or failed assertion becomes a problem of the result."""
@@ -93,7 +98,7 @@ class Run:
             self.loop.run(self._main())
         except (Crashed, Deadlock, Stuck, AssertionError) as error:
             self.problems.append(f"the run broke: {type(error).__name__}: {error}")
-        fleet, air = self.fleet, self.fleet.air
+        fleet = self.fleet
         self.problems += self.judge.false_removals + fleet.failures
         return Result(
             seed=self.seed, problems=self.problems, virtual_s=self.loop.time(), converged_s=self.converged_s,
@@ -101,7 +106,7 @@ class Run:
             safeguards=Counter(self.story.safeguards), answers=Counter(self.clients.answers),
             removed_after_s=self.judge.removed_after_s, false_removals=len(self.judge.false_removals),
             deaths=len(fleet.deaths), false_deaths=len(fleet.false_deaths),
-            datagrams=air.packets, udp_bytes=air.bytes, tcp_bytes=air.tcp_bytes, member_seconds=self.member_seconds,
+            datagrams=self.datagrams, udp_bytes=self.udp_bytes, tcp_bytes=self.tcp_bytes, member_seconds=self.member_seconds,
             cpu_s=resource.getrusage(resource.RUSAGE_SELF).ru_utime - began, digest=self.story.digest(),
             lines=self.story.lines,
         )  # fmt: skip
@@ -122,8 +127,7 @@ class Run:
         faults = loop.create_task(self.faults.run(), name="faults")
         until = loop.time() + options.seconds
         while loop.time() < until:
-            await asyncio.sleep(60.0)
-            self.member_seconds += 60.0 * len(self.fleet.running())
+            await self._measure(60.0)
         await self.faults.calm()
         await faults
         self.clients.working = False
@@ -140,6 +144,16 @@ class Run:
         self.story.event(
             "fleet", f"{air.packets} datagrams of {air.bytes} bytes, {air.tcp_bytes} bytes by TCP"
         )
+
+    async def _measure(self, seconds: float) -> None:
+        """Wait for `seconds`, and add the traffic of gossip and the members' seconds of that time to the totals."""
+        air = self.fleet.air
+        datagrams, udp_bytes, tcp_bytes = air.packets, air.bytes, air.tcp_bytes
+        await asyncio.sleep(seconds)
+        self.datagrams += air.packets - datagrams
+        self.udp_bytes += air.bytes - udp_bytes
+        self.tcp_bytes += air.tcp_bytes - tcp_bytes
+        self.member_seconds += seconds * len(self.fleet.running())
 
     async def _until_settled(self, within_s: float) -> None:
         """Wait until the fleet has settled. Adds a problem if that takes longer than `within_s`."""
