@@ -294,6 +294,30 @@ def test_a_copy_is_judged_by_the_version_that_it_names(cluster: ClusterWorld, s3
     assert other.get_object(Bucket=name, Key="copy")["Body"].read() == b"public-read"
 
 
+def test_a_copy_tells_a_missing_source_only_to_those_who_may_list(
+    cluster: ClusterWorld, s3: Any, box: str
+) -> None:
+    """Goal: a copy or a copied part gets the same answer for a missing source as a GET of it (ACCESS-1)."""
+    name = f"user-of-{box}"
+    assert cluster.call("POST", "/v1/users", json.dumps({"name": name}).encode()).status == 201
+    made = cluster.call("POST", "/v1/keys", json.dumps({"user": name}).encode()).json
+    other = boto(cluster, key=(made["access_key"], made["secret_key"]))
+    other.create_bucket(Bucket=name)
+    target = {"Bucket": name, "Key": "copy"}
+    part = target | {"UploadId": other.create_multipart_upload(**target)["UploadId"], "PartNumber": 1}
+    s3.put_bucket_versioning(Bucket=box, VersioningConfiguration={"Status": "Enabled"})
+    s3.delete_object(Bucket=box, Key="site/a")
+    for more, expected in (((), DENIED), (("s3:ListBucket",), (404, "NoSuchKey"))):
+        s3.put_bucket_policy(Bucket=box, Policy=allowing(box, "s3:GetObject", *more))
+        for key in ("absent", "site/a"):
+            source = {"Bucket": box, "Key": key}
+            assert refused(other.get_object, **source) == expected
+            assert refused(other.copy_object, **target, CopySource=source) == expected
+            assert refused(other.upload_part_copy, **part, CopySource=source) == expected
+    own = {"Bucket": name, "Key": "absent"}
+    assert refused(other.copy_object, **target, CopySource=own) == (404, "NoSuchKey")
+
+
 def test_a_bulk_deletion_is_judged_by_the_versions_that_it_names(s3: Any, box: str) -> None:
     """Goal: a policy that protects one version holds in DeleteObjects, too."""
     s3.put_bucket_versioning(Bucket=box, VersioningConfiguration={"Status": "Enabled"})

@@ -8,7 +8,7 @@ from aiohttp import web
 from multidict import CIMultiDict
 
 from peer.accounts.principal import READ
-from peer.errors import Invalid
+from peer.errors import Invalid, NotFound
 from peer.etag import shown_etag
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.callers import acting_for, unrestricted
@@ -25,7 +25,7 @@ from peer.s3.headers import described, read_conditions, sum_elements, sums_of, w
 from peer.s3.lifecycle import expiration
 from peer.s3.locks import lock_in
 from peer.s3.retries import operation_id
-from peer.s3.rights import need
+from peer.s3.rights import hides, need
 from peer.s3.tagging import tags_of
 from peer.s3.versions import VERSION_ID, checked, new_version, version_header
 from peer.s3.xml import element
@@ -71,7 +71,8 @@ def source_of(call: S3Call) -> Source:
 
 async def find_source(call: S3Call, named: Source) -> Found:
     """Return the object to copy. Raises Denied or S3Error if the sender may not read it; S3Error if a condition on the
-    source fails, or if the named version is a delete marker; NotFound, Unavailable."""
+    source fails, or if the named version is a delete marker; NotFound, Unavailable. A missing object is
+    AccessDenied for a sender that may not list it (ACCESS-1)."""
     if call.signed.access_key is not None:
         call.principal.need(READ, named.bucket, named.key)
     action = "GetObject" if named.version is None else "GetObjectVersion"
@@ -79,13 +80,15 @@ async def find_source(call: S3Call, named: Source) -> Found:
     try:
         with acting_for(where.bucket.tenant):
             found = await call.context.objects.find(named.bucket, named.key, version=named.version)
-    except DeleteMarker:
-        if named.version is None:
-            raise
-        raise S3Error(
-            "InvalidRequest",
-            "The source of a copy request may not specifically refer to a delete marker by version id.",
-        ) from None
+    except NotFound as error:
+        if isinstance(error, DeleteMarker) and named.version is not None:
+            raise S3Error(
+                "InvalidRequest",
+                "The source of a copy request may not specifically refer to a delete marker by version id.",
+            ) from None
+        if await hides(call, where, named.key):
+            raise S3Error("AccessDenied") from None
+        raise
     wanted = CIMultiDict(
         {name: call.headers[given] for given, name in CONDITIONS.items() if given in call.headers}
     )

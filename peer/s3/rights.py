@@ -184,15 +184,14 @@ async def may(
     return action not in LOCKING and await _by_acl(call, where, part_of or action, key, version)
 
 
-async def hides(call: S3Call) -> bool:
-    """Whether the sender must not learn that the request's key is missing: it is outside the bucket's tenant, and may
-    not list the key (ACCESS-1)."""
-    where = call.where
+async def hides(call: S3Call, where: Where | None, key: bytes) -> bool:
+    """Whether the sender must not learn that `key` is missing in the bucket `where`: it is outside the bucket's tenant,
+    and may not list the key (ACCESS-1). False without a bucket or a key."""
     return (
         where is not None
         and not where.own
-        and bool(call.key)
-        and not await may(call, where, "ListBucket", name=call.key)
+        and bool(key)
+        and not await may(call, where, "ListBucket", name=key)
     )
 
 

@@ -85,9 +85,9 @@ async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
     try:
         response = await operation.handler(call)
     except NotFound:
-        if await hides(call):
+        if await hides(call, call.where, call.key):
             raise S3Error("AccessDenied") from None
         raise
-    if response.status == 404 and await hides(call):
+    if response.status == 404 and await hides(call, call.where, call.key):
         raise S3Error("AccessDenied")
     return response
