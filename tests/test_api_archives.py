@@ -88,6 +88,19 @@ def test_nearly_all_of_a_folder(cluster: ClusterWorld, bucket: str) -> None:
     assert "but=" in told["path"] and told["objects"] == len(fetched(cluster, told["path"])) - 1 == len(names)
 
 
+def test_names_with_a_zero_byte(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: a name with a zero byte, which keys may have, stays one name in the address, whether it is selected or left
+    out."""
+    long = [os.urandom(450).hex() for _ in range(20)]
+    for name in ("a", "b", "a\0b", *long):
+        put(cluster, bucket, quote(name), name.encode())
+    for names, parameter in ((["a\0b"], "names="), (["a", "b", *long], "but=")):
+        path = planned(cluster, bucket, names=names)["path"]
+        found = fetched(cluster, path)
+        found.pop("Names that were changed.txt", None)
+        assert parameter in path and sorted(found.values()) == sorted(name.encode() for name in names)
+
+
 def test_an_incomplete_archive_is_no_whole_one(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: if an object is deleted before its turn in the archive, the answer ends short of its Content-Length."""
     put(cluster, bucket, "a", os.urandom(1 << 20) * 64)

@@ -49,6 +49,8 @@ AHEAD: Final = 16
 """Objects that are looked up at once."""
 WRITTEN_BYTES: Final = 64 * 1024
 """Bytes are collected up to this size, so that small files are sent together."""
+ZERO: Final = b"\xc0\x80"
+"""Stands for a zero byte within a packed name, because zero bytes separate the names. UTF-8 never has these bytes."""
 
 
 class Selection(NamedTuple):
@@ -191,7 +193,8 @@ def _packed(names: tuple[str, ...]) -> str:
     """Names as a parameter of an address: compressed, in base64."""
     if not names:
         return ""
-    return base64.urlsafe_b64encode(zlib.compress("\0".join(names).encode(), 9)).decode().rstrip("=")
+    joined = b"\0".join(name.encode().replace(b"\0", ZERO) for name in names)
+    return base64.urlsafe_b64encode(zlib.compress(joined, 9)).decode().rstrip("=")
 
 
 def _unpacked(packed: str) -> tuple[str, ...]:
@@ -203,7 +206,7 @@ def _unpacked(packed: str) -> tuple[str, ...]:
         text = opener.decompress(base64.urlsafe_b64decode(packed + "=" * (-len(packed) % 4)), SELECTED_BYTES)
         if not opener.eof:
             raise ValueError
-        return tuple(text.decode().split("\0"))
+        return tuple(name.replace(ZERO, b"\0").decode() for name in text.split(b"\0"))
     except (binascii.Error, zlib.error, ValueError):
         raise Invalid(
             "the address is damaged; get a new one with POST /v1/archives", code="InvalidArgument"
