@@ -139,6 +139,8 @@ def _lock_text(lock: Json | None) -> str:
 def policy(name: str, public: str | None, source: str | None, remove: bool) -> None:
     """Show, set or remove a bucket's policy: what others may do in it, through S3.
 
+    --public and --set replace the whole policy.
+
     \b
       atoll bucket policy demo --public site/     # a website's files
     """
@@ -233,14 +235,19 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
 
 
 def _at_most_one(*given: bool) -> None:
-    """Raise a usage error if more than one of these options was given."""
+    """Raise UsageError if more than one argument is true. Each says whether an option that changes the setting was
+    given."""
     if sum(given) > 1:
         raise click.UsageError("give only one option that changes the setting")
 
 
 def _s3(command: str, about: str) -> Place:
-    """A client for the cluster's S3 ports, for settings in S3's form. `about`: the start of its error messages. For
-    `command` and the errors raised, see `s3_access`."""
+    """An S3 client for the cluster's living peers, for settings that only the S3 API has. Asks the cluster for their
+    addresses. Raises Invalid if there is no access key, Unavailable if no peer is alive.
+
+    `command`: the user's command, for the hint in the message about a missing key. `about`: the start of the client's
+    error messages.
+    """
     from tools.importing.places import Place  # imported here, as boto3 is slow to import
 
     profile, addresses = s3_access(command)
@@ -250,8 +257,8 @@ def _s3(command: str, about: str) -> Place:
 
 
 def _public(name: str, prefix: str | None) -> Json:
-    """A policy that lets everybody read the objects of the bucket `name` whose keys begin with `prefix`; None: all.
-    `*` and `?` in it are wildcards."""
+    """A policy that lets everybody read the objects of the bucket `name` whose keys begin with `prefix`; None: all. `*`
+    and `?` in `prefix` are not escaped, so they act as wildcards."""
     read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
     return {
         "Version": "2012-10-17",

@@ -52,16 +52,17 @@ def buckets(context: click.Context, param: click.Parameter, incomplete: str) -> 
 def files_then_objects(
     context: click.Context, param: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
-    """Candidates for PATH... BUCKET[/KEY]. The first word must be a file, which the shell completes. Later words may be
-    either. Returns [] for the first word and if no bucket or key matches, so that the shell completes file names."""
+    """Completions for PATH... BUCKET[/KEY]: the matching buckets or keys, then the matching local files. Returns [] for
+    the first word, which must be a file, and if no bucket or key matches. The shell then completes file names
+    itself."""
     if not context.params.get(str(param.name)):
         return []
     return files_or_objects(context, param, incomplete)
 
 
 def files_or_objects(context: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Candidates for a local path or BUCKET[/KEY]. Returns [] if no bucket or key matches, so that the shell completes
-    file names."""
+    """Completions for a local path or BUCKET[/KEY]: the matching buckets or keys, then the matching local files.
+    Returns [] if no bucket or key matches. The shell then completes file names itself."""
     found = objects(context, param, incomplete)
     return found and found + _paths(_local(incomplete), incomplete)
 
@@ -110,8 +111,9 @@ def _asked(context: click.Context, find: Callable[[Client], list[str]]) -> list[
 
 
 def _local(incomplete: str) -> list[str]:
-    """All entries of the local folder that `incomplete` names up to its last `/`; the caller filters them. Folders end
-    in `/`. Hidden entries are included only once a part of a name is typed. [] if the folder cannot be read."""
+    """The paths of all entries in the local folder that `incomplete` names up to its last `/`, each beginning with that
+    part of `incomplete`. The caller filters them. Folders end in `/`. Hidden entries are included only once a part of a
+    name is typed. [] if the folder cannot be read."""
     folder = incomplete.rpartition("/")[0] + "/" if "/" in incomplete else ""
     try:
         inside = list(Path(folder or ".").expanduser().iterdir())

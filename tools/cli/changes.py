@@ -46,8 +46,8 @@ class Progress:
     wait_s: float
 
     def may(self, now: float, turn: bool = False) -> bool:
-        """Whether enough time has passed to report progress again. `turn`: something begins or ends, which is reported
-        sooner."""
+        """Whether `wait_s` has passed since the last report. With `turn`, for the beginning or end of some work, TURN_S
+        is enough, too."""
         return now - self.told_s >= (min(self.wait_s, TURN_S) if turn else self.wait_s)
 
     def tell(self, text: str, now: float, pace_s: float) -> None:
@@ -126,7 +126,8 @@ class Changes:
         return Change("connected", message, {"url": url, "before": before, "why": why})
 
     def _unreachable(self, data: Json, now: float) -> Iterator[Change]:
-        """Report that no peer answers, again from time to time while that lasts."""
+        """Report that no peer answers, with the first FAILURES_TOLD failures. The first call begins an outage. Later
+        calls during it report only at growing intervals (CHANGE-1)."""
         failures = [(str(url), str(why)) for url, why in data.get("failures") or ()]
         first = self._outage is None
         if self._outage is None:
@@ -256,7 +257,8 @@ class Changes:
 
     def _progress(self, what: str, text: str, now: float, at_once: bool, data: Any) -> Iterator[Change]:
         """Report the sentence `text` as a change of the kind `what`, if it differs from the last one and a report is
-        due (CHANGE-1) or `at_once` is set. An empty text is stored but not reported."""
+        due (CHANGE-1) or `at_once` is set. An empty text is stored but not reported. `data`: the same facts for
+        programs; the change carries them under the key `what`."""
         known = self._said.setdefault((what,), Progress("", now - self._pace_s, self._pace_s))
         if known.text != text and (at_once or known.may(now)):
             known.tell(text, now, self._pace_s)

@@ -149,6 +149,7 @@ def ring_history() -> None:
     before = dict(zip(map(epoch_text, rows[1:]), rows, strict=False))
 
     def changed(row: Mapping[str, Any]) -> str:
+        """The members that this epoch added (+NAME) and removed (-NAME); "" for the first one listed."""
         last = before.get(epoch_text(row))
         if last is None:
             return ""

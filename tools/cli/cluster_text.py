@@ -85,7 +85,9 @@ def upgrade(state: Json) -> str:
 
 
 def summary(cluster: Json) -> Iterator[str]:
-    """The short form: the title, four answers, the first remedy, and the verdict with its reasons and warnings."""
+    """The lines that `atoll status` prints above its table: a title, a table of four questions about the cluster with
+    their answers (`tui.summary`), the first remedy, and the verdict with its reasons and warnings. A hint follows if
+    the ring can be upgraded."""
     overview = summary_of(cluster)
     if overview.title:
         yield f"{overview.title}. {overview.sentence}"
@@ -134,7 +136,8 @@ def everything(cluster: Json) -> Iterator[str]:
 
 
 def state(word: object) -> str:
-    """The state of a peer as a word. Gossip's `left`, for a peer that has said it is leaving, becomes "stopped"."""
+    """A peer's state or another field of it, as text for people: gossip's `left` becomes "stopped", the rest is
+    unchanged."""
     return "stopped" if word == "left" else str(word)
 
 

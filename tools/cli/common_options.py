@@ -84,7 +84,7 @@ class Settings:
 
 
 def of(context: click.Context) -> Settings:
-    """The settings of this invocation."""
+    """The settings of the command line that `context` belongs to. They are created on first use."""
     root = context.find_root()
     if not isinstance(root.obj, Settings):
         root.obj = Settings()

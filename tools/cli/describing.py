@@ -21,7 +21,8 @@ def of_version(what: str) -> Callable[[F], F]:
 
 
 def pairs_in(option: str, given: tuple[str, ...]) -> dict[str, str]:
-    """Parse the values of an option that is given as NAME=VALUE, any number of times. Raises UsageError."""
+    """Parse the NAME=VALUE texts in `given`; the last value of a repeated name wins. Raises UsageError, whose message
+    begins with `option`."""
     found = {}
     for pair in given:
         name, equals, value = pair.partition("=")

@@ -70,7 +70,8 @@ def _show(state: dict[str, Any]) -> None:
 
 
 def _of(node: dict[str, Any], master: str | None) -> str:
-    """A peer's master keys, and how far it has encrypted older objects, in words."""
+    """A peer's master keys, and how far it has encrypted older objects, in words. `master`: the id of the master key
+    that the cluster uses; None if it uses none."""
     if not node.get("answered"):
         return "did not answer"
     masters = node.get("masters") or ()

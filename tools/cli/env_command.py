@@ -74,7 +74,8 @@ def s3_access(command: str) -> tuple[Profile, list[str]]:
 
 
 def s3_addresses(nodes: Sequence[NodeInfo], endpoints: Sequence[str]) -> list[str]:
-    """The S3 addresses of the living peers, those of `endpoints` first. Raises Unavailable if there are none."""
+    """The S3 addresses of the living peers. Peers whose API address is among `endpoints` come first. Raises Unavailable
+    if no peer is alive."""
     addresses = {normal_url(node.api_url): str(node.raw["s3_url"]) for node in nodes if node.usable}
     wanted = [addresses[url] for url in map(normal_url, endpoints) if url in addresses]
     if not addresses:

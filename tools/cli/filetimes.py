@@ -27,8 +27,8 @@ def mtime_text(modified_ns: int) -> str:
 
 
 def with_time(metadata: Mapping[str, str], modified: int) -> dict[str, str]:
-    """A copy of the metadata with the entry `mtime` for `modified` (ns since 1970), unless `with_entry` leaves it
-    out."""
+    """A copy of the metadata with the entry `mtime` for `modified` (ns since 1970). An existing `mtime` is kept, and
+    none is added if the total would exceed METADATA_BYTES."""
     return with_entry(metadata, MTIME, mtime_text(modified))
 
 

@@ -65,8 +65,8 @@ def get(source: str, target: str | None, recursive: bool, jobs: int, version: st
 
 
 def _single(source: str, target: str | None, version: str | None) -> int:
-    """Fetch one object into a file, or to stdout if `target` is `-`. `_path_for` chooses the file. Returns 0; errors
-    are raised."""
+    """Fetch one object to `target`: a file, a device or pipe, or `-` for stdout. If `target` is a folder or None (the
+    current folder), the file is named after the last part of the key. Returns 0; errors are raised."""
     bucket, key = need_key(source)
     if target == "-":
         with connect() as client, _explain_broken_pipe(source):
@@ -132,6 +132,7 @@ def _tree(source: str, target: str | None, jobs: int) -> int:
         tally = Tally(jobs, transfers.say)
 
         def refuse(key: str, why: Unmappable) -> None:
+            """Print why the key is not written, and count it, so that the exit code is PARTLY."""
             nonlocal unmapped
             unmapped += 1
             tally.fail(f"{key}: not written", why)
@@ -182,7 +183,10 @@ def _plan(
 def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers) -> None:
     """Fetch one object into a temporary file, verify it, and rename it into place. The file gets the modification time
     in the object's metadata, or else the time when it was stored. With `job.folder`, only create the folder. Raises
-    Unmappable if something in the tree is in the way."""
+    Unmappable if something in the tree is in the way.
+
+    If `job.size` is None, the object is added to the totals of `transfers`. Otherwise they must include it already.
+    """
     if job.folder:
         tree.make_folder(job.parts)
         transfers.begin(job.key, 0).end(worked=True)

@@ -98,7 +98,8 @@ Wanted = Sequence[tuple[str, str, str]]
 
 
 def _named(source: str, into: str | None) -> Wanted:
-    """The one bucket, or the part of it, that the user has named."""
+    """The one bucket to copy, from the arguments BUCKET[/PREFIX] and INTO. Without `into` it keeps its name. Anything
+    after a `/` in `into` is ignored."""
     name, prefix = split_target(source)
     return [(name, split_target(into)[0] if into else name, prefix)]
 
@@ -114,6 +115,8 @@ class Import:
     """Copies the buckets of one command, pass after pass."""
 
     def __init__(self, there: Place, here: Place, jobs: int, versions: bool | None) -> None:
+        """`there`: the source store. `here`: this cluster. `jobs`: objects at a time. `versions`: whether to copy old
+        versions; None: for each bucket that has ever kept them."""
         self._there = there
         self._here = here
         self._jobs = jobs
@@ -185,9 +188,12 @@ class Import:
     def _take(
         self, name: str, into: str, prefix: str, transfers: Transfers, tally: Tally, *, counted: bool
     ) -> bool:
-        """Run one pass over a bucket. The first pass also creates `into` if it is missing, copies the settings, and
-        prints those that cannot be copied. Each complete pass ends with copying the default retention, until that has
-        succeeded. `counted`: see `Taking.run`. Returns False if a store has stopped answering. Raises AtollError."""
+        """Run one pass over the source's bucket `name`. Returns False if a store has stopped answering. Raises
+        AtollError. `counted`: the totals of `transfers` include the bucket's current objects already.
+
+        The first pass also creates `into` if it is missing, copies the settings, and prints those that cannot be
+        copied. Each complete pass ends with copying the default retention, until that has succeeded.
+        """
         from tools.importing.settings import prepare, take_retention, take_settings
         from tools.importing.taking import Bucket, Taking
 

@@ -169,7 +169,8 @@ class Shadows:
 class LocalTree:
     """A folder to write files into. It is created by `make` or with the first file. Links in it are never followed.
 
-    Thread-safe, as every call opens the path again from the folder itself.
+    The methods take a path below the folder as `parts`, the list of its names that `parts_of` returns; they do not
+    check the names again. Thread-safe, as every call opens the path again from the folder itself.
     """
 
     def __init__(self, root: Path) -> None:
@@ -197,8 +198,8 @@ class LocalTree:
             return self._root
 
     def create(self, parts: list[str]) -> PartFile:
-        """Start writing a file at these parts, and create the folders above it. Raises Unmappable if something else is in
-        the way."""
+        """Start writing the file with the path `parts`, under a temporary name, and create the folders above it. Raises
+        Unmappable if something else is in the way."""
         folder = self._open_folder(parts[:-1])
         try:
             return PartFile(folder, parts[-1])
@@ -211,11 +212,12 @@ class LocalTree:
             raise
 
     def make_folder(self, parts: list[str]) -> None:
-        """Create a folder at these parts unless it exists. Raises Unmappable if something else is there."""
+        """Create the folder with the path `parts` and those above it, unless they exist. Raises Unmappable if a file or
+        a link is in the way."""
         os.close(self._open_folder(parts))
 
     def remove(self, parts: list[str]) -> None:
-        """Remove the file or link at these parts. Raises Unmappable if the path leads through a link. Raises
+        """Remove the file or link at `parts`. Raises Unmappable if the path leads through a link. Raises
         FileNotFoundError if it does not exist."""
         folder = self._open_folder(parts[:-1], make=False)
         try:
@@ -224,7 +226,7 @@ class LocalTree:
             os.close(folder)
 
     def remove_empty(self, parts: list[str]) -> bool:
-        """Remove the folder at these parts if it is empty. Returns whether it was removed."""
+        """Remove the folder at `parts` if it is empty. Returns whether it was removed."""
         try:
             folder = self._open_folder(parts[:-1], make=False)
         except (Unmappable, OSError):
@@ -238,7 +240,7 @@ class LocalTree:
         return True
 
     def set_time(self, parts: list[str], modified: int) -> None:
-        """Set the modification time of the file at these parts (ns since 1970). Raises Unmappable if the path leads
+        """Set the modification time of the file at `parts` (ns since 1970). Raises Unmappable if the path leads
         through a link. A missing file, or a failure to store the time, is ignored; a missing folder above the file
         raises FileNotFoundError."""
         folder = self._open_folder(parts[:-1], make=False)
@@ -249,7 +251,7 @@ class LocalTree:
             os.close(folder)
 
     def _open_folder(self, parts: list[str], *, make: bool = True) -> int:
-        """Open the folder at these parts and return a descriptor that the caller must close. With `make`, missing
+        """Open the folder at `parts` and return a descriptor that the caller must close. With `make`, missing
         folders are created; the root is created in any case. Raises Unmappable if a file or a link is in the way."""
         folder = os.dup(self.make())
         try:

@@ -80,5 +80,5 @@ def _ask(what: str, *, hidden: bool = False) -> str:
 
 
 def _name_of(url: str) -> str:
-    """The name of a new profile for an address."""
+    """The name of a new profile for an address: its host and port, as in 10-0-0-1-7401."""
     return re.sub(r"[^A-Za-z0-9_-]+", "-", urlsplit(url).netloc).strip("-") or "atoll"

@@ -89,6 +89,7 @@ class Tally:
     """Counts outcomes, reports failures, and determines the exit code."""
 
     def __init__(self, workers: int, say: Callable[[str], None]) -> None:
+        """`workers`: how many jobs run at once, which decides when to give up. `say` prints a message."""
         self.done = 0
         self.failed = 0
         self._first: Exception | None = None

@@ -218,7 +218,8 @@ class Choice:
 
     def __init__(self, options: dict[str, Any], more_seeds: tuple[str, ...]) -> None:
         """`options`: click's values of `peer_options`; some entries are removed from it. `more_seeds`: further
-        addresses after --join. Raises UsageError without --data, and the errors of `_given`."""
+        addresses after --join. Reads the stored settings, and secrets from their files or stdin. Raises UsageError
+        without --data and for an empty value or a stray argument, Invalid for a value that cannot be parsed or read."""
         if options["data"] is None:
             raise click.UsageError("give the peer's directory: --data DIR")
         self.sources: dict[str, str] = {}
@@ -325,7 +326,8 @@ def _plain(value: Any) -> str:
 
 
 def _source(name: str) -> str:
-    """The source from which click took an option's value."""
+    """Where click took the value of the option `name` from: "flag", "environment ATOLL_...", "file PATH" or
+    "default"."""
     source = click.get_current_context().get_parameter_source(name)
     if source is ParameterSource.COMMANDLINE:
         return "flag"

@@ -279,7 +279,8 @@ def _state(upload: Upload) -> tuple[int | None, int | None]:
 
 
 def _store(client: Client, bucket: str, upload: Upload, manner: Manner, transfers: Transfers) -> Stored:
-    """Put one object as the options say, and show its progress."""
+    """Put one object as `manner` says, and show its progress. Adds the metadata entry `mtime` for a file. Without a
+    content type in `manner`, guesses one from the key."""
     given = manner.metadata
     item = transfers.begin(upload.key, upload.size)
     worked = False

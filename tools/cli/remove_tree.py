@@ -31,7 +31,9 @@ def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool
 
 
 def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool) -> int:
-    """Remove everything below one place, after a confirmation. Returns the exit code."""
+    """Remove everything below one place; with `versions` also old versions and delete markers. Returns the exit code:
+    NOT_FOUND if there is nothing below a prefix, unless `force` is set. Asks first, and raises UnsafeRefusal without a
+    confirmation."""
     counts = COUNT_S if has_terminal() or not current().yes else 0.0
     keys: Iterable[str | tuple[str, str]]
     if versions:

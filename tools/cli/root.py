@@ -77,6 +77,7 @@ class LazyGroup(click.Group):
     """A group that imports a command only when it is called. Listing the commands needs no import."""
 
     def __init__(self, *args: Any, lazy: Mapping[str, tuple[str, str]], **options: Any) -> None:
+        """`lazy`: for the name of each command, "module:attribute" and its short help."""
         super().__init__(*args, **options)
         self.lazy = lazy
 
@@ -168,6 +169,7 @@ def _names(command: click.Command) -> set[str]:
 
 
 def config_option() -> click.Option:
+    """A new option --config, which click handles before all others."""
     return click.Option(
         ["--config"],
         type=click.Path(path_type=Path, dir_okay=False),

@@ -64,7 +64,8 @@ def connect(settings: Settings | None = None) -> Client:
 
 
 def connect_async(settings: Settings) -> AsyncClient:
-    """An asynchronous client for the cluster that the options name, for commands that follow events."""
+    """An asynchronous client for the cluster that the options name, for commands that follow events. It ignores
+    --patience. Raises NotFound (code NoSuchProfile) without a cluster, Invalid for options that are not valid."""
     from peer.client.aio import AsyncClient  # imported here, as aiohttp is slow to import
 
     return AsyncClient.from_profile(resolve(settings), pin=settings.endpoint is not None)
@@ -73,7 +74,10 @@ def connect_async(settings: Settings) -> AsyncClient:
 def resolve(settings: Settings) -> Profile:
     """The profile to connect with. An endpoint, keys or a CA file from options or the environment replace the stored
     ones; such keys also displace the session token. Without --endpoint, warns if others can read the profile file.
-    Raises the errors listed at `connect`."""
+
+    Raises NotFound (code NoSuchProfile) if the named profile does not exist, or if there is neither an endpoint nor a
+    default profile. Raises Invalid for options or a profile that are not valid.
+    """
     keys = given_keys(settings)
     if settings.endpoint is None:
         profile = load_profile(settings.profile)

@@ -25,7 +25,8 @@ class SimGroup(LazyGroup):
     """The simulators in `_SIMULATORS`, and those of tools.sim_command, whose own options are also options of this group."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Add the options of `registers`, unless a lazy subcommand is called without a config file; then parse."""
+        """Give the group the options of `sim registers`, then parse. To save a slow import, the options are left out if
+        `args` begin with one of `_SIMULATORS` and no config file was named before."""
         # `sim ring` does not need the simulator of replication, but a config file may have options for it.
         if not (args and args[0] in self.lazy) or of(ctx).config is not None:
             self._take_options()

@@ -218,6 +218,7 @@ class _Sync:
         protected = Protected()
 
         def refuse(problem: Unmappable) -> None:
+            """Protect the name from deletion at the target, and pass the problem to `refused`."""
             protected.add(problem.relative)
             refused(problem)
 
@@ -307,7 +308,7 @@ class _Sync:
                     return
 
     def _deleted_one(self, step: _Step, error: Exception | None) -> bool:
-        """Count the outcome of one deletion. Returns whether to go on."""
+        """Count and report the outcome of one deletion. Returns False if the run should give up, as no peer answers."""
         if isinstance(error, Unmappable):
             self._refuse(Unmappable(f"{step.name}: not deleted: {error}"))
             return True

@@ -130,8 +130,8 @@ class Up:
         return _same_bytes(self._client, new, old)
 
     def adopt(self, new: Entry, old: Entry) -> None:
-        """Copy the object onto itself with the file's time in its metadata. The next run then need not compare the
-        contents."""
+        """Copy the object `old` onto itself with the time of the file `new` in its metadata. The next run then need not
+        compare the contents. In a bucket that keeps versions, this adds one. Failures are ignored."""
         assert isinstance(old.origin, ObjectInfo)
         here = self._place.bucket, old.origin.key
         kept = {name: value for name, value in old.origin.metadata.items() if name != MTIME}
@@ -209,7 +209,8 @@ class Down:
         fetch(self._client, self._place.bucket, job, self._tree, transfers)
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
-        """Also removes folders that become empty."""
+        """Delete these files, and the folders that become empty and have no folder object at the source. Returns the
+        error of each file, None if there was none. Raises AtollError if the source cannot be asked about a folder."""
         errors: list[Exception | None] = []
         for entry in entries:
             try:

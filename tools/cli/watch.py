@@ -70,7 +70,8 @@ async def tell(
 
 
 def as_text(change: Change, moment: datetime) -> Iterable[str]:
-    """The whole state as several lines after the time; each change as one line with its time."""
+    """The lines for people. A change is one line that begins with `moment`. The first state of the cluster is several
+    lines below a heading with `moment`; that of the workers has no time."""
     if change.kind not in _WHOLE:
         return [f"{stamp(moment)} {clean(change.message)}"]
     head = [f"{stamp(moment)} the state of the cluster:"] if change.kind == "state" else []
