@@ -121,7 +121,8 @@ class Copier:
         return etag
 
     def is_copy(self, target: Version, etag: str) -> bool:
-        """Whether the target's version is a copy of a version with this ETag. Raises AtollError."""
+        """Whether the target's version is a copy of the source's version with this ETag: it has the same ETag, or has
+        that one in its metadata entry ETAG. Asks the target if the ETags differ. Raises AtollError."""
         if target.etag == etag:
             return True
         metadata = self._target.ask("head_object", **_named(self._into, target))["Metadata"]

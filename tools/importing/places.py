@@ -37,8 +37,9 @@ class Place:
         self, urls: Sequence[str], access_key: str | None, secret_key: str | None, *, jobs: int, ca_file: str | None = None,
         name: str = "",
     ) -> None:  # fmt: skip
-        """`access_key` None: boto3 reads the keys from its usual environment variables and files. `name`: the prefix of
-        this store's error messages."""
+        """`urls`: the store's S3 addresses, in the order in which they are tried. `access_key` None: boto3 reads the
+        keys from its usual environment variables and files. `jobs`: how many threads will use it, for the size of the
+        connection pool. `name`: the prefix of this store's error messages. Sends no request to the store."""
         config = Config(
             connect_timeout=CONNECT_S, read_timeout=READ_S, max_pool_connections=2 * jobs, signature_version="s3v4",
             retries={"mode": "standard", "total_max_attempts": 5}, s3={"addressing_style": "path"},

@@ -39,7 +39,8 @@ class Prepared(NamedTuple):
 
 
 def prepare(source: Place, target: Place, bucket: str, into: str, *, versions: bool | None) -> Prepared:
-    """Create the target bucket `into` if it is missing, and return what can be copied into it.
+    """Create the target bucket `into` if it is missing. Returns whether old versions and locks are to be copied, and
+    which of them the target bucket cannot keep.
 
     `versions`: whether to copy old versions; None: if the source has ever kept them. If they are to be copied, a new
     bucket gets object lock if the source has it, and a new or empty unversioned bucket gets versioning. Raises

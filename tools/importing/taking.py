@@ -109,6 +109,7 @@ class Taking:
         """
 
         def same(at_source: list[Version]) -> None:
+            """Count a key with these versions as unchanged. With `counted`, take it out of the totals."""
             transfers.unchanged()
             if counted and at_source and not at_source[-1].marker:
                 transfers.expect(-1, -at_source[-1].size)
@@ -179,8 +180,8 @@ class Taking:
         self._copied.forget_before(self._pass)
 
     def _bring(self, task: Task, progress: Callable[[int], None]) -> int:
-        """Run `_copy` and return its result. If the key changes meanwhile, list it again and retry, up to TRIES tries
-        in all. Raises AtollError."""
+        """Bring one key at the target up to date. Returns the number of versions copied; a deletion counts as 1. If the
+        key changes meanwhile, list it again and retry, up to TRIES tries in all. Raises AtollError."""
         for _ in range(TRIES - 1):
             try:
                 return self._copy(task, progress)
@@ -227,11 +228,12 @@ class Taking:
     def _missing(
         self, at_source: list[Version], at_target: list[Version], known: str | None
     ) -> list[Version]:
-        """The source's versions from the first one that the target lacks. All three lists are oldest first.
+        """The source's versions to copy: those from the first one that the target lacks. Both arguments and the result
+        are oldest first. `known`: the ETag of the source's current version in the last pass, None if there was none.
 
         The source's versions are matched in order against the target's. Other versions at the target are skipped. If
-        none is missing but the target has later ones, `_rolled_back` decides. `known`: see `Task.known`. Raises Conflict
-        if versions are missing and a client has stored the target's current version.
+        none is missing but the target has later ones, the result is the source's current version if `_rolled_back` says
+        so, else []. Raises Conflict if copying would replace a version that a client may have stored at the target.
         """
         same, is_same = 0, True
         for version in at_target:
@@ -248,10 +250,13 @@ class Taking:
         return missing
 
     def _rolled_back(self, at_source: Version, at_target: Version, known: str | None) -> bool:
-        """Whether the source's current version, which the target has as an old one, must be copied again to replace the
-        target's current version.
+        """Whether the source has gone back to an older version, which must then be copied again. Both arguments are
+        current versions, and the target has `at_source` as an old one. `known`: the ETag of the source's current
+        version in the last pass, None if there was none.
 
-        Raises Conflict if either side may have changed: a client's copy of an imported version has the same metadata.
+        False if `at_target` is a copy of `at_source`, or a client's own object. Raises Conflict if `at_target` has the
+        metadata of an import, is newer than `at_source`, and is not `known`. Then the source may have removed that
+        version, or a client may have restored it at the target, and the metadata is the same in both cases.
         """
         if at_source.marker == at_target.marker and self._copier.is_copy(at_target, at_source.etag):
             return False
@@ -266,8 +271,8 @@ class Taking:
 
     def _is_of_client(self, at_target: Version, at_source: Version, known: str | None) -> bool:
         """Whether the target's version counts as stored by a client: it is newer than the source's, or no import stored
-        it. Compares whole seconds, as some stores give no more. Always False if its ETag is `known`, that of the source
-        in the last pass."""
+        it. Compares whole seconds, as some stores give no more. Always False if the target's version has the ETag
+        `known`, which the source's current version had in the last pass."""
         if at_target.etag == known:
             return False
         newer = at_target.modified.replace(microsecond=0) > at_source.modified
