@@ -96,6 +96,7 @@ class Guide:
     """Prints the texts of the tour."""
 
     def __init__(self, quiet: bool, pause_s: float) -> None:
+        """`quiet`: print nothing. `pause_s`: the pause after the text of each step."""
         self._quiet = quiet
         self._pause_s = pause_s
         self._step = 0

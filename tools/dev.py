@@ -94,8 +94,10 @@ def dev(
 @data_option
 @click.pass_context
 def start(context: click.Context, peer: str, data: Path | None) -> None:
-    """Bring a peer back: start a dead one, resume a frozen one, end `cut` and `fill`. It belongs to the running `atoll
-    dev`."""
+    """Bring a peer back: start a dead one, resume a frozen one, end `cut` and `fill`.
+
+    A dead peer is started only while `atoll dev` runs, which shows it and stops it with the others.
+    """
     from tools.devlayout import dev_socket, is_frozen, live_pid, signal_peer
 
     layout, place = _find(context, data, peer)

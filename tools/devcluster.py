@@ -245,7 +245,8 @@ class DevCluster:
                 self._set(peer, "stopped", "killed: it did not stop in time" if peer in left else "")
 
     def _adopt_added(self) -> None:
-        """Adopt the peers that another process has added to the saved layout and started."""
+        """If another process has saved a layout with more peers, use it, and add those peers to `peers`. Their
+        processes are not looked up here. A layout that cannot be read is ignored."""
         with suppress(DevError):
             saved = load(self.layout.data)
             if saved is not None and saved.peers > self.layout.peers:
@@ -350,7 +351,8 @@ class DevCluster:
 
     async def _get(self, peer: Peer, path: str) -> tuple[int, dict[str, object]]:
         """GET `path` from the peer's API, and return the status and the JSON object. Returns (0, {}) if there is no
-        connection, no answer within ANSWER_S, or a body that is not JSON."""
+        connection, no answer within ANSWER_S, or a body that is not JSON; with TLS also while the cluster's certificate
+        authority does not exist yet."""
         if self._session is None:
             self._session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=ANSWER_S))
         if peer.place.scheme == "https" and self._trust is None:

@@ -414,7 +414,8 @@ def open_log(place: Place) -> BinaryIO:
 
 
 def last_words(place: Place, lines: int = 3) -> list[str]:
-    """The last lines of a peer's log that are not blank, for an error message; [] if it cannot be read."""
+    """Up to `lines` of the last lines in a peer's log that are not blank, for an error message. Only the last 8 KiB are
+    read. [] if the log cannot be read."""
     try:
         with place.log.open("rb") as log:
             log.seek(max(place.log.stat().st_size - 8192, 0))

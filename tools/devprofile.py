@@ -52,18 +52,20 @@ def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
 def dev_profile(
     layout: Layout, keys: Keys | None, say: Callable[[str], None]
 ) -> Iterator[Callable[[], None]]:
-    """Make the profile `dev` name this cluster, and make it the default. At the end it names the previous dev cluster again
-    if that is still running; otherwise the previous default is restored.
+    """Within the block, the profile `dev` names this cluster and is the default profile. Afterwards the profile names
+    the previous dev cluster again if that is still running; otherwise the previous default is restored. Nothing is
+    restored if a dev cluster that was started later has taken the profile.
 
-    The profile is written at once if `keys` is known. Call the yielded function when the cluster is ready, to write the keys
-    that the founder really uses. If the profile cannot be written, the cluster runs all the same, and `say` is called with
-    the reason.
+    The profile is written at once if `keys` is known. Call the yielded function when the cluster is ready, to write the
+    keys that the founder really uses. If the profile cannot be written, the cluster runs all the same, and `say` is
+    called with the reason.
     """
     written: Keys | None = None
     before: str | None = None
     other = running_elsewhere()
 
     def write(known: Keys | None = None) -> None:
+        """Write the profile with these keys, unless it has them already. None: the keys in the cluster's root.json."""
         nonlocal written, before
         try:
             known = known or layout.credentials()
@@ -101,8 +103,9 @@ def _name(layout: Layout, keys: Keys) -> str | None:
 
 
 def _hand_back(ours: Path, other: Path | None, default: str | None) -> None:
-    """Point the profile `dev` at the cluster in `other` if that runs. Otherwise make `default` the default profile
-    again, if `dev` still is. Does nothing unless the profile still names the cluster in `ours`."""
+    """Point the profile `dev` at the cluster in `other` if that runs. Otherwise, if `dev` is still the default profile,
+    make `default` the default again; if that is None or `dev` itself, leave no default. Does nothing unless the profile
+    still names the cluster in `ours`."""
     from tools.cli.profiles import set_default
 
     if _named() != ours:

@@ -124,6 +124,7 @@ async def _live(layout: Layout) -> None:
     cluster = DevCluster(layout, changed, founder=for_founder(keys, layout))
 
     def credentials() -> tuple[str, str] | None:
+        """The root keys; None until the founder has written them and, with TLS, the authority's certificate."""
         there = layout.credentials_file.exists() and (layout.ca_file is None or layout.ca_file.exists())
         return layout.credentials() if there else None
 
@@ -169,7 +170,7 @@ async def _show(app: TopApp, ended: asyncio.Event) -> None:
 
 
 async def _leave(app: TopApp, screen: asyncio.Task[None]) -> None:
-    """End the screen, so that lines can be written to the terminal."""
+    """Close the live view and wait for its task `screen`, so that lines can be written to the terminal. Idempotent."""
     if not screen.done():
         app.exit()
     await asyncio.wait([screen])

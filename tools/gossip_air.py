@@ -149,10 +149,10 @@ class Air:
         """Hook: the state or record of `member` has changed in the view of `node`."""
 
     def stopped(self, node: Node) -> None:
-        """A process has begun to stall."""
+        """Hook: the process has begun to stall."""
 
     def resumed(self, node: Node) -> None:
-        """A stalled process runs again, and has handled its sockets and timers."""
+        """Hook: the stalled process runs again, and has handled its sockets and timers."""
 
     # One process
 
@@ -183,7 +183,8 @@ class Air:
         self.resumed(node)
 
     def _keep(self, node: Node, kind: int, one: Any, other: Any) -> None:
-        """Hold what arrives for a process that does not run. Datagrams beyond the size of the socket are lost."""
+        """Hold a datagram, TCP request or reply for a stalled process until it resumes. `one` and `other` are the
+        event's data; for a datagram, its bytes and its sender. Datagrams beyond the size of the socket are lost."""
         if kind != _DATAGRAM:
             node.waiting.append((len(node.waiting), kind, one, other))
         elif node.socket_bytes + len(one) + DATAGRAM_COST <= SOCKET_BYTES:
@@ -191,8 +192,8 @@ class Air:
             node.socket_bytes += len(one) + DATAGRAM_COST
 
     def _deliver(self, node: Node, kind: int, one: Any, other: Any) -> None:
-        """Give an event to the process's state machine, and send the reply if it has one. `one` and `other`: as for
-        `_schedule`."""
+        """Give an event to the process's state machine, and send the reply to a request. `one` and `other` are a
+        datagram's bytes and sender, a request's (token, asking Node) and payload, or a reply's token and payload."""
         if kind == _DATAGRAM:
             body = one if node.keyring is None else node.keyring.open(one)
             node.swim.receive(self.now, unpack(body), other)

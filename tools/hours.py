@@ -21,6 +21,7 @@ class VirtualHours(Background):
     """Prints the virtual hours on stderr: one line that is updated on a terminal, a new line each minute in a log."""
 
     def __init__(self, loop: VirtualLoop, virtual_s: float, console: Console | None = None) -> None:
+        """`loop`: the loop whose virtual time is watched. `virtual_s`: the planned length of the run."""
         super().__init__("virtual hours")
         self._loop = loop
         self._virtual_s = virtual_s

@@ -148,7 +148,7 @@ OPTIONS: list[Callable[[Any], Any]] = [
 
 
 def with_options(command: Any) -> Any:
-    """Add the options to a command. `atoll sim` and `atoll sim registers` have the same ones."""
+    """Add OPTIONS to a command: those that `atoll sim` and `atoll sim registers` share."""
     for option in reversed(OPTIONS):
         command = option(command)
     return command
