@@ -59,8 +59,8 @@ async def measure(
 
 
 def work_of(workload: Workload, one: Round) -> float:
-    """Work per CPU-second: keys for listings, MB for large objects, otherwise requests. Raises BenchError if there was an
-    error or nothing was measured."""
+    """The round's work per CPU-second of the servers: keys for listings, MB for large objects, otherwise requests.
+    Raises BenchError if a request failed, none succeeded, or the CPU time is unknown or 0."""
     if one.errors or not one.ops or not one.cpu_s:
         raise BenchError(f"{workload.name}: {dict(one.errors) or 'no answer, or no CPU time'}")
     amount = one.units if workload.kind == "list" else one.moved_bytes / 1e6 if workload.large else one.ops

@@ -15,7 +15,8 @@ PIECE = 1 << 20
 
 
 class Bodies:
-    """The bodies of one run. `piece` is at most the cluster's chunk size, so every chunk has a stamp."""
+    """The bodies of one run. They consist of pieces of `piece` bytes: 1 MiB, or the cluster's `chunk_bytes` if that is
+    less. So every chunk has a stamp."""
 
     def __init__(self, seed: str, chunk_bytes: int = 4 << 20) -> None:
         self._seed = seed

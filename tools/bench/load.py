@@ -37,16 +37,17 @@ class Source(Protocol):
 
     def judge(self, status: int, length: int, body: bytes) -> str:
         """Return "" if the answer to the last request is right, otherwise what is wrong, in a word or two. A listing
-        also advances to its next page here. `length`: the answer's Content-Length. `body` is b"" unless `keep` is
-        set."""
+        also advances to its next page here. `length`: the answer's Content-Length. `body` is b"" unless this source
+        sets `keep`."""
 
     def weigh(self, length: int) -> tuple[int, int]:
-        """(bytes moved, keys listed or deleted) for the request that `judge` has just accepted. `length`: as for
-        `judge`."""
+        """(bytes moved, keys listed or deleted) for the request that `judge` has just accepted. `length`: the answer's
+        Content-Length."""
 
 
 class Client:
-    """One closed loop. Its requests go to its endpoints in turn; usually there is only one."""
+    """Sends each request of its source once the previous one is answered (a closed loop). The requests go to its
+    endpoints in turn; usually there is only one."""
 
     def __init__(self, run: Load, source: Source, endpoints: Sequence[Endpoint]) -> None:
         self._run = run

@@ -43,7 +43,7 @@ class Costs:
 
 
 class Screen:
-    """`atoll top` on its own pseudo-terminal."""
+    """`atoll top` on its own pseudo-terminal. The constructor starts `atoll` with `arguments`; `end` kills it."""
 
     def __init__(self, arguments: Sequence[str], columns: int, rows: int) -> None:
         self.began_s = time.monotonic()

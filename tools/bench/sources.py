@@ -180,7 +180,7 @@ class Get(_Source):
         return [self.heads.of_object(self.method, self._asked, endpoint)]
 
     def judge(self, status: int, length: int, body: bytes) -> str:
-        """What is wrong with the answer's status, length or (only with `keep`) bytes; "" if nothing is."""
+        """What is wrong with the answer's status, length or (only with `verify`) bytes; "" if nothing is."""
         if status != 200:
             return f"status {status}"
         if length != self._size:
@@ -229,8 +229,8 @@ class Delete(_Source):
 class List(_Source):
     """Lists keys page by page, and starts again after the last page. Units are keys.
 
-    Normally only the end of a page is parsed. With `verify`, every page is parsed and its keys must ascend. A complete
-    listing must have `total` keys.
+    With `verify`, every page is parsed and its keys must ascend. Without it only the last page is; the others count as
+    `limit` keys each. Either way a complete listing must have `total` keys.
     """
 
     keep = True

@@ -202,7 +202,7 @@ async def _json(
 
 
 def _endpoint(url: str, tls: ssl.SSLContext | None) -> Endpoint:
-    """Like `Endpoint.of`, but raises BenchError."""
+    """Parse a URL: `http://host:port`, or `https://host:port` if `tls` is given. Raises BenchError for any other form."""
     try:
         return Endpoint.of(url, tls)
     except ValueError as error:

@@ -46,7 +46,8 @@ class Endpoint:
 
 
 class Connection(asyncio.Protocol):
-    """Calls `answered(status, length, body)` once for each request, and `lost(reason)` once if the connection ends.
+    """One HTTP connection. It calls `answered(status, length, body)` for each complete answer, and `lost(reason)` once
+    if the connection ends, except by `close` without a reason.
 
     `body` is b"" unless the request asked to keep it. After `lost`, the object cannot be used again.
     """
