@@ -64,7 +64,8 @@ def of_outage(one: Outage) -> list[Line]:
 
 
 def of_rebuild(found: Rebuild) -> list[Line]:
-    """The figures of one rebuild, with their aims; idle and under load they differ."""
+    """The figures of one rebuild, with their aims. An idle cluster is rated by the speed of the rebuild, a loaded one
+    by the throughput that clients keep and by the longest stall."""
     lost = f"{found.heads} heads and {found.chunk_bytes / 1e9:.1f} GB lost"
     whole = found.whole_s is not None
     if not found.loaded:

@@ -42,6 +42,8 @@ class Machines:
     def __init__(
         self, directory: Path, peers: int, port: int, network: Network | None, small: dict[int, Path], chunk_bytes: int
     ) -> None:  # fmt: skip
+        """Starts no process. `port` is the first port of the first peer. With a `network` each peer runs in its
+        namespace; without one, raises DevError if a port is in use."""
         self.network = network
         self.layout = Layout(directory, peers, port, min(3, peers))
         self.small = small

@@ -100,7 +100,7 @@ class Network:
         self._ip("link", "set", self._cable(peer), "nomaster")
 
     def restore(self, peer: int) -> None:
-        """Reconnect the peer by attaching its link to the main bridge."""
+        """Reconnect the peer by attaching its cable to the bridge."""
         self._ip("link", "set", self._cable(peer), "master", self._bridge)
 
     def close(self) -> None:

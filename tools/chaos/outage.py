@@ -61,7 +61,8 @@ def measure(
 
 @contextmanager
 def _cluster(directory: Path, network: bool, port: int, say: Say) -> Iterator[Machines]:
-    """Three peers, with a network of their own if `network` is set and this machine allows it."""
+    """Start three peers, yield them once they serve, and kill them at the end. They have a network of their own if
+    `network` is set and this machine allows it."""
     with ExitStack() as stack:
         own: Network | None = None
         if network:

@@ -212,8 +212,8 @@ class Run:
             self._await_whole(machines, "after the last start")
 
     def _read_all(self, load: Load, peers: Sequence[int], how: str) -> int:
-        """Read and check every object through these peers. Returns how many. If a read fails, adds a problem and
-        returns 0. `how` describes the situation in messages."""
+        """Read and check every key through these peers. Returns the number of keys, deleted ones included. If a read
+        fails, adds a problem and returns 0. `how` describes the situation in messages."""
         self._say(f"reading every object {how}")
         try:
             return load.verify(*peers)

@@ -19,8 +19,9 @@ ALLOWED_S = 15.0
 
 
 class Watch(Background):
-    """Compares `status` with an audit of the disks every second, in a thread. `lies` describes the copies that were
-    missing for longer than ALLOWED_S while `status` reported health; `longest_s` is the longest such time."""
+    """As a context manager, compares `status` with an audit of the disks every second, in a thread. `lies` describes
+    the copies that were missing for longer than ALLOWED_S while `status` reported health; `longest_s` is the longest
+    time for which `status` was wrong in this way, also below that limit."""
 
     def __init__(self, machines: Machines) -> None:
         self._machines = machines
@@ -89,8 +90,9 @@ FETCHING = ("hints", "anti-entropy", "transition", "recovery")
 
 
 def moved_bytes(machines: Machines) -> dict[str, int]:
-    """Bytes that each peer has received for healing since its start, keyed by the peer's name; empty if the request
-    fails. Includes keys and digests, but not what the peer read from its own disk."""
+    """Bytes that each peer's process has received for healing since its start, keyed by the peer's name. Peers that do
+    not answer are left out; empty if the request fails. Includes keys and digests, but not what the peer read from its
+    own disk."""
     with suppress(AtollError), machines.client(patience_s=2.0) as client:
         received: dict[str, int] = {}
         for one in client.workers().get("workers", ()):
