@@ -32,8 +32,11 @@ STORY_LINES = 60
 )
 @click.option("--story", is_flag=True, help="Print all that happened.")
 def ring_churn(members: int, hours: float, seed: int, seeds: int, story: bool) -> None:
-    """Gossip, the ring and its changes in a large cluster whose members fail, come and go; no living member may be
-    removed."""
+    """Simulate a large cluster whose members fail, come and go.
+
+    Gossip, the ring and its changes are the real code. Exit 1 if a living member was removed, an acknowledged write was
+    lost, or the members do not agree at the end.
+    """
     options = Options(members=members, seconds=hours * 3600)
     for number in range(seed, seed + seeds):
         with _refusals_untold():

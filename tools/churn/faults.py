@@ -182,7 +182,7 @@ class Faults:
     # --- the network
 
     async def island(self) -> None:
-        """Between a hundredth and a third of the machines can reach only each other."""
+        """For 5 to 240 s, between a hundredth and a third of the machines can reach only each other."""
         machines = self._up()
         count = max(1, int(len(machines) * (0.01 + 0.3 * self.rng.random() ** 2)))
         inside = set(self.rng.sample([machine.index for machine in machines], count))
@@ -191,7 +191,7 @@ class Faults:
         await self._cut(inside, lambda one, other: (one in inside) != (other in inside), length_s)
 
     async def one_way(self) -> None:
-        """Everything that one machine sends is lost, or everything that is sent to it."""
+        """For 5 to 120 s, everything that one machine sends is lost, or everything that is sent to it."""
         machine, length_s, deaf = self._any_machine(), self._random_s(5.0, 120.0), self.rng.random() < 0.5
         what = "hears nothing" if deaf else "is not heard"
         self._fault("one-way cut", machine, f"{what} for {length_s:.0f} s")
@@ -211,8 +211,9 @@ class Faults:
             self.fleet.back(self.fleet.machines[index], reason)
 
     async def storm(self) -> None:
-        """For a while the network loses a tenth or a fifth of gossip's packets. Calls between peers lose 1 or 2 % of
-        their messages."""
+        """For 20 to 120 s the network loses a tenth or a fifth of gossip's packets, and 1 or 2 % of the messages of
+        calls between peers. Afterwards gossip loses `base_loss` and calls a tenth of that, even if another storm is
+        still on."""
         loss, length_s = self.rng.choice((0.1, 0.2)), self._random_s(20.0, 120.0)
         self._fault("storm", None, f"{loss:.0%} of all packets are lost for {length_s:.0f} s")
         self.fleet.air.loss, self.fleet.network.weather.loss = loss, loss / 10
@@ -247,7 +248,7 @@ class Faults:
             await self._change(lambda base: undrained(base, machine.id))
 
     async def weighs(self) -> None:
-        """The capacity of a machine changes."""
+        """Request a new random capacity for a random machine."""
         machine = self._any_machine()
         weight = 10**11 * self.rng.randrange(8, 13)
         self._fault("weighed anew", machine, f"has a capacity of {weight / 10**12:g} TB")
@@ -325,11 +326,12 @@ class Faults:
         return tuple((member.host, member.peer_port) for member in found)
 
     def _too_few(self) -> bool:
-        """Whether so few machines are up that no more may be lost."""
+        """Whether no more machines may be lost: at most three quarters of the founding number are up, or at most 2 *
+        REPLICAS."""
         return len(self._up()) <= max(2 * REPLICAS, len(self.fleet.epochs[0].members) * 3 // 4)
 
     def _without(self, machine: Machine) -> bool:
-        """Whether the last change of the ring has ended and the machine is no longer a member."""
+        """Whether the newest epoch is final and does not contain the machine."""
         return self.fleet.newest().kind == "final" and self.fleet.member(machine) is None
 
     def _fault(self, name: str, machine: Machine | None, what: str) -> None:

@@ -30,8 +30,8 @@ class FleetAir(Air):
         self.fleet = fleet
 
     def stir(self) -> None:
-        """Have control return to the event loop after the current gossip event, and set the loop's clock to that
-        event's time."""
+        """Make `run` return to the event loop after the current gossip event, because a process has work to do. Sets
+        the loop's clock to that event's time."""
         super().stir()
         self.fleet.loop.now = self.now
 
@@ -82,6 +82,8 @@ class Fleet(Surroundings):
         self, loop: VirtualLoop, story: Story, seed: int, members: int, power: int, evict_after_s: float,
         unsafe: frozenset[str],
     ) -> None:  # fmt: skip
+        """Creates `members` machines without starting them, and makes gossip the loop's agenda. The ring has 2**`power`
+        partitions. `unsafe` names the safeguards that are switched off."""
         self.loop = loop
         self.story = story
         self.seed = seed
@@ -174,7 +176,7 @@ class Fleet(Surroundings):
         return bool(self._away.get(machine.index))
 
     def any_away(self) -> bool:
-        """Whether a machine is away that will come back."""
+        """Whether any machine is away, apart from those that are lost for good."""
         return any(reasons.keys() - {"gone"} for reasons in self._away.values())
 
     def away_s(self, machine: Machine, lately_s: float) -> float:

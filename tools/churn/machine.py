@@ -116,8 +116,8 @@ class Machine:
             process.kill()
 
     def ended(self, why: str, again_s: float | None = RESTART_S) -> None:
-        """End the process in the next turn of the loop, like `crash`, and start a new one `again_s` later. With None
-        the machine is retired instead."""
+        """Crash the process in the next turn of the loop, and start a new one `again_s` later. With None the machine is
+        retired instead. `why` goes into the story. Does nothing if the process has ended by that turn."""
         fleet, process = self.fleet, self.process
 
         def end() -> None:
@@ -143,7 +143,8 @@ class Machine:
 
 
 class Process:
-    """One run of a peer, from its start to its end."""
+    """One run of a peer, from its start to its end. The constructor starts it; `founding` is the first epoch of a new
+    ring."""
 
     def __init__(self, machine: Machine, founding: Epoch | None) -> None:
         fleet = machine.fleet
