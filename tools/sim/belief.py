@@ -19,8 +19,9 @@ DOUBT_S = 4.0
 
 
 class Belief:
-    """Maintains `SimNetwork.given_up`. `on_news(viewer, other, state)` is called when gossip has news of `other` for
-    `viewer`. `state` is "alive" or "dead"."""
+    """Simulates each peer's failure detector: `SimNetwork.given_up` gets the pairs (viewer, other) in which `viewer`
+    believes `other` dead. `on_news(viewer, other, state)` is called when such a belief changes, and when either process
+    starts. `state` is "alive" or "dead"."""
 
     def __init__(
         self, cluster: Cluster, rng: random.Random, on_news: Callable[[SimPeer, SimPeer, str], None]

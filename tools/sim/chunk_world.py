@@ -64,7 +64,8 @@ class ChunkWorld:
         self.adopting = False
 
     def run(self) -> ChunkResult:
-        """Run the simulation to its end. A broken invariant or assertion becomes a problem of the result."""
+        """Run the simulation to its end. A broken invariant or assertion in a task becomes a problem of the result. One
+        in a callback of the disk raises Crashed."""
         try:
             self.loop.run(self._main())
         except (InvariantError, AssertionError) as error:

@@ -88,7 +88,8 @@ class SimChunkFiles:
             self.machine.unpin(extent)
 
     def read_pinned(self, extent: Extent, name: bytes) -> bytes:
-        """Like `read`, for an extent that the caller has pinned. Raises Corrupt."""
+        """The payload of a record whose extent the caller has pinned. Raises Corrupt if the extent does not hold that
+        chunk, FileNotFoundError if its segment was removed."""
         record = self.files.read(file_name(extent.segment), extent.offset, extent.record_bytes)
         found = unpack_header(record[:HEADER_BYTES]) if len(record) >= HEADER_BYTES else None
         payload = record[HEADER_BYTES : HEADER_BYTES + extent.length]

@@ -134,7 +134,8 @@ class SimPeer:
 
     async def _live(self, env: SimEnv, replica: Replica, founding: Epoch | None) -> None:
         """Join or rejoin the ring, have the identity confirmed, then serve. Ends the process if its disk is an old
-        copy, or if `was_removed` says so. That is asked only if eviction is on or the peer was leaving."""
+        copy, or if the ring has removed the peer meanwhile. The peer checks for its removal only if eviction is on or
+        it was leaving."""
         cluster = self.cluster
         while True:
             try:
@@ -313,7 +314,8 @@ class SimPeer:
 
 
 class Cluster:
-    """All machines of one run."""
+    """All machines of one run. It begins with `peers` machines that do not run yet; `found` starts them. `unsafe` names
+    the safeguards that are switched off."""
 
     def __init__(
         self, loop: VirtualLoop, story: Story, seed: int, peers: int, unsafe: frozenset[str],

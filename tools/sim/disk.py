@@ -218,7 +218,8 @@ class SimRows:
     def heads(
         self, table: str, start: Key, end: Key, limit: int, head_bytes: int
     ) -> list[tuple[Key, bytes, int]]:
-        """Like `scan`, but returns (key, the first `head_bytes` of the value, the value's length)."""
+        """Up to `limit` rows with `start` <= key < `end`, each as (key, the first `head_bytes` of the value, the
+        value's length)."""
         return [(k, v[:head_bytes], len(v)) for k, v in self.scan(table, start, end, limit)]
 
     def last(self, table: str) -> Key | None:

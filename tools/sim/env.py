@@ -76,7 +76,7 @@ class SimEnv:
         return timer
 
     def _due(self, timer: Timer) -> None:
-        """Like `post`, for a timer's callback."""
+        """Run the timer's callback now; if the peer is paused, when it resumes; if it is dead, never."""
         if self.paused:
             self._late.append(timer.run)
         elif not self.dead:

@@ -24,6 +24,7 @@ class SimExtents:
     """The chunk files of one process, on its machine's disk (the `Disk` that replication asks for)."""
 
     def __init__(self, peer: SimPeer, named: Iterable[Extent]) -> None:
+        """Begins a new segment for this process. `named`: the extents that committed rows refer to."""
         assert peer.env is not None
         self._peer = peer
         self._env = peer.env

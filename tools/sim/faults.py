@@ -120,8 +120,8 @@ class Nemesis(Striking):
         self._mend()
 
     def _mend(self) -> None:
-        """Repair the network, let full disks take writes again, resume paused peers and start stopped ones, except the
-        machine that `wrong_disk` names."""
+        """Repair the network, let full disks take writes again, resume paused peers and start stopped ones. A machine
+        that another fault is swapping or removing (`wrong_disk`) is not started."""
         self.cluster.network.heal()
         for peer in self.cluster.peers:
             peer.disk.full = False
@@ -216,7 +216,8 @@ class Nemesis(Striking):
         await asyncio.gather(*(self._start_after(peer, self.short_s(2)) for peer in up))
 
     async def _start_after(self, peer: SimPeer, delay_s: float) -> None:
-        """Start the peer after this delay, unless it runs, was removed or is the machine that `wrong_disk` names."""
+        """Start the peer after this delay, unless it runs, was removed, or another fault is swapping its disk or
+        removing it (`wrong_disk`)."""
         await asyncio.sleep(delay_s)
         if not peer.running and self.wrong_disk != peer.name and not peer.removed:
             peer.start()
@@ -284,11 +285,12 @@ class Nemesis(Striking):
         peer.traits.queue_soft, peer.traits.queue_hard = DiskTraits.queue_soft, DiskTraits.queue_hard
 
     async def old_disk(self) -> None:
-        """Copy a disk, go on for a while, start the peer on the copy, and then on the right disk again.
+        """Start a random peer on an old copy of its disk, and then on the right disk again. It is a failure of the run
+        if the peer serves on the copy. Does nothing unless a machine may lose data now (`may_lose`).
 
-        The copy is from an earlier start, and all other peers have durably recorded the later start. Otherwise no
-        running peer could know that the copy is old. It is a failure of the run if the peer serves on the copy.
-        Afterwards the peer is `doubtful`, which makes `may_lose` false. Does nothing unless `may_lose`.
+        The copy is used only once all other peers have durably recorded a later start of the peer; otherwise none could
+        know that it is old. Afterwards they may refuse the peer on the right disk, too. So it is marked `doubtful`, and
+        `may_lose` is false while it is in the cluster.
         """
         peer = self.peer()
         if not self.may_lose() or not peer.running:
@@ -330,8 +332,8 @@ class Nemesis(Striking):
         return boot > 0 and all(other.remembers(peer.id) >= boot for other in others)
 
     async def rotten_row(self) -> None:
-        """Flip a bit of one register on a random machine, if `may_lose`. That stays false for the rest of the run, as a
-        second damaged copy could be the last good one."""
+        """Flip a bit of one register on a random machine, if a machine may lose data now. Afterwards `may_lose` is
+        false for the rest of the run, as a second damaged copy could be the last good one."""
         peer = self.peer()
         if not self.may_lose():
             return
@@ -349,7 +351,7 @@ class Nemesis(Striking):
                 self.note("rotten chunk", peer, f"a bit of {extent} flipped")
 
     async def rotten_rows(self) -> None:
-        """Flip a bit in one row of registers, inline bytes, chunks or references, if `Survival.rot_row` allows it."""
+        """Flip a bit in one row of registers, inline bytes, chunks or references, if another machine has a good copy."""
         peer, table = self.peer(), self.rng.choice(["rows", "side", "chunks", "refs"])
         if self.survival is not None and self.spare and self.wrong_disk is None:
             key = self.survival.rot_row(peer, table, self.rng)

@@ -247,9 +247,12 @@ class _Search:
     def chains(
         self, before: object, state: State, bound: float, placed: int, used: int, chain: tuple[Op, ...]
     ) -> Iterator[tuple[State, State, int, tuple[Op, ...]]]:
-        """Sequences of unknown operations, each impossible without the one before it (LINEAR-3). Yields (value before
-        the last operation, value after it, new `used`, sequence) for each extension of `chain`. `before` is the value
-        before the last operation of `chain`; ILLEGAL if `chain` is empty."""
+        """Yield each way to extend `chain` by unused operations of unknown outcome that start by `bound`. Each must
+        change the value, and must be impossible without the one before it (LINEAR-3).
+
+        `state` is the value after `chain`, `before` the value before its last operation; ILLEGAL if it is empty. Each
+        item is (value before the last operation, value after it, new `used`, the extended chain).
+        """
         tried = set()
         for j, op in enumerate(self.unknown):
             if op.start > bound:
@@ -324,7 +327,8 @@ def check_key(history: Iterable[Op], initial: State = None, max_steps: int = MAX
 
 def check(history: Iterable[Op], max_steps: int = MAX_STEPS) -> dict[str, Verdict]:
     """The verdict on each key. Linearizability is local: a history is linearizable if the history of each key is. All
-    keys are absent at first. Raises like `check_key`."""
+    keys are absent at first. Raises ValueError for an impossible operation, and Undecided after `max_steps`
+    configurations of one key."""
     keys: dict[str, list[Op]] = defaultdict(list)
     for op in history:
         keys[op.key].append(op)

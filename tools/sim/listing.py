@@ -84,8 +84,9 @@ def sentences(page: PageSeen, keys: Iterable[str]) -> list[Op]:
 
 
 def judge(history: Iterable[Op], pages: Sequence[PageSeen], keys: Iterable[str]) -> list[Fault]:
-    """The faults of malformed pages, and one fault for each key whose history is not linearizable. `keys` are all keys
-    that operations may have touched; at first all are absent. Raises like `check_key`."""
+    """The faults of malformed pages, and one fault for each key whose history is not linearizable together with what
+    the pages say about it. `keys` are all keys that operations may have touched; at first all are absent. Raises
+    ValueError for an impossible operation, and Undecided if a search reaches its bound."""
     universe = sorted(set(keys))
     by_key: dict[str, list[Op]] = defaultdict(list)
     for op in history:
@@ -105,8 +106,9 @@ def judge(history: Iterable[Op], pages: Sequence[PageSeen], keys: Iterable[str])
 
 
 def _classify(key: str, ops: list[Op], listed: list[Op], together: Verdict) -> Fault:
-    """The fault of a key whose verdict `together` is bad: "P3" if `ops` contradict each other, "P4" if one of the
-    pages' reads in `listed` contradicts them, otherwise "order"."""
+    """The fault of a key whose `ops` and `listed`, the pages' reads, are not linearizable (the verdict `together`). Its
+    kind is "P3" if `ops` alone are not, "P4" if one read of `listed` contradicts `ops`, and "order" if only several
+    reads together do."""
     alone = check_key(ops)
     if not alone.ok:
         return Fault("P3", key, alone.explain())

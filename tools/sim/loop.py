@@ -161,7 +161,8 @@ class VirtualLoop(EventLoop):
             self.call_soon(self.create_task, generator.aclose())
 
     def run_until_complete(self, future: Awaitable[T]) -> T:  # type: ignore[override]
-        """Raises RuntimeError if the loop is stopped before `future` has a result."""
+        """Run the loop until `future` is done, and return its result. Raises RuntimeError if the loop is stopped
+        before."""
         waited = asyncio.ensure_future(future, loop=self)
         waited.add_done_callback(self._stop_after)
         try:

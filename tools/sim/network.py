@@ -161,8 +161,7 @@ class SimNetwork:
             arrive(data)
 
     def _arrive(self, call: _Call, what: Any, data: bytes) -> None:
-        """A request of the kind `what` has reached the target's machine. A directed schedule may still delay or drop
-        it."""
+        """A request of the kind `what` has reached the target's machine. Deliver it, unless `rule` delays or drops it."""
         delay_s = self.rule(*call.pair, what) if self.rule is not None else None
         if delay_s is None:
             self._deliver(call, data)

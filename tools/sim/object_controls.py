@@ -178,8 +178,9 @@ async def current_after_removal(world: ObjectWorld) -> None:
 
 
 async def token_of_another(world: ObjectWorld) -> None:
-    """The current version is removed, and the peer pauses just before it makes the next one current. Another peer completes
-    this, and begins to remove the next version, too, but has not removed its row yet."""
+    """Peer A removes the current version, and pauses just before it makes the next one current. Peer B completes that
+    removal, begins to remove the next version, too, and pauses before it removes that version's row. When A resumes, it
+    must not take B's unsettled head for its own."""
     a, b, second, third = await _three_versions(world)
     third_gone = await _remove_halfway(
         world, a, third, lambda replica: replica.registers.counts["changes"], 4

@@ -124,7 +124,8 @@ class Ending:
 
     def _chunks(self, peer: SimPeer, store: Store, wanted: Wanted) -> list[str]:
         """How the peer's chunks, references and extents differ from its share of `wanted`; empty if nothing is missing
-        or left over. `store` may be any peer's: it only supplies the owners."""
+        or left over. `wanted` maps each chunk that heads name to their attempts. `store` may be any peer's: it only
+        supplies the owners."""
         wrong = []
         mine = {name for name in wanted if peer.id in store.chunks.owners_of(name)}
         held = {key[2:]: decode_chunk_row(key, row) for key, row in peer.disk.tables["chunks"].items()}

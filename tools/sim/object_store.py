@@ -139,8 +139,8 @@ ISSUED: ContextVar[list[bytes] | None] = ContextVar("issued", default=None)
 
 
 def watch(attempts: Attempts) -> None:
-    """Patch `attempts.one` so that it records in ISSUED which attempts a request issues. If its outcome is unknown, it
-    may have written a version under one of them."""
+    """Patch `attempts.one`, so that each attempt that a request issues is appended to the list in the context variable
+    ISSUED, if one is set. A request of unknown outcome may have written a version under one of them."""
     one = attempts.one
 
     @contextmanager

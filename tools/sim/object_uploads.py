@@ -107,8 +107,8 @@ class SimUploads:
         return await objects.multipart.put_part(self._bucket, key, upload, number, body, size=len(piece))
 
     async def _again(self, work: Callable[[Objects], Any]) -> Any:
-        """Like `_ask`, but retry on a random peer after Unavailable. Only for work that may be repeated. Raises
-        Unavailable after TRIES failures."""
+        """Run `work` on a random peer and return its result. After Unavailable, retry on a peer drawn anew, so `work`
+        must be safe to repeat. Raises Unavailable after TRIES failures, and any other error at once."""
         for _ in range(TRIES):
             try:
                 return await self._ask(work)
@@ -117,7 +117,8 @@ class SimUploads:
         raise Unavailable("no peer took the part")
 
     async def _ask(self, work: Callable[[Objects], Any]) -> Any:
-        """Run `work` on a random peer, if possible on one that serves. Raises like `SimPeer.request`."""
+        """Run `work` on a random peer, if possible on one that serves, and return its result. Raises the AtollError of
+        `work`; NotServing if it was not begun; Gone if the peer crashes or does not answer within PATIENCE_S."""
         peers: Sequence[SimPeer] = [
             peer for peer in self._cluster.peers if peer.serving
         ] or self._cluster.peers

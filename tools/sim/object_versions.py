@@ -99,7 +99,8 @@ class Run(Protocol):
     async def outcome(
         self, client: str, through: str, where: str, request: Callable[[], Awaitable[T]]
     ) -> tuple[str, T | None, AtollError | None]:
-        """Like `ask`, for any request. In messages, `through` names the peers and `where` the key or bucket."""
+        """Await `request()` and count its outcome. Returns (outcome, result or None, error or None). In messages,
+        `through` names the peers and `where` the key or bucket."""
         ...
 
 
@@ -247,7 +248,7 @@ class VersionClients:
         await self.put(client, peer, key, create=True)
 
     async def copy(self, client: str, peer: SimPeer, key: str) -> None:
-        """Copy a random version of `key` to a random key, which may be the same one."""
+        """Copy the current or a random version of `key` to a random key, which may be the same one."""
         name = self._name(key) if self._rng.random() < 0.7 else None
         target, source = self._rng.choice(self._keys), list[Version]()
 
@@ -391,8 +392,8 @@ class VersionClients:
     # --- the judgement
 
     async def read_all(self, standing: dict[str, list[Head]]) -> None:
-        """Record `standing` in the histories as the final state, then read each version through a random peer.
-        `standing`: the versions of each key that the disks hold, oldest first."""
+        """Record `standing` in the histories as the final state, then read each version and each key's current object
+        through a random peer. `standing`: the versions of each key that the disks hold, oldest first."""
         for key in self._keys:
             now_s = self._world.loop.time()
             versions = standing.get(key, [])
@@ -420,9 +421,12 @@ class VersionClients:
         return problems
 
     def _resolved(self, history: list[Op]) -> Iterator[Op]:
-        """The history, with the `null` flag of each version in `_guessed` taken from the reads that saw it. An
-        unanswered write that no read saw is dropped if versioning is never switched. If it is switched, the write
-        counts as a null version, as others remain visible until they are removed by their ids."""
+        """The history, with the `null` flag decided for writes whose client could not know it (`_guessed`).
+
+        If a read saw the version, the flag is the one that it saw. An unanswered write that no read saw is dropped if
+        versioning is never switched. Otherwise it counts as a null version: only that kind can vanish without a removal
+        by its id.
+        """
         seen = {version.id: version for op in history for version in found_by(op.act)}
         for op in history:
             if isinstance(op.act, Write) and op.act.version.id in self._guessed:

@@ -351,7 +351,9 @@ class ObjectWorld:
     async def outcome(
         self, client: str, through: str, where: str, request: Callable[[], Awaitable[T]]
     ) -> tuple[str, T | None, AtollError | None]:
-        """Like `ask`, for any request. `through` names the peers in messages."""
+        """Await `request()` and count its outcome. Returns (outcome of `linear`, result or None, AtollError or None).
+        Errors that must not happen are added to `problems`, where `through` names the peers and `where` the key or
+        bucket."""
         outcome, result, error = linear.OK, None, None
         try:
             result = await request()

@@ -55,8 +55,8 @@ class RingFaults:
             await self._n.until(lambda: peer.serving, PATIENCE_S)
 
     async def drains(self) -> None:
-        """Drain a random peer. It is then undrained, or leaves the ring; it stays drained if its removal would not be
-        safe."""
+        """Drain a random peer. It is then undrained, or removed from the ring; it stays drained if its removal would
+        not be safe. In runs with chunks, half of the peers are instead asked to drain and leave by themselves."""
         peer = self._n.peer()
         if not self._may_spare(peer) or self._busy:
             return
@@ -184,8 +184,8 @@ class RingFaults:
         self._n.wrong_disk = None
 
     def _put_back(self, peer: SimPeer) -> None:
-        """If a new member ended because its joining was aborted, but the ring has admitted it again, clear its
-        `removed` and return its machine to the cluster. It is not started."""
+        """Return a machine to the cluster that stopped as removed, because its joining was aborted, but is in the
+        newest epoch again. Clears its `removed` and does not start it. Does nothing for any other machine."""
         newest = self._cluster.newest()
         if peer.removed and not peer.running and newest is not None and newest.member(peer.id) is not None:
             peer.removed = False

@@ -65,9 +65,10 @@ async def old_owners_alone(world: World) -> None:
 
 
 async def stale_source(world: World) -> None:
-    """A put is chosen that A has not received. D replaces X as an owner, and B dies.
+    """X, A and B own a key. A put is chosen that A has not received. The new machine D replaces X as an owner, and B
+    dies.
 
-    If D has merged from A alone, or if final did not wait for D at all, the put is lost.
+    If D has merged from A alone, or if the epoch became final without waiting for D, the put is lost.
     """
     x, a, b, d, key = await _joining(world)
     network, work = world.cluster.network, world.workload
@@ -89,11 +90,11 @@ async def stale_source(world: World) -> None:
 
 
 async def two_halves(world: World) -> None:
-    """Two creates reach only one old owner each, M and K. K's value has the higher ballot, and was made without knowledge of
-    M's. D replaces X as an owner.
+    """X, M and K own a key. One create reaches only M, another only K. K's value has the higher ballot, and was made
+    without knowledge of M's. The new machine D replaces X as an owner.
 
-    D merges from M and X, which differ. If it simply takes the higher value, two of the three new owners hold M's, and a
-    reader takes that for chosen. The next reader finds K's.
+    D merges from M and X, which differ. If it simply takes the higher of their values, two of the three new owners hold
+    M's, and a reader takes that for chosen. The next reader finds K's.
     """
     _x, m, k, d, key = await _joining(world)
     network, work = world.cluster.network, world.workload
@@ -295,9 +296,9 @@ async def dies_over_a_join(world: World) -> None:
 
 
 async def back_from_a_cut(world: World) -> None:
-    """Two of five members are cut off for longer than it takes to remove a dead one. After their return one of them still
-    believes for a moment that one of the others is dead, as it did all the time. If it counts the time of the cut, a living
-    member is removed."""
+    """Two of five members are cut off for longer than it takes to remove a dead one. After the cut, one of the two goes
+    on believing for 4 s that a member of the majority is dead. If it counts the cut as time for which that member was
+    dead, it removes a living member."""
     cluster, network = world.cluster, world.cluster.network
     for _ in range(2):
         cluster.add().start()

@@ -143,6 +143,7 @@ async def seen_before_durable(world: World) -> None:
 
 
 def _start(world: World, work: Any) -> asyncio.Task[Any]:
+    """Run the coroutine `work` as a task, beside the schedule."""
     return world.loop.create_task(work, name="scheduled request")
 
 

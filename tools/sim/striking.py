@@ -28,7 +28,8 @@ class Striking:
 
     def may_lose(self) -> bool:
         """Whether a fault may now destroy acknowledged data on one machine. False if the cluster began with fewer than
-        three peers, if `rotten` or `wrong_disk` is set, or if a peer is `doubtful`."""
+        three peers, or if a machine may lack data already: a register was damaged (`rotten`), a machine's disk is being
+        swapped or lost (`wrong_disk`), or a peer once ran on an old copy of its disk (`doubtful`)."""
         doubtful = any(peer.doubtful for peer in self.cluster.peers)
         return self.spare and not self.rotten and self.wrong_disk is None and not doubtful
 

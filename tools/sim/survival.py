@@ -135,7 +135,8 @@ class Survival:
 
 
 def _names_in(key: bytes, row: bytes) -> list[tuple[bytes, int]]:
-    """The chunks that the head in this row names, in the form of `named_in`; empty for a tombstone or a damaged row."""
+    """The chunks that the head in this row names directly, as groups (concatenated names, kind). The kind is the head's
+    if the chunks are manifests, otherwise 0. Empty for a tombstone or a damaged row."""
     try:
         payload = payload_of(decode_row(key, row).value)
         return [] if payload is None else named_in(Head.decode(payload))

@@ -25,8 +25,9 @@ class VersionControl:
 
 
 def removed_beside_a_copy(world: VersionWorld) -> list[Call]:
-    """Two writers have read the current version, and one has copied it into history, when the other one pauses. Then that
-    version is replaced, and removed by a coordinator whose clock is behind."""
+    """Two writers have read the current version. One has copied it into history when the other one pauses. Then that
+    version is replaced, and removed by a coordinator whose clock is behind, before the paused writer goes on. Returns
+    the calls, all ended."""
     first, writer = world.call("first"), world.call("writer")
     stalled, remover = world.call("stalled", ahead=4000), world.call("remover", ahead=-4000)
     first.steps, writer.steps, stalled.steps = (world.write(call) for call in (first, writer, stalled))

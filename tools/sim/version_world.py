@@ -134,8 +134,8 @@ class VersionWorld:
     # --- the schedule
 
     def call(self, client: str, ahead: int = 0) -> Call:
-        """A new call with its own coordinator and no `steps` yet. The coordinator's clock is `ahead` ticks fast; a step
-        takes 16 ticks."""
+        """A new call with its own coordinator; the caller sets its `steps`. The coordinator's clock is `ahead` ticks
+        fast, and each step of the run advances all clocks by 16 ticks."""
         self.coordinators += 1
         if ahead:
             self.story.fault("wrong clock", client, f"{ahead:+}", quiet=True)
@@ -223,7 +223,7 @@ class VersionWorld:
         return self.rng.choice(self.known[-3:]).row if self.known else NULL
 
     def write_any(self, call: Call) -> Steps[None]:
-        """Like `write`, with `marker` and `null` drawn at random."""
+        """Write a version or a delete marker, null or not, drawn at random, and record the answer in `call`."""
         return self.write(call, self.rng.random() < 0.35, self.rng.random() < self.null)
 
     def write(self, call: Call, marker: bool = False, null: bool = False) -> Steps[None]:
@@ -265,6 +265,7 @@ class VersionWorld:
         self._answer(call, None)
 
     def upkeep(self, call: Call) -> Steps[None]:
+        """Finish what a dead coordinator has left undone, and mark the call as answered."""
         yield from call.coordinator.upkeep()
         self._answer(call, None)
 

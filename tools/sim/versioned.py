@@ -63,7 +63,8 @@ class Write(NamedTuple):
     if_absent: bool = False
 
     def after(self, state: State) -> State | None:
-        """The state after this operation; None if it cannot happen in `state`. Every Act's `after` has this meaning."""
+        """The state with `version` as the current one; a null version drops the former null version. None (impossible)
+        if `if_absent` is set and there is a current object."""
         if self.if_absent and find(state, None) is not None:
             return None
         if self.version.null:

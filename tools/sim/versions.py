@@ -172,8 +172,8 @@ class Key:
                 self.story.fault("late accept", "network", f"{register.name}, {held.value}")
 
     def purge(self) -> None:
-        """The owners promise a ballot above all others. If the owners of every register have accepted equal ballots,
-        that ballot becomes the purge floor, and tombstones are removed."""
+        """Try to purge tombstones. All owners promise a new ballot, above all others. Only if the three owners of each
+        register agree, the new ballot becomes the purge floor, and the tombstones are removed."""
         registers = [self.head, *self.history.values()]
         floor = max(max(register.promised) for register in registers) | 0xFF
         for register in registers:
@@ -272,15 +272,20 @@ class Coordinator:
     # --- one row of history
 
     def look(self, above: int) -> Steps[Reading]:
-        """Read the head in order to change a row of history. `above`: the ballot of a row that was too young, or 0."""
+        """Read the head in order to change a row of history. The reading's ballot, `under`, is higher than `above`,
+        which is the age of a row that `alter` found too young. With 0, half of the readings are plain reads."""
         if not above and self.key.rng.random() < 0.5:
             return (yield from self.read(self.key.head))
         _, reading = yield from self.change(self.key.head, lambda _: STANDS, above)
         return reading
 
     def alter(self, name: int, head: Reading, judge: Judge) -> Steps[tuple[Answer, Reading]]:
-        """Change a row on the basis of a reading of the head. If the answer is a ballot, the row was too young: the head
-        must be read again, above this ballot."""
+        """Change the row `name` as `judge` decides, on the basis of the reading `head`. Returns (answer, the row as
+        read).
+
+        The row is too young if its age is not below the ballot of that reading. Then nothing is written, and in place
+        of the Put the answer is that age, an int: the caller must read the head again, above it.
+        """
 
         def judge_age(row: Reading) -> Answer:
             answer = judge(row)
@@ -295,7 +300,8 @@ class Coordinator:
 
     def keep(self, version: Version, head: Reading) -> Steps[Answer]:
         """Copy the version that was read in the head into history. Returns the Put; STANDS if the copy was there
-        already; or a ballot if the row was too young, as in `alter`."""
+        already; or, if the row is not older than the reading `head`, the ballot above which the head must be read
+        again."""
         copy = version._replace(kept=False)
         answer, _ = yield from self.alter(
             version.row, head, lambda row: STANDS if row.value == copy else Put(copy)
@@ -424,8 +430,9 @@ class Coordinator:
                     return
 
     def _remove_current(self, there: Version | None, gone: Version) -> Steps[bool]:
-        """Write the removal of `gone` into the head and settle it. Returns False if the head no longer holds `there`,
-        which is None when `gone` is a delete marker in history."""
+        """Remove the current version `gone`: make the head unsettled, then settle it. Returns False, without a change,
+        if the head no longer holds `there`. `there` is `gone` itself, or None if `gone` is a delete marker in
+        history."""
         unsettled = Unsettled(self.ballot(), gone)
         answer, _ = yield from self.change(self.key.head, partial(_replace, there, unsettled))
         if answer != OTHER:
@@ -535,9 +542,9 @@ class Coordinator:
         return found
 
     def is_absent(self, name: int, head: Reading) -> Steps[bool]:
-        """Confirm that a version is gone which neither the reading `head` nor history had. Always True, except for
-        NULL: then the head is read again, and False means that it has changed, so the caller must retry. A new null
-        version may have entered the head, and the former one's row been removed."""
+        """Confirm that version `name` does not exist, after neither the reading `head` nor history had it. Always True,
+        except for NULL: between the two reads a new null version may have entered the head, and the former one's row
+        been removed. So the head is read again. False means that it has changed, and the caller must retry."""
         if name != NULL:
             return True
         self.key.story.safeguards["absence confirmed"] += 1
@@ -586,8 +593,8 @@ def _judge_gone(head: Reading, row: Reading) -> Answer:
 
 
 def _judge_claim(newest: Version, head: Reading, row: Reading) -> Answer:
-    """Judges the row of the newest remaining version: accept it anew, unless it was changed (OTHER) or is claimed
-    already (STANDS)."""
+    """Judges the row of the newest remaining version: claim it, by accepting the same value anew. Answers OTHER if the
+    row holds something else, and STANDS if its ballot is above the head's already."""
     if row.value != newest:
         return OTHER
     return STANDS if row.ballot > head.ballot else Put(newest)
