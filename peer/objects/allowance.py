@@ -23,7 +23,9 @@ class Allowance(Protocol):
     def __enter__(self) -> Allowance: ...
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None: ...
+    ) -> None:
+        """End the reservations. After an AtollError other than UnknownOutcome they are given back; otherwise they count
+        as stored."""
 
 
 class Quotas(Protocol):

@@ -212,8 +212,9 @@ class BucketKeys:
             self.lacking = b""
 
     async def set_policy(self, new_buckets: bool) -> Policy:
-        """Set whether new buckets are encrypted from their creation on. Return the new policy. Raises MissingMaster,
-        Unavailable, and 501 below LEVEL."""
+        """Set whether new buckets are encrypted from their creation on. Return the new policy. If there was none, this
+        also sets up encryption, with this peer's newest master. Raises MissingMaster, Unavailable, and 501 below
+        LEVEL."""
         need(self._replica.epoch, LEVEL)
         return await self._change_policy(lambda old: old._replace(new_buckets=new_buckets))
 
@@ -254,8 +255,9 @@ class BucketKeys:
         return 1
 
     async def make(self, key: KeyId) -> None:
-        """Make a key, unless there is one with this number. It is durable when this returns (KEY-1). Raises MissingMaster,
-        also if `set_up` was never called, Unavailable, Full, and 501 below LEVEL."""
+        """Make a random key, unless the bucket has one with this number. When this returns, the key is durable and
+        sealed by the policy's master (KEY-1). Raises MissingMaster, also if `set_up` was never called, Unavailable,
+        Full, and 501 below LEVEL."""
         need(self._replica.epoch, LEVEL)
         policy = await self.policy()
         if policy is None:

@@ -260,8 +260,9 @@ class Buckets:
         return await self._open(wanted) or await self.find(bucket.name, fresh=True)
 
     async def _finish_change(self, bucket: Bucket) -> Bucket | None:
-        """Run `_open` for a bucket whose change of settings is incomplete (BUCKET-3), and return its result. Concurrent
-        requests share one task, so that task must never call this method: it would wait for itself."""
+        """Complete a bucket's change of settings by opening its gates (`_open`, BUCKET-3). Return the bucket; None if
+        its record has changed again. Concurrent requests share one task, so that task must never call this method: it
+        would wait for itself."""
         changing = self._changing.get(bucket.name)
         if changing is None:
             changing = self._changing[bucket.name] = self._env.spawn(self._open(bucket), "bucket settings")
@@ -322,8 +323,9 @@ class Buckets:
     async def page_of(
         self, tenant: bytes, after: str, limit: int, knows: Callable[[str], bool] = lambda name: True
     ) -> tuple[Sequence[Bucket], str | None]:
-        """Like `page`, for the buckets of one tenant other than the operators'. Buckets whose names `knows` refuses are
-        left out, but the `after` of the next page may name one."""
+        """Return up to `limit` buckets of a tenant that follow the name `after`, including those that are being
+        deleted; and the `after` of the next page, None at the end. Not for the operators' tenant, which has no index.
+        Buckets whose names `knows` refuses are left out, but the `after` of the next page may name one."""
         entries, rest = await self._listed(tenant, after, limit)
         names = [name for name, _ in entries if knows(name)]
         found: list[Bucket] = []
@@ -446,7 +448,8 @@ class Buckets:
 
     async def _is_empty(self, bucket: Bucket, gate: int) -> bool:
         """Whether a bucket has no version of any object. Delete markers count as versions. Interrupted removals that
-        the scan meets are finished. `gate`: see `Scans.page`."""
+        the scan meets are finished. `gate`: the bucket's generation if its gates are open, or BEHIND minus the
+        generation at which they were closed."""
         known = replace(bucket, generation=gate)
         for space in (bucket.objects(self._power), bucket.history(self._power)):
             start: bytes | None = b""

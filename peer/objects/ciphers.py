@@ -45,7 +45,8 @@ class Work(Protocol):
     """Runs a computation on `size` bytes, a long one in a thread. The computation has ended when the call ends, even if the
     call is cancelled."""
 
-    async def __call__(self, size: int, work: Callable[[], T]) -> T: ...
+    async def __call__(self, size: int, work: Callable[[], T]) -> T:
+        """Return the result of `work`. `size`: how many bytes it processes, which decides whether it gets a thread."""
 
 
 async def here(size: int, work: Callable[[], T]) -> T:

@@ -105,7 +105,8 @@ class Commit:
         self, replica: Replica, refer: Refer, garbage: GarbageCan | None, events: Events, key: bytes, change: HeadChange,
         referred: Bucket | None = None,
     ) -> None:  # fmt: skip
-        """`referred`: the bucket for which the chunks of the change's head have references, if it has chunks."""
+        """`refer` adds references to a head's chunks if the head needs a new attempt. `referred`: the bucket for which
+        these chunks have references already; ignored for a head without chunks."""
         self._replica = replica
         self._events = events
         self._refer = refer
@@ -175,9 +176,10 @@ class Commit:
     async def _change(
         self, versions: History, known: Bucket, head: Head | None, kept: bytes | None, above: bytes
     ) -> Current:
-        """Propose the head once, under a ballot above `above`, and return the register's value afterwards. If that is
-        not `done`, `_first` names what must happen first. `kept`: as for `_judge`. Raises the error that `_judge`
-        returns, Conflict if the condition could not be decided, and the errors of `Registers.change`."""
+        """Propose the head once, under a ballot above `above`, and return the register's value afterwards. Unless the
+        result says `done`, `_first` names what must happen before the next proposal. `kept`: the payload that this
+        commit has copied into history, None if none. Raises the error that `_judge` returns, Conflict if the condition
+        could not be decided, and the errors of `Registers.change`."""
         change, announcement = self._head_change, self._announcement
         self._sent = False
 
@@ -200,9 +202,10 @@ class Commit:
             raise undecided() from error
 
     def _judge(self, known: Bucket, head: Head | None, kept: bytes | None, current: Current) -> Any:
-        """Judge the value in the head's register by the table in this module's docstring. Return the Assign of `head`;
-        or an error to raise (Cancelled, Corrupt, the refusal of a condition); or Keep, after setting `_first` to what
-        must happen first. `kept`: the payload that this commit has copied into history, None if none."""
+        """Judge the value in the head's register for a proposal of `head`. Return the Assign of `head`, or an error to
+        raise (Cancelled, Corrupt, the refusal of a condition). Or return Keep, and note in `_first` what must happen
+        first: finishing a removal, getting a newer attempt, or copying the present version into history. `kept`: the
+        payload that this commit has copied into history, None if none."""
         wanted = Assign(None if head is None else head.encode(), self._head_change.inline)
         conditions, keeps = self._head_change.conditions, known.versioning != NEVER
         if self._head_change.unless and current.names(self._head_change.unless):
@@ -238,8 +241,8 @@ class Commit:
 
     def _with_flags(self, known: Bucket, attempts: contextlib.ExitStack) -> Head | None:
         """Return the head with the flags and the lock that it gets in this bucket. For a deletion return a delete
-        marker, or None in a bucket that never kept versions. A marker gets a new attempt in `attempts`. Raises as
-        `locked_as_due`."""
+        marker, or None in a bucket that never kept versions. A marker gets a new attempt in `attempts`. Raises Invalid
+        for a lock in a bucket without locks."""
         null = 0 if known.versioning == ENABLED else NULL_VERSION
         if self._head is not None:
             head = locked_as_due(known, self._head)

@@ -79,12 +79,14 @@ def is_stale(record: UploadRecord, env: Env) -> bool:
 
 
 def _operation(upload: bytes, tried: bytes, what: bytes = b"") -> bytes:
-    """Return the id of the operation that completes an upload; with `what`, of another operation about it."""
+    """Return the id of the operation that completes an upload. `tried`: the ballot at which that completion began. With
+    `what`, such as b"cancel", return the id of that operation on the completion instead."""
     return blake3(upload + tried + what).digest()[:8]
 
 
 class Completion:
-    """One request to complete an upload. `upload`: its id as bytes. The other arguments: see `Multipart.complete`."""
+    """One request to complete an upload. `upload`: its id as bytes. `least_bytes`: the least size of every part except
+    the last. `own`: replaces the user's metadata that the upload was begun with; None keeps it."""
 
     def __init__(
         self, writes: Writes, uploads: Uploads, bucket: str, key: bytes, upload: bytes, conditions: Conditions | None,
@@ -173,7 +175,8 @@ class Completion:
         await self._writes.in_bucket(self._bucket, renew)
 
     async def _reopen(self, known: Bucket) -> None:
-        """Accept parts again after the completion has certainly failed, unless another peer has joined it (COMPLETE-1)."""
+        """Set the upload's row back to OPEN, so that it takes parts again, unless another peer has joined the
+        completion. Call it only if the completion has certainly failed (COMPLETE-1)."""
         await self._rows(known).swap(self._record, self._record._replace(state=OPEN))
 
     async def _reopen_cancelled(self, known: Bucket) -> bool:
@@ -345,7 +348,7 @@ def _matching(wanted: RequestedPart, there: dict[int, PartRecord]) -> PartRecord
 
 
 async def _newest_operation(replica: Replica, rows: UploadRows) -> bytes:
-    """Return the newest operation in the history of the head's register; b"" for none."""
+    """Return the newest operation in the history of the head of the upload's key; b"" for none."""
     newest = b""
 
     def look(current: Current) -> type[Keep]:

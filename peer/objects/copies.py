@@ -59,9 +59,10 @@ class Copies:
         conditions: Conditions | None = None, operation: bytes = b"", moves: bool = False,
     ) -> Head:  # fmt: skip
         """Copy `source` to `bucket` and `key`, which may be its own name. Return the head of the copy. `source` must
-        have its inline bytes. `conditions` and `operation`: as in `Objects.put`. `moves`: the caller deletes the source
-        afterwards, so within one bucket that never kept versions no quota is needed. Raises as `Objects.put`, and
-        Unavailable or Corrupt if the source's bytes are gone."""
+        have its inline bytes. `conditions` apply to the target. `operation`: the id of this copy; if it was done
+        already, it is not done again. `moves`: the caller deletes the source afterwards, so within one bucket that
+        never kept versions no quota is needed. Raises as `Objects.put`, and Unavailable or Corrupt if the source's
+        bytes are gone."""
         check_key(key)
         writes = self._writes
         known = await writes.buckets.find(bucket)

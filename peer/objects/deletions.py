@@ -33,8 +33,8 @@ class Deletions:
     async def run(
         self, bucket: str, unwanted: Sequence[Deletion], operation: bytes = b""
     ) -> list[Deleted | AtollError]:
-        """Delete these objects. Return the result of each, in the same order. `operation`: as in `Objects.delete`, for
-        every key.
+        """Delete these objects. Return the result of each, in the same order. `operation`: the id of this call; a
+        deletion without a version is not done again if it was done under this id.
 
         Once CALL_AT_ONCE deletions in a row have failed with Unavailable, the rest get that error without being tried.
         So a call ends within some seconds while peers are missing. Raises NotFound if there is no such bucket, and

@@ -125,8 +125,8 @@ class Events:
         self.closing = 0
 
     def of(self, known: Bucket, key: bytes, operation: bytes = b"", how: str = "") -> Announcement | None:
-        """Return the event of one change, to be announced; None if the bucket has no notification rules. `operation`
-        and `how`: see `Announcement`."""
+        """Return the event of one change, to be announced; None if the bucket has no notification rules. `operation`:
+        the id of the change, if the client gave one. `how`: how the object is created, such as "Put" or "Copy"."""
         if known.more is None or RULES not in known.more:
             return None
         return Announcement(self, known, key, operation, how)
@@ -215,8 +215,8 @@ class Announcement:
     async def announce(self, head: Head | None) -> bytes:
         """Store the row of the event unless it is there already (EVENT-1). Return its place, or NONE if no rule
         matches. `head` is the head to be accepted, None for a deletion. An earlier row is replaced if its kind, version
-        or place no longer fits. A new row also sets `operation`. Raises Unavailable or Full; then the object is
-        unchanged."""
+        or place no longer fits. A new row also sets `operation`, the id under which the head must be changed: the
+        client's, or else a new random one. Raises Unavailable or Full; then the object is unchanged."""
         removed = head is None or head.is_marker
         family = _removed() if removed else CREATED
         kind = f"{family}:{(DELETE if head is None else MARKER) if removed else self._how}"
@@ -311,8 +311,9 @@ class Announcement:
             self._env.spawn(self._close(row, event, happened, anew), "event")
 
     async def _close(self, row: bytes, event: Event, happened: bool, anew: bool) -> None:
-        """Mark the row as done if the change `happened`, otherwise delete it; then count `Events.closing` down. `anew`:
-        as for `close`. If that fails, the row is settled later."""
+        """Mark the row as done if the change `happened`, otherwise delete it; then count `Events.closing` down. A row
+        that was settled meanwhile stays as it is, unless both `anew` and `happened` are set. If the update fails, the
+        row is settled later."""
         announced = event.encode()
         wanted = Assign(event._replace(state=DONE).encode() if happened else None)
 

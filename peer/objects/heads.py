@@ -96,7 +96,8 @@ class Head(NamedTuple):
 
     @staticmethod
     def decode(payload: bytes) -> Head:
-        """Raises Corrupt for anything but a head of a known format."""
+        """Raises Corrupt for anything but a head of a known format, so also for an unsettled head, which `decode_head`
+        reads."""
         try:  # a listing decodes thousands, so the first bytes stand in for the checks of `fields_in`
             if payload.startswith((PLAIN_HEAD, _FULL_HEAD)):
                 return Head(*msgpack.unpackb(payload)[1:])
@@ -162,8 +163,9 @@ class Unsettled(NamedTuple):
 
     token: bytes
     gone: bytes
-    """The place of the version that was removed; b"" if none was."""
+    """The place of the version that was removed."""
     null: bool
+    """Whether that was the null version."""
 
     def encode(self) -> bytes:
         return bytes(_pack((REMOVING[1], *self)))
@@ -188,7 +190,8 @@ def stored_by(user: bytes, more: dict[str, Any] | None) -> dict[str, Any] | None
 
 
 def attempt_in(payload: bytes) -> bytes:
-    """Return the attempt that holds the chunks of an object. Raises Corrupt."""
+    """Return the attempt that holds the chunks of an encoded head (`Head.holder`). Raises Corrupt, also for an
+    unsettled head."""
     return Head.decode(payload).holder
 
 

@@ -67,8 +67,8 @@ class GarbageCan(Protocol):
     """Receives the names of chunks that may be garbage (`replication.garbage`)."""
 
     def replaced(self, attempt: bytes, names: bytes, kind: int) -> None:
-        """Report that the head of this attempt was certainly replaced. `names` and `kind`: as `layout.named_in` returns
-        them."""
+        """Report that the head of this attempt was certainly replaced. `names`: the concatenated names of its chunks.
+        `kind`: the head's kind if these are manifests, otherwise 0."""
 
     def failed(self, attempt: bytes, back: bytes, names: bytes, kind: int) -> None:
         """Report that a put stored these chunks, or manifests with the chunks that they list, and that perhaps no head names
@@ -329,8 +329,8 @@ class History:
         self, version: str, conditions: Conditions | None = None, *, bypass: bool = False
     ) -> Head | None:
         """Remove a version for good. If it was current, the newest other one becomes current. Return the removed head;
-        None if there was none. Raises the refusal of `conditions`, and Denied if the version is locked; `bypass`: as in
-        `Lock.refusal`."""
+        None if there was none. Raises the refusal of `conditions`, and Denied if the version is locked. `bypass`
+        overrides a retention in governance mode."""
         row = row_named(version)
         if row is None:
             return None
@@ -414,9 +414,9 @@ class History:
     # --- one register
 
     async def _read_head(self, above: bytes = NONE, *, want_side: bool = False) -> Current:
-        """Read the head, as VERSION-4 demands before a row of history is changed. Only a row whose ballot is below
-        `under` of the result may be changed. `above`: the ballot of a row that was too young after the last reading;
-        `under` is then above it."""
+        """Read the head, as VERSION-4 demands before a row of history is changed. `under` of the result is the ballot
+        of this reading; only a row with a lower ballot may be changed. `above`: the ballot of a row that was too young
+        after the last reading; this reading gets a higher one."""
         gate = self._known.generation
         if not above:
             read = await self._registers.read(self.row, gate=gate, want_side=want_side)

@@ -107,8 +107,9 @@ class Run(NamedTuple):
             yield Piece(self.first + at, name, self.start + offset, min(self.chunk_bytes, self.size - offset))
 
     def _sized(self, listed: bytes, start: int, first: int) -> Iterator[Piece]:
-        """Yield chunks from a list of entries with sizes. `start`, `first`: as in `pieces`. Raises Corrupt if the list
-        ends within an entry, or, after the last chunk, if the sizes do not add up to the run's."""
+        """Yield chunks from a list of entries with sizes. Skip those that end before the object's byte `start` or have
+        a number below `first`. Raises Corrupt if the list ends within an entry, or, after the last chunk, if the sizes
+        do not add up to the run's."""
         if len(listed) % PIECE.size:
             raise Corrupt("a list of an object's chunks ends within an entry")
         offset = self.start
@@ -167,7 +168,8 @@ class Pieces:
         self, load: Callable[[bytes], Awaitable[bytes]], head: StoredContent, chunk_bytes: int,
         start: int = 0, first: int = 0,
     ) -> None:  # fmt: skip
-        """`load(name)` reads a chunk. `start`, `first`: as in `Run.pieces`."""
+        """`load(name)` reads a chunk. Chunks that end before the object's byte `start`, or have a number below `first`,
+        are skipped."""
         self._load = load
         self._start, self._first = start, first
         self._runs = [run for run in runs_of(head, chunk_bytes) if run.stop > start]
@@ -233,8 +235,9 @@ class Lists:
         self._covered = 0
 
     def names(self) -> list[tuple[bytes, int]]:
-        """Return what garbage collection must look at if no head is accepted: names in groups, each with a kind, as
-        `named_in` returns them. Chunks that no manifest lists are included up to the number that a head can name."""
+        """Return what garbage collection must look at if no head is accepted, as two groups (concatenated names, kind):
+        the manifests stored so far, and, with kind 0, the chunks added since the last manifest. The second group is cut
+        off after as many chunks as a head can list."""
         manifests = Head(0, "", 0, "", None, b"", self._manifest, bytes(self._manifests))
         loose = Head(
             0, "", 0, "", None, b"", PIECES if self._sized else CHUNKS, bytes(self._listed[: self._most])
@@ -262,7 +265,7 @@ def too_large(most: int) -> Invalid:
 
 def named_in(head: Head) -> list[tuple[bytes, int]]:
     """Return the names of the chunks that a head names directly, as groups (concatenated names, kind). The kind is the
-    head's if the chunks are manifests, otherwise 0."""
+    head's if the chunks are manifests, otherwise 0. Chunks that hold the object's list of parts are a second group."""
     parts: bytes = (head.more or {}).get(PART_LISTS, b"")
     return [names_in_head(head), (parts, 0)] if parts else [names_in_head(head)]
 

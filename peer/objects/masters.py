@@ -33,7 +33,8 @@ _KEY: Final = re.compile(r"[0-9a-fA-F]{64}")
 
 
 def masters_in(text: str, source: str) -> list[bytes]:
-    """Return the master keys in a text. Raises Invalid, which names the source and never shows the text."""
+    """Return the master keys in a text, in their order: 64 hex digits a line, and `#` begins a comment. Raises Invalid,
+    which names the source and never shows the text."""
     lines = [line.partition("#")[0].strip() for line in text.splitlines()]
     found = [line for line in lines if line]
     if not found or len(found) > KEYS_MOST or not all(map(_KEY.fullmatch, found)):

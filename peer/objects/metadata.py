@@ -19,7 +19,8 @@ HEADERS = {
 
 
 def split(metadata: Mapping[str, str] | None) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the headers, by their names in HTTP, and the user's own entries."""
+    """Split a head's metadata map into (headers by their names in HTTP, the user's own entries). The headers are the
+    entries with the reserved names in HEADERS."""
     headers, own = {}, {}
     for name, value in (metadata or {}).items():
         if name in HEADERS:

@@ -61,7 +61,9 @@ T = TypeVar("T")
 class Storing(Protocol):
     """Stores bytes as chunks: an `Upload` or an `Excerpt`."""
 
-    async def run(self) -> Stored: ...
+    async def run(self) -> Stored:
+        """Store all bytes durably, and return where they are."""
+
     def names(self) -> list[tuple[bytes, int]]:
         """What was stored so far, as `Lists.names`, for garbage collection in case no part will name it."""
 
@@ -150,9 +152,10 @@ class Multipart:
         self, bucket: str, key: bytes, upload: str, number: int, body: Body, *, size: int | None, seal: Seal | None = None,
         hash_chunk: HashChunk | None = None,
     ) -> Part:  # fmt: skip
-        """Store a part, replacing an earlier one of this number. It is durable on a majority when this returns. `size`
-        and `seal`: as in `Objects.put`. Raises as that, and NotFound (NoSuchUpload), Conflict while the upload is being
-        completed."""
+        """Store a part, replacing an earlier one of this number. It is durable on a majority when this returns. `size`:
+        the body's length, None if it is unknown. `hash_chunk` is called with the plain bytes of each chunk. `seal` is
+        called when the body has ended; it returns an ETag and checksums, or refuses the part. Raises as `Objects.put`,
+        and NotFound (NoSuchUpload), Conflict while the upload is being completed."""
         if size is not None and size > self._uploads.largest:
             raise too_large(self._uploads.largest)
 
@@ -287,8 +290,8 @@ class Multipart:
     ) -> UploadsPage:  # fmt: skip
         """Return a page of a bucket's unfinished uploads. It begins after the upload `after_upload` of `after_key`, or
         after all uploads of that key if `after_upload` is "". With `user`, it has only those that this user has begun.
-        Keys that `shows` refuses appear neither in the page nor in its `next`, so the page passes them even if its time
-        is up. Raises NotFound, Invalid, Unavailable."""
+        Keys that `shows` refuses appear neither in the page nor in its `next`. So the page never ends at such a key,
+        and may take longer than `pages.LONGEST_S`. Raises NotFound, Invalid, Unavailable."""
 
         async def page(known: Bucket) -> UploadsPage:
             filling: PageBuilder[UnfinishedUpload] = PageBuilder(self._env, prefix, delimiter, limit)
@@ -306,8 +309,8 @@ class Multipart:
         user: bytes | None,
         shows: Callable[[bytes], bool],
     ) -> None:
-        """Add uploads to the page until it is full, its time is up, or there are no more. Arguments: as for
-        `uploads`."""
+        """Add uploads to the page until it is full, its time is up, or there are no more. Begin after the upload
+        `after_upload` of `after_key`. Skip keys that `shows` refuses and, with `user`, the uploads of others."""
         space = known.uploads(self._writes.power)
         first = page.begin(after_key)
         start = None if first is None else first_column(first)

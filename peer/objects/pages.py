@@ -105,7 +105,7 @@ class PageBuilder(Generic[E]):
         return True
 
     def add_all(self, entries: Sequence[tuple[bytes, E]]) -> None:
-        """Like `add` for each key and its entry, in a listing without a delimiter."""
+        """Add pairs (key, entry) in a listing without a delimiter. If not all fit, add the first ones and set `next`."""
         taken = entries[: self.left]
         if taken:
             self.entries += [entry for _, entry in taken]
@@ -124,8 +124,8 @@ class PageBuilder(Generic[E]):
 async def settle_heads(
     env: Env, entries: Sequence[tuple[bytes, bytes]], known: Bucket, current: Current
 ) -> dict[bytes, Head | None]:
-    """Return the current versions for those of these heads (key, payload) that are unsettled. An interrupted removal is
-    finished before its key is listed or makes a common prefix. Raises as `current`."""
+    """Finish the interrupted removals among these heads (key, payload), by calling `current` for each unsettled one.
+    Return the version that is current afterwards, or None, for these keys only. Raises as `current`."""
     keys = [key for key, payload in entries if payload.startswith(REMOVING)]
     found: dict[bytes, Head | None] = {}
     for at in range(0, len(keys), SETTLED_AT_ONCE):

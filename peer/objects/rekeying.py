@@ -43,7 +43,8 @@ class Rekeying:
     ) -> tuple[Head, bytes | None]:  # fmt: skip
         """Encrypt an object's bytes with the key `new` instead of `old`. `side`: its inline bytes as they are stored.
         Return the new head, which is not committed, and its inline bytes, None if it has chunks. New chunks get
-        `attempt` and `back` as references, and the head names that attempt. `moved`: as in `add`. Raises as `chunk`."""
+        `attempt` and `back` as references, and the head names that attempt. `moved` is awaited after each chunk, with
+        its length. Raises as `chunk`."""
         if head.kind == INLINE:
             cipher = await self.keys.cipher(old)
             text = side or b"" if cipher is None else cipher.opened(side or b"", head.salt)

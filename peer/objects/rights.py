@@ -47,7 +47,8 @@ class Rights:
         self._known: OrderedDict[str, Mapping[str, str]] = OrderedDict()
 
     def known(self, name: str) -> tuple[Bucket, Mapping[str, str]] | None:
-        """As `judging`, for a bucket of any tenant, but only from this peer's caches; None if it is not there."""
+        """Return a bucket of any tenant and the rights in it, from this peer's caches alone; None if either is not
+        cached."""
         bucket = self._buckets.known(name)
         if bucket is None:
             return None

@@ -39,8 +39,8 @@ class Settings:
         return await self.of(await self._buckets.find(bucket, fresh=True), name)
 
     async def of(self, bucket: Bucket, name: str) -> bytes | None:
-        """Return a setting, like `get`, of a bucket whose record was read before. Raises Unavailable, and Corrupt for a
-        format that this version does not know."""
+        """Return the content of a setting of a bucket whose record was read before; None if it is not set. Raises
+        Unavailable, and Corrupt for a format that this version does not know."""
         current = await self._replica.registers.read(self._row(bucket, name), want_side=True)
         if current.payload is None:
             return None

@@ -81,6 +81,8 @@ class DeleteMarker(NotFound):
     """The object, or the version, that was asked for is a delete marker."""
 
     def __init__(self, head: Head, message: str, version: str | None) -> None:
+        """`head`: the marker. `version`: the id that the request named, which makes this a 405 (MethodNotAllowed); with
+        None it is a 404 (NoSuchKey)."""
         super().__init__(message, code="NoSuchKey" if version is None else "MethodNotAllowed")
         self.head = head
         if version is not None:
@@ -130,14 +132,16 @@ class Objects:
         tags: dict[str, str] | None = None, seal: Seal | None = None, acl: str = "", lock: Lock = UNLOCKED,
         how: str = PUT, hash_chunk: HashChunk | None = None,
     ) -> Head:  # fmt: skip
-        """Store an object. It is durable on a majority when this returns. `size`: the body's length, None if it is
-        unknown.
+        """Store an object. It is durable on a majority when this returns. `size`: the body's length, None if it is unknown.
 
         First the bytes are stored, then the head is accepted; until then nothing is visible. `operation`, 8 bytes: the
-        id of this put. If it was done already, through any peer, it is not done again. `seal` is called when the body
-        has ended, and may refuse the object. `how`: as in `HeadChange`. Raises Invalid (a malformed key, or a body that
-        is too large or not of the length `size`), Denied (QuotaExceeded), Conflict, NotFound, Unavailable,
-        UnknownOutcome, Full."""
+        id of this put. If it was done already, through any peer, it is not done again. `hash_chunk` is called with the
+        plain bytes of each chunk. `seal` is called when the body has ended; it returns an ETag and checksums, or
+        refuses the object. `acl`: who else may read it. `how`: what its event calls the creation, such as "Put" or
+        "Post".
+
+        Raises Invalid (a malformed key, or a body that is too large or not of the length `size`), Denied
+        (QuotaExceeded), Conflict, NotFound, Unavailable, UnknownOutcome, Full."""
         check_key(key)
         known = await self.buckets.find(bucket)
         if size is not None and size > self.uploads.largest:
@@ -177,7 +181,7 @@ class Objects:
                     self._writes.abandon(attempt, upload.back, upload.names())
 
     def _more(self, acl: str, lock: Lock, sealed: Sealed, user: bytes) -> dict[str, Any] | None:
-        """Return the optional fields of a new head; None if it has none."""
+        """Return the optional fields of a new head; None if it has none. Checksums are left out at format level 1."""
         more: dict[str, Any] = {ACL: acl} if acl else {}
         if sealed.sums and self._replica.epoch.format_level >= 2:
             more[SUMS] = sealed.sums
@@ -190,7 +194,9 @@ class Objects:
         version: str | None = None, *, bypass: bool = False,
     ) -> Deleted:  # fmt: skip
         """Delete an object. In a bucket that keeps versions, a delete marker hides it. With `version`, that version is
-        removed for good. Raises as `put`, and Denied if the version is locked; `bypass`: as in `Lock.refusal`.
+        removed for good. Raises as `put`, and Denied if the version is locked. `bypass` overrides a retention in
+        governance mode. `operation`: the id of a deletion without `version`; if it was done already, it is not done
+        again.
 
         Without `version`, a tombstone or delete marker is written even if there is no object. A put whose outcome is
         unknown may have reached a minority of the owners; only a tombstone with a higher ballot keeps it from appearing
@@ -208,7 +214,8 @@ class Objects:
     async def _remove(
         self, bucket: str, key: bytes, version: str, conditions: Conditions | None, bypass: bool
     ) -> Deleted:
-        """Remove one version for good. `bypass`: as for `Lock.refusal`."""
+        """Remove one version for good. In a bucket that never kept versions, "null" names the object, and no other
+        version exists. `bypass` overrides a retention in governance mode."""
 
         async def remove(known: Bucket) -> Deleted:
             # A cached record may be outdated, and no owner is asked below that would refuse it.
@@ -262,7 +269,7 @@ class Objects:
     ) -> Head:  # fmt: skip
         """Change the lock of a version, or of the current one. `change` takes the old lock and returns the new one.
         Raises as `find`, Denied if the present retention forbids the change, and Invalid if the bucket has no locks.
-        `bypass`: as in `Lock.refusal`."""
+        `bypass` overrides a retention in governance mode."""
         refusal: AtollError | None = None
 
         def changed(head: Head) -> Head:
@@ -283,8 +290,8 @@ class Objects:
         self, bucket: str, key: bytes, version: str | None, changed: Callable[[Head], Head], kind: str = ""
     ) -> Head:
         """Replace the head of a version by what `changed` returns for it, and return the new head; the bytes stay.
-        `version`: None for the current one. `kind`: S3's name for the event, "" if there is none. Raises as
-        `_present`."""
+        `version`: None for the current one. `kind`: S3's name for the event, "" if there is none. Raises NotFound if
+        there is no such version, and DeleteMarker if it is a delete marker."""
         check_key(key)
 
         async def describe(known: Bucket) -> Head:
@@ -313,9 +320,9 @@ class Objects:
     async def find(
         self, bucket: str, key: bytes, *, inline: bool = True, version: str | None = None
     ) -> Found:
-        """Return an object's head, and its inline bytes if `inline`; with `version`, those of that version. Raises
-        NotFound (NoSuchBucket, NoSuchKey, NoSuchVersion; DeleteMarker if the object is hidden by one, or `version`
-        names one), Invalid for a malformed key, Unavailable, Corrupt."""
+        """Return the head of an object, or of its version `version`. With `inline`, also return its inline bytes,
+        decrypted and verified. Raises NotFound (NoSuchBucket, NoSuchKey, NoSuchVersion; DeleteMarker if the object is
+        hidden by one, or `version` names one), Invalid for a malformed key, Unavailable, Corrupt."""
         check_key(key)
 
         async def read(known: Bucket) -> tuple[bytes, Version | None]:

@@ -387,8 +387,9 @@ class Upkeep(PassWorker):
     # --- rows of deleted buckets
 
     def _find_strays(self) -> None:
-        """Note rows that may belong to deleted buckets: settings, keys of buckets, and the rows behind closed gates in the
-        next partitions. Those whose bucket exists are removed from the notes later (UPKEEP-3)."""
+        """Add rows that may belong to deleted buckets to `_strays`: those behind closed gates in the next
+        PARTITIONS_A_STEP partitions and, in the first call of a pass, settings and encryption keys. Rows whose bucket
+        exists are taken out again later (UPKEEP-3)."""
         partitions = range(self._partition, self._partition + PARTITIONS_A_STEP)
         self._partition = partitions.stop
         if not partitions.start:
@@ -411,8 +412,8 @@ class Upkeep(PassWorker):
         return ((row, NO_GATE) for row, _ in self._rows_of(settings_space(self._power)))
 
     def _keys(self) -> Iterator[tuple[bytes, int]]:
-        """Like `_settings`, for the encryption keys of buckets, except those younger than KEY_AGE_S: a bucket's key is
-        made before the record of its name."""
+        """Yield (row key, NO_GATE) for the encryption keys for which this peer is responsible. Those younger than
+        KEY_AGE_S are left out: a bucket's key is made before the record of its name."""
         for row, payload in self._rows_of(keys_space(self._power)):
             try:
                 made = made_us(row, payload)
@@ -441,7 +442,8 @@ class Upkeep(PassWorker):
                     yield from ((row, passes) for row, _ in self._own.live(bytes((table,)) + gate[1:]))
 
     async def _delete_stray(self, row: bytes, passes: int) -> None:
-        """Delete a row of a deleted bucket. `passes`: the number that passes the bucket's closed gate (`gates.BEHIND`)."""
+        """Delete a row of a deleted bucket. `passes`: the number that passes the bucket's closed gate (`gates.BEHIND`),
+        or NO_GATE for a setting or an encryption key."""
         await self._replica.registers.change(row, judges.delete, gate=passes)
         self._did("strays")
 

@@ -113,7 +113,8 @@ class Uploads:
         return largest(self.chunk_bytes)
 
     async def store(self, data: bytes, attempt: bytes, back: bytes) -> bytes:
-        """Store a few bytes, such as a list of chunks, as a chunk. Return its name. Raises as `Chunks.put`."""
+        """Store a few bytes, such as a list of chunks, as a chunk. Return its name. Its reference gets `attempt` and
+        the back pointer `back`. Raises as `Chunks.put`."""
         buffer = await self.pool.take(BUFFER_WAIT_S)
         buffer.payload(len(data))[:] = data
         return await self.chunks.put(buffer, len(data), attempt, back, self.pool.give)
@@ -168,8 +169,9 @@ class Upload:
         self, uploads: Uploads, body: Body, attempt: bytes, back: bytes, *, inline: bool = True,
         cipher: BucketCipher | None = None, hash_chunk: HashChunk | None = None,
     ) -> None:  # fmt: skip
-        """The chunks get `attempt` and `back` as references. `inline`: whether a small body may be stored beside the head.
-        `cipher` encrypts the bytes; None leaves them plain."""
+        """The chunks get `attempt` and `back` as references. `inline`: whether a small body may be stored beside the
+        head. `cipher` encrypts the bytes; None leaves them plain. `hash_chunk` is called with the plain bytes of each
+        chunk, in order."""
         self._uploads = uploads
         self._pool = uploads.pool
         self._body = body
@@ -226,7 +228,7 @@ class Upload:
         return gathered, True
 
     async def _read(self, pending: list[memoryview], *, few: bool = False) -> bool:
-        """Add the next bytes of the body to `pending`. Return False at its end. `few`: as for `Body.read`."""
+        """Add the next bytes of the body to `pending`. Return False at its end. `few`: read only a small number."""
         piece = await self._body.read(few=few)
         if piece:
             pending.append(memoryview(piece))
@@ -234,7 +236,7 @@ class Upload:
 
     async def _fill_one(self, pending: list[memoryview], more: bool) -> bool:
         """Wait for a turn and a buffer, fill it from `pending` and the body, and start its put. Return False if the
-        body has ended. `more`: as for `_fill`."""
+        body has ended. `more`: whether the body may have more bytes than `pending`."""
         async with self._uploads.turn():
             buffer = await self._pool.take(BUFFER_WAIT_S)
             self._body.holds_buffer(True)
@@ -349,6 +351,7 @@ def stored_inline(data: bytes, cipher: BucketCipher | None = None) -> Stored:
 
 
 def incomplete(got: int, size: int) -> Invalid:
+    """The error for a body that had `got` bytes instead of the announced `size`."""
     return Invalid(f"the body ended after {got} of {size} bytes; nothing was stored", code="IncompleteBody")
 
 

@@ -58,6 +58,7 @@ class VersionLister:
         delimiter: bytes,
         limit: int,
     ) -> None:
+        """`current(known, key)` returns the version in a key's head, after finishing an interrupted removal."""
         self._env = replica.env
         self._scans = replica.scans
         self._known = known
@@ -153,7 +154,8 @@ class VersionLister:
     async def _rows(
         self, start: bytes, end: bytes, limit: int, shard: int | None = None
     ) -> tuple[list[tuple[bytes, Head]], bytes | None]:
-        """Return rows of history as (key, version), and the column up to which they are complete, None at the end."""
+        """Read up to `limit` rows of history with columns in [start, end), of all shards or only of `shard`. Return
+        them as (key, version), and the last column that was covered; None if the whole range was."""
         generation = self._known.generation
         found = await self._scans.page(self._history, start, end, limit, generation, shard=shard)
         return [
@@ -162,8 +164,9 @@ class VersionLister:
 
 
 def _place_behind(after: str, apart: list[Head]) -> bytes | None:
-    """Return the place of the version id `after`. The null version is looked up in `apart`. Return None if it was a
-    null version that is gone: its place is not known, so the key is listed from its beginning. Raises Invalid."""
+    """Return the place of the version id `after`. For "null" that is the place of the null version among the versions
+    `apart`. Return None if they have none: it is gone, so the key is listed from its beginning. Raises Invalid for a
+    malformed id."""
     if after == NULL:
         return next((version.place for version in apart if version.is_null), None)
     place = place_in(after)

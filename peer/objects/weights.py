@@ -34,7 +34,7 @@ def user_label(user: bytes) -> bytes:
 
 def weigh(row: bytes, value: bytes) -> Weight | None:
     """Return the bytes and objects that a row adds to usage, and under which labels; None if it does not count, or if
-    this version cannot read it."""
+    this version cannot read it. `row`: the row key. `value`: the register's whole value, not only its payload."""
     table = row[0]
     if table not in (OBJECT, HISTORY, PART):
         return None

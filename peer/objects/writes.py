@@ -187,7 +187,8 @@ class Writes:
     # --- its chunks
 
     async def refer(self, head: Head, attempt: bytes, back: bytes) -> None:
-        """Add references to all chunks of a head. Bytes are sent only to owners that lack them."""
+        """Add references with `attempt` and the back pointer `back` to all chunks of a head, including its manifests
+        and what they list. Bytes are sent only to owners that lack them."""
         for names, kind in named_in(head):
             for name in split_names(names) if kind else ():
                 listed = names_in_manifest(kind, await self.chunks.load(name))
@@ -195,8 +196,8 @@ class Writes:
             await self.chunks.refer_all(split_names(names), attempt, back)
 
     def abandon(self, attempt: bytes, back: bytes, named: Sequence[tuple[bytes, int]]) -> None:
-        """Report what was stored for this attempt to garbage collection, as perhaps no head names it. `named`: as
-        `layout.named_in` returns it."""
+        """Report what was stored for this attempt to garbage collection, as perhaps no head names it. `named`: groups
+        (concatenated chunk names, kind), as `layout.named_in` returns them."""
         for names, kind in named:
             if self.garbage is not None and names:
                 self.garbage.failed(attempt, back, names, kind)
