@@ -181,10 +181,9 @@ class ChunkFiles:
         return extent
 
     def append_many(self, items: Sequence[tuple[Buffer, int, bytes]]) -> list[Extent | AtollError]:
-        """As `append` for each (buffer, length, name), under as few syncs as their segments allow.
-
-        The result of a failed item is the error that `append` would raise.
-        """
+        """Write a record for each (buffer, length, name), under as few syncs as their segments allow. Return for each
+        its synced extent, or the error that `append` would raise. As after `append`, the caller must call `named` or
+        `abandon` for each extent."""
         results: list[Extent | AtollError] = []
         written: list[tuple[Extent, int]] = []
         for buffer, length, name in items:
@@ -332,8 +331,8 @@ class ChunkFiles:
             self._work.notify_all()
 
     def stray(self, extent: Extent) -> bool:
-        """Scrub found an extent that no row names. Return True if it will be punched, False if that is not allowed yet
-        (SEG-10), or if it is being read or is queued for punching already."""
+        """Report an extent that scrub found and no row names. Return True if it is now queued to be punched. Return
+        False, and change nothing, if that is not allowed yet (SEG-10), or if it is being read or is queued already."""
         with self._lock:
             accepted = self._machine.stray(extent)
             self._work.notify_all()
@@ -355,8 +354,8 @@ class ChunkFiles:
         return length
 
     def read_cached(self, extent: Extent, name: bytes, buffer: Buffer) -> int | None:
-        """As `read`, but only from the page cache. Return None if part of the record is not there, or the system call
-        fails; then use `read`."""
+        """Read and verify a record from the page cache alone, and return the payload's length. Return None if part of
+        the record is not there, or the system call fails; then use `read`. Raises NotFound and Corrupt, as `read`."""
         return self._read(extent, name, buffer, direct=False, cached=True)
 
     def _read(self, extent: Extent, name: bytes, buffer: Buffer, direct: bool, cached: bool) -> int | None:

@@ -134,7 +134,8 @@ class DataDir:
     @staticmethod
     def examine(path: Path) -> list[Concern]:
         """Return what `open` would warn of. The directory may be missing, or in use: this changes nothing on disk and
-        takes no lock. Raises StartupError if the other checks of `open` fail."""
+        takes no lock, but may raise the process's limit of open files. Raises StartupError if the other checks of
+        `open` fail."""
         path = path.absolute()
         try:
             if path.exists():

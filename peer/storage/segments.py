@@ -223,8 +223,9 @@ class Segments:
         self._create_failed = False
 
     def no_room(self, need: int, free: int = 0) -> str | None:
-        """Return why a record is refused (SEG-11), or None if it is not. The record's `need` bytes must fit into the
-        capacity. The free space must be at least the floor plus `free` bytes; `need` does not count there."""
+        """Return why a record of `need` bytes is refused (SEG-11), or None if it is not. It is refused if it would
+        exceed the capacity, or if the free space is below the floor plus a margin of `free` bytes. `need` is not added
+        to that margin."""
         limits = self.limits
         if self._free_bytes < limits.floor + free:
             what = "is below" if self._free_bytes < limits.floor else "leaves no room for a segment above"
@@ -366,8 +367,8 @@ class Segments:
         self._maybe_empty.add(segment)
 
     def stray(self, extent: Extent) -> bool:
-        """Scrub found an extent that no row names. Return True if it will be punched, False if that is not allowed yet
-        (SEG-10), or if it is pinned or is queued for punching already."""
+        """Report an extent that scrub found and no row names. Return True if it is now queued to be punched. Return
+        False, and change nothing, if that is not allowed yet (SEG-10), or if it is pinned or is queued already."""
         home = self.all.get(extent.segment)
         if home is None or not (home.earlier and home.adopted) or home.phase is not Phase.SEALED:
             return False  # SEG-10

@@ -490,6 +490,7 @@ class Checkpointer:
                 self._wake.wait()
 
     def close(self) -> None:
+        """Wait for the running checkpoint, end the thread, and close its connection."""
         with self._wake:
             self._closing = True
             self._wake.notify_all()

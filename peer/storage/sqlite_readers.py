@@ -155,7 +155,8 @@ class Readers:
             ) from error
 
     def close(self) -> None:
-        """Call once the writer thread has ended. A thread that still reads closes its connection itself."""
+        """Close all connections; later queries raise Unavailable. Call it after the writer thread has ended. A thread
+        that still reads closes its connection itself."""
         self._closed = True
         with self._turn:
             self._shown = None
