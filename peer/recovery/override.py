@@ -83,10 +83,10 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
 
 
 def _losses(epoch: Epoch, survivors: set[str]) -> tuple[int, int]:
-    """`Override.in_doubt` and `Override.gone` if only the members with these ids go on.
+    """Count the partitions that lose the majority of their owners, and those that lose all, if only the members with
+    these ids go on. The first number includes the second.
 
-    In a joint epoch a partition needs a majority in both tables, and only its previous owners are known to hold its data.
-    """
+    In a joint epoch a partition needs a majority in both tables, and only its previous owners are known to hold its data."""
     previous = epoch.table if epoch.previous is None else epoch.previous
     in_doubt = gone = 0
     for old, new in zip(previous.all_owners, epoch.table.all_owners, strict=True):
