@@ -43,8 +43,8 @@ RESOLVE_S: Final = 5.0
 
 
 def refusal(address: str, local: bool) -> str:
-    """Return why no target may have this IP address; "" if it is allowed. With `local`, loopback and link-local
-    addresses are allowed, except those in METADATA."""
+    """Return why no target may have this IP address; "" if it is allowed. Public and private addresses of machines are
+    allowed, loopback and link-local ones only with `local`, and those in METADATA never."""
     try:
         ip = _plain(ipaddress.ip_address(address.partition("%")[0]))
     except ValueError:
@@ -95,7 +95,7 @@ def check_url(url: str) -> tuple[str, int]:
 
 async def check_target(url: str, local: bool, resolver: AbstractResolver) -> None:
     """Resolve the host of a target's URL. Raises Invalid if the URL is malformed, if the name cannot be resolved now,
-    or if any of its addresses is refused. `local`: as for `refusal`."""
+    or if any of its addresses is refused. `local` allows loopback and link-local addresses."""
     host, port = check_url(url)
     try:
         addresses = [str(ipaddress.ip_address(host.partition("%")[0]))]
@@ -114,7 +114,7 @@ async def check_target(url: str, local: bool, resolver: AbstractResolver) -> Non
 
 def guarded_socket(local: bool, info: tuple[int, int, int, str, tuple[object, ...]]) -> socket.socket:
     """Return a new, unconnected socket for `info`, an entry of getaddrinfo. Raises OSError if its address is refused
-    (GUARD-1). `local`: as for `refusal`."""
+    (GUARD-1). `local` allows loopback and link-local addresses."""
     family, kind, protocol, _, address = info
     if why := refusal(str(address[0]), local):
         raise OSError(errno.EACCES, why)

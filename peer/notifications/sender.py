@@ -106,8 +106,9 @@ class TargetState:
         return self.under_way < (1 if self.failures else AT_ONCE) and now_s >= self.next_s
 
     def wants(self, lane: int, now_s: float) -> bool:
-        """Whether it is time to read the target's events in a lane. While `may_send` holds, they are read if fewer than
-        AT_ONCE chains are ready. Otherwise they are read every REST_S."""
+        """Whether it is time to read the target's events in a lane. If the target may get events now (`may_send`), it
+        is time whenever fewer than AT_ONCE chains are ready. If it may not, it is time REST_S after the last
+        reading."""
         if self.may_send(now_s):
             return len(self.ready) < AT_ONCE
         return now_s >= self.read_s.get(lane, 0.0) + REST_S
@@ -142,12 +143,12 @@ class Plan(NamedTuple):
 def plan_for(
     found: Sequence[Waiting], target: Target | None, count: int, busy: Collection[bytes], now_us: int
 ) -> Plan:
-    """Sort `found`, the first events of a queue, into those to send, drop, delete or settle. Changes nothing.
+    """Sort `found`, the first events of a queue, into those to send, to drop unsent (NOTIFY-3), to delete as
+    duplicates, or to settle. Changes nothing.
 
     `count`: all events in the queue. `target` is None if it was deleted. `busy`: the ids of chains that are being sent;
     their events are left out. Also left for later: recently announced events, and done events that follow an undecided
-    one in their chain.
-    """
+    one in their chain."""
     plan = Plan({}, [], [], [])
     reported = {(one.chain, one.event.operation) for one in found if one.event.state == DONE}
     undecided: set[bytes] = set()
@@ -263,7 +264,7 @@ class Sender(Worker):
 
     async def _waiting_in(self, lane: int) -> list[str]:
         """Return the names of the targets for which this peer's copy has events in a lane; [] if another peer serves
-        the lane. For all other targets, clears the count of events waiting in this lane."""
+        the lane. For each target that is not returned, clears its count of waiting events in this lane."""
         prefix = events_space(self._replica.epoch.partition_power).prefix(lane)
         found = []
         if self._own.is_mine(prefix):
@@ -310,9 +311,9 @@ class Sender(Worker):
         return count
 
     async def _count(self, prefix: bytes, known: int, least: int) -> int:
-        """Estimate how many events wait in the queue `prefix`. `least`, the number just read, is the result if it is
-        below PAGE, and otherwise the minimum. For such a long queue, this peer's own rows are counted every WHOLE_S;
-        `known`, the last result, is used in between."""
+        """Estimate how many events wait in the queue `prefix`. `least`: how many were just read; below PAGE, that is
+        the exact result. A longer queue is counted in this peer's own rows, at most every WHOLE_S. In between, `known`,
+        the previous result, is used. The result is never below `least`."""
         if least < PAGE:
             return least
         if self.env.now() < self._counted.get(prefix, 0.0) + WHOLE_S:
@@ -323,8 +324,8 @@ class Sender(Worker):
     # --- one lane
 
     async def _serve(self, lane: int, name: str, line: TargetState) -> None:
-        """Read up to PAGE events that wait for the target `name` in a lane, update `line`, and carry out `plan_for`.
-        Sending runs in the background, and starts only if `line.may_send`."""
+        """Read up to PAGE events that wait for the target `name` in a lane, update `line`, and send, drop or settle
+        them as `plan_for` decides. Sending runs in the background, and starts only if `line.may_send`."""
         busy = frozenset(self._busy)
         queue = events_space(self._replica.epoch.partition_power).prefix(lane) + column_of(name)
         found = await self._read(lane, queue)

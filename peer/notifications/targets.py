@@ -56,8 +56,8 @@ class Targets:
         self, name: str, url: str, *, local: bool = False, tenant: bytes | None = None
     ) -> tuple[Target, str]:
         """Create a target. Return it and its secret, which is never shown again. Raises Invalid, Conflict if the name
-        is taken, Unavailable, and 501 below format level 3. `local`: as for `guard.refusal`. `tenant`: the id of the
-        only tenant that may use it; None: all may."""
+        is taken, Unavailable, and 501 below format level 3. `local` allows a URL with a loopback or link-local address.
+        `tenant`: the id of the only tenant that may use it; None: all may."""
         if TARGET.fullmatch(name) is None:
             raise Invalid(
                 f"{name[:80]!r} is not a valid target name; use up to 63 lower-case letters, digits and dashes",
