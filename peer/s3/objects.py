@@ -10,7 +10,7 @@ from peer.http.conditions import read_status
 from peer.http.errors import RangeNotSatisfiable
 from peer.http.headers import header_of, http_time, object_headers, sendable
 from peer.http.ranges import Span, parse_range
-from peer.http.sending import send_object
+from peer.http.sending import OF_304, send_object
 from peer.objects.heads import NEVER, Head
 from peer.objects.notifications import POST, PUT
 from peer.objects.parts import PARTS_MOST
@@ -46,7 +46,6 @@ OVERRIDES = {
     "response-content-encoding": "Content-Encoding",
 }
 """Query parameter of a GET -> the header of its answer that it replaces."""
-OF_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 
 
 async def put(call: S3Call) -> web.StreamResponse:

@@ -113,10 +113,6 @@ class Pattern:
 # --- conditions
 
 
-def _number(text: str) -> float:
-    return float(text)
-
-
 def _unix_time(text: str) -> float:
     """Seconds since 1970, from such a number or from an ISO 8601 date."""
     if re.fullmatch(r"[0-9]+(\.[0-9]+)?", text):
@@ -148,11 +144,11 @@ TESTS: Final[dict[str, Test]] = {
     "StringEquals": lambda found, wanted: found == wanted,
     "StringEqualsIgnoreCase": lambda found, wanted: found.lower() == wanted.lower(),
     "StringLike": lambda found, wanted: _pattern(wanted).matches(found),
-    "NumericEquals": lambda found, wanted: _number(found) == _number(wanted),
-    "NumericLessThan": lambda found, wanted: _number(found) < _number(wanted),
-    "NumericLessThanEquals": lambda found, wanted: _number(found) <= _number(wanted),
-    "NumericGreaterThan": lambda found, wanted: _number(found) > _number(wanted),
-    "NumericGreaterThanEquals": lambda found, wanted: _number(found) >= _number(wanted),
+    "NumericEquals": lambda found, wanted: float(found) == float(wanted),
+    "NumericLessThan": lambda found, wanted: float(found) < float(wanted),
+    "NumericLessThanEquals": lambda found, wanted: float(found) <= float(wanted),
+    "NumericGreaterThan": lambda found, wanted: float(found) > float(wanted),
+    "NumericGreaterThanEquals": lambda found, wanted: float(found) >= float(wanted),
     "DateEquals": lambda found, wanted: _unix_time(found) == _unix_time(wanted),
     "DateLessThan": lambda found, wanted: _unix_time(found) < _unix_time(wanted),
     "DateLessThanEquals": lambda found, wanted: _unix_time(found) <= _unix_time(wanted),

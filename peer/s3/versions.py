@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Bucket, Head, place_in
+from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Head, place_in
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
@@ -55,11 +55,7 @@ def checked(version: str) -> str:
 async def version_header(call: S3Call, version: str, name: str = "") -> dict[str, str]:
     """The header `x-amz-version-id` with this version; {} if the bucket never kept versions. `name`: the bucket, by
     default that of the request. Raises NotFound if it is missing."""
-    return version_in(await call.context.objects.buckets.find(name or call.bucket), version)
-
-
-def version_in(bucket: Bucket, version: str) -> dict[str, str]:
-    """The header `x-amz-version-id` with this version; {} if the bucket never kept versions."""
+    bucket = await call.context.objects.buckets.find(name or call.bucket)
     return {VERSION_ID: version} if bucket.versioning != NEVER else {}
 
 
