@@ -51,7 +51,7 @@ async def delete_objects(call: Call, bucket: str) -> web.StreamResponse:
 
 def _unwanted(entry: Fields) -> Deletion:
     """Return one entry of the body: a key to delete, perhaps one version of it, under a condition. Raises Invalid."""
-    key = check_key(entry.need("key").encode("utf-8", "surrogatepass"))
+    key = check_key(entry.need("key").encode())
     version, if_match = entry.text("version"), entry.text("if_match")
     entry.end()
     conditions = None if if_match is None else Conditions(parse_etags(if_match, "if_match"))

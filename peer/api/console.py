@@ -208,7 +208,7 @@ async def sign(call: Call) -> web.StreamResponse:
         raise Invalid('name the objects, as in {"objects": [{"key": "a"}]}', code="InvalidArgument")
     signed = []
     for entry in entries:
-        key, version = check_key(entry.need("key").encode("utf-8", "surrogatepass")), entry.text("version")
+        key, version = check_key(entry.need("key").encode()), entry.text("version")
         entry.end()
         address = _address(f"/v1/buckets/{bucket}/objects/{_in_path(key)}", version)
         seal = call.context.accounts.passes.issue(call.principal, address)

@@ -77,12 +77,12 @@ async def move_object(call: Call, bucket: str) -> web.StreamResponse:
 def _names(asked: Fields, bucket: str, *, versions: bool = True) -> tuple[bytes, str | None, str, bytes]:
     """Read (source key, source version, target bucket, target key) from the body. The target's bucket or key defaults
     to the source's; Invalid is raised if both are missing. Without `versions`, no version is read."""
-    key = check_key(_encoded(asked.need("key")))
+    key = check_key(asked.need("key").encode())
     version = asked.text("version") if versions else None
     to_bucket, to_key = asked.text("to_bucket"), asked.text("to_key")
     if to_bucket is None and to_key is None:
         raise Invalid("give the target: to_key, to_bucket or both", code="InvalidArgument")
-    return key, version, to_bucket or bucket, key if to_key is None else check_key(_encoded(to_key))
+    return key, version, to_bucket or bucket, key if to_key is None else check_key(to_key.encode())
 
 
 async def _found(call: Call, bucket: str, key: bytes, asked: Fields, version: str | None) -> Found:
@@ -121,11 +121,6 @@ def _kept(headers: CIMultiDict[str], own: dict[str, str]) -> dict[str, str]:
     for name, value in own.items():
         headers.add(METADATA_PREFIX + name, value)
     return metadata_of(headers, METADATA_PREFIX) or {}
-
-
-def _encoded(text: str) -> bytes:
-    """The text as UTF-8. Lone surrogates are encoded too, without an error."""
-    return text.encode("utf-8", "surrogatepass")
 
 
 def _copy_fields(bucket: str, key: bytes, head: Head) -> dict[str, object]:

@@ -112,7 +112,7 @@ def _grant(asked: Fields) -> Grant:
     asked.end()
     if bucket:
         check_bucket_name(bucket)
-    if len(prefix.encode("utf-8", "surrogatepass")) > PREFIX_BYTES:
+    if len(prefix.encode()) > PREFIX_BYTES:
         raise Invalid(f"a prefix has at most {PREFIX_BYTES} bytes", code="InvalidArgument")
     if not (read or write):
         raise Invalid("a grant allows something: set read, write or both to true", code="InvalidArgument")

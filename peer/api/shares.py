@@ -37,7 +37,7 @@ async def create_share(call: Call) -> web.StreamResponse:
         raise Invalid("a link allows at least one download", code="InvalidArgument")
     if password == "":
         raise Invalid("the password is empty; leave it out for a link without one", code="InvalidArgument")
-    name = (key if key is not None else prefix or "").encode("utf-8", "surrogateescape")
+    name = (key if key is not None else prefix or "").encode()
     if key is not None:
         await call.context.objects.find(bucket, name, inline=False, version=version)
     elif name:
