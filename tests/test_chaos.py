@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,6 +18,7 @@ from tests.cluster_tools import content
 from tests.cluster_world import ClusterWorld
 from tests.test_cluster_handoff import command
 from tests.waiting import wait_until
+from tools.chaos.faults import Fault
 from tools.chaos.load import DELETED, Operation, State, Worker, availability, body, longest_outage_s
 from tools.chaos.network import Network, NoNetwork
 from tools.chaos.run import Plan, Run
@@ -166,6 +168,43 @@ def test_what_a_key_may_hold() -> None:
         worker.wrong.clear()
         worker.check(FakeClient(value), key)
         assert (not worker.wrong) is right, (may, right)
+
+
+@pytest.mark.parametrize("away", ["silent", "restarted", "restarted after it answered"])
+def test_moved_bytes_are_those_of_one_healing(
+    away: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Goal: what a peer had received before a fault does not count, whether its process goes on or is a new one."""
+    received = {"struck": 5000, "other": 7000}
+    silent: set[str] = set()
+    machines = Mock(small={0: tmp_path})
+    machines.place.return_value.name = "struck"
+    machines.pid.return_value = 1
+
+    def end(*_: object) -> None:
+        silent.clear()
+        if away != "silent":
+            machines.pid.return_value, received["struck"] = 2, 0
+
+    def heal(*_: object) -> float:
+        received["struck"] += 300
+        received["other"] += 20
+        return 1.0
+
+    def begin(*_: object) -> None:
+        if away != "restarted after it answered":
+            silent.add("struck")
+
+    monkeypatch.setattr("tools.chaos.run.CALM_S", 0.0)
+    monkeypatch.setattr("tools.chaos.run.audit", lambda _: Mock(bytes=0))
+    monkeypatch.setattr("tools.chaos.run.await_whole", heal)
+    monkeypatch.setattr(
+        "tools.chaos.run.moved_bytes",
+        lambda _: {name: n for name, n in received.items() if name not in silent},
+    )
+    run = Run(Plan(hold_s=0.0), tmp_path, lambda _: None)
+    run._strike(machines, Mock(operations=[]), Fault(away, "", begin, end, small=True))
+    assert run.outcome.struck[0].moved_bytes == 320
 
 
 def test_availability_and_outage() -> None:

@@ -161,13 +161,17 @@ class Run:
         """Begin one fault, hold it, end it, wait up to HEAL_S until the cluster has healed, and record the result."""
         peer = next(iter(machines.small)) if fault.small else self._chance.choice(machines.peers)
         name = machines.place(peer).name
+        # A frozen or cut-off peer does not report its count during the fault, so that is read beforehand.
+        before, pid = moved_bytes(machines), machines.pid(peer)
         began_s = time.monotonic()
         self._say(f"{fault.name}: {name} ({fault.what})")
         fault.begin(machines, peer, self._chance)
         time.sleep(self._plan.hold_s)
-        before = moved_bytes(machines)
+        before |= moved_bytes(machines)
         fault.end(machines, peer)
         ended_s = time.monotonic()
+        if machines.pid(peer) != pid:  # a new process counts from 0
+            before.pop(name, None)
         struck = Struck(fault.name, name, began_s, round(ended_s - began_s, 1))
         self.outcome.struck.append(struck)
         struck.lacking_bytes = audit(machines.directories).bytes
