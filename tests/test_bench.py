@@ -7,6 +7,7 @@ import asyncio
 import json
 import os
 import socket
+import sqlite3
 import threading
 import time
 from array import array
@@ -15,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from hypothesis import given, settings
@@ -32,7 +33,7 @@ from tools.bench.figures import FIGURES, judge
 from tools.bench.floor import Floor, bare_server, group_commit, http_server, segment_append
 from tools.bench.load import Load
 from tools.bench.report import Report, number
-from tools.bench.run import Access, Options, _clean_up, run
+from tools.bench.run import Access, Options, _clean_up, _disk_notes, run
 from tools.bench.sources import Delete, Get, Head, Heads, List, Put, S3Heads, S3List
 from tools.bench.stats import Result, Round, percentile, summarise
 from tools.bench.target import BenchError, Target, cpu_of_pid, find_target
@@ -589,6 +590,26 @@ def test_floor_of_the_disk(tmp_path: Path) -> None:
     for floor in (group_commit(tmp_path, 0.05), segment_append(tmp_path, 0.05)):
         assert floor.per_s > 0 and floor.per_cpu_s > 0
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_floor_that_sqlite_cannot_measure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: an error of SQLite, as on a full disk, becomes a message of the bench, and nothing is left behind."""
+    full = sqlite3.OperationalError("database or disk is full")
+    monkeypatch.setattr("tools.bench.floor.group_commit", Mock(side_effect=full))
+    with pytest.raises(BenchError, match=r"cannot measure the floor in .*disk is full"):
+        asyncio.run(run(Options([], QUICK, tmp_path, floor=True), None, lambda _: None))
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_tmpfs_is_noticed_behind_a_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: the warning about a tmpfs depends on where the directory is, however its path is written."""
+    memory, disk = tmp_path.resolve() / "memory", tmp_path.resolve() / "disk"
+    memory.mkdir()
+    disk.mkdir()
+    (disk / "link").symlink_to(memory)
+    monkeypatch.setattr(Path, "read_text", lambda _: f"/dev/vda / ext4 rw 0 0\ntmpfs {memory} tmpfs rw 0 0\n")
+    paths = (memory, disk / "link", disk / ".." / "memory", disk, memory / ".." / "disk")
+    assert [bool(_disk_notes(path)) for path in paths] == [True, True, True, False, False]
 
 
 def test_floor_of_http() -> None:

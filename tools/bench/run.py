@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import shutil
+import sqlite3
 import ssl
 import sys
 import tempfile
@@ -171,7 +172,7 @@ async def _floor(options: Options, directory: Path, progress: Progress) -> list[
         return await floor_of_machine.measure(
             directory, options.plan.clients, options.plan.seconds, options.plan.deadline_s
         )
-    except OSError as error:
+    except (OSError, sqlite3.Error) as error:
         raise BenchError(f"cannot measure the floor in {directory}: {error}") from None
 
 
@@ -180,7 +181,7 @@ def _disk_notes(scratch: Path) -> list[str]:
     best, kind = "", ""
     for line in Path("/proc/mounts").read_text().splitlines():
         _, mount, name, *_ = line.split()
-        if scratch.absolute().is_relative_to(mount) and len(mount) >= len(best):
+        if scratch.resolve().is_relative_to(mount) and len(mount) >= len(best):
             best, kind = mount, name
     if kind == TMPFS:
         return [
