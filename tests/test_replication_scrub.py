@@ -7,12 +7,13 @@ from contextlib import nullcontext
 
 import pytest
 
+from peer.errors import Unavailable
 from peer.replication.chunks.rows import chunk_key, chunk_partition
 from peer.replication.healing.scrub import Scrub
 from peer.replication.healing.storage import Storage
 from peer.replication.messages import ABSTAIN, CHUNKS, NO_GATE, READ, REFERENCES
 from peer.replication.workers import Workers
-from tests.replication_chunks import LARGE, SMALL, Store, simulate_stores
+from tests.replication_chunks import LARGE, SMALL, Store, name_of, simulate_stores
 from tests.replication_world import KEY, POWER, SPACE, World, rot
 from tests.test_replication_garbage import Collected
 from tests.waiting import until
@@ -257,5 +258,41 @@ def test_progress_is_the_part_of_the_chunks_that_was_read() -> None:
         await until(lambda: scrub.done == 32, 100)
         assert (passing := scrub.passing()) is not None
         assert 0.3 < passing[0] < 0.7
+
+    simulate_stores(scenario)
+
+
+def test_a_start_during_a_pass_leaves_its_progress_true() -> None:
+    """Goal: after an operator's start during a pass, that pass still reports how long it has taken, and the next one
+    follows at once."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        for number in range(64):
+            await a.put(b"%d" % number * 3000)
+        scrub = scrubbing(Collected(a, walks=False), every_s=3600)
+        scrub.bytes_per_s = 16 * 8192
+        began_s = world.now
+        await until(lambda: scrub.done == 32, 100)
+        scrub.start()
+        assert (passing := scrub.passing()) is not None
+        assert passing[1] == pytest.approx(world.now - began_s, abs=0.1)
+        await until(lambda: scrub.detail["passes"] == 2, 100)
+        await asyncio.sleep(100)
+        assert scrub.detail["passes"] == 2
+
+    simulate_stores(scenario)
+
+
+def test_a_pass_whose_first_page_fails_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal (WORK-2): if the first read of a pass fails, it is repeated after a back-off, not when the next pass is due."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        await a.put(LARGE)
+        await until(lambda: a.holds(name_of(LARGE)))
+        with monkeypatch.context() as patch:
+            patch.setattr(a.files, "verify", lambda extent, name, buffer, done: done(Unavailable("busy")))
+            scrub = scrubbing(Collected(a, walks=False), every_s=3600)
+            await until(lambda: scrub.last_error == "busy")
+        await until(lambda: scrub.detail["passes"] == 1, 100)
 
     simulate_stores(scenario)

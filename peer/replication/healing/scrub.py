@@ -99,6 +99,7 @@ class Scrub(Worker):
         nothing = (0, b"", env.wall_us() if fresh else 0)
         position: tuple[int, bytes, int] = msgpack.unpackb(stored) if stored else nothing
         self._phase, self._cursor, self._began_us = position
+        self._requested = False  # by `start`: the next pass does not wait for its time
         self._not_before_s = env.now()
         self.detail = dict.fromkeys(
             ("chunks", "bad_chunks", "rebuilt", "rows", "bad_rows", "references", "bad_references", "strays", "passes"),
@@ -136,7 +137,7 @@ class Scrub(Worker):
 
     def start(self) -> None:
         """Begin the next pass now. A pass in progress is continued, and the next one follows at once."""
-        self._began_us = 0
+        self._requested = True
         self.wake()
 
     async def step(self) -> bool:
@@ -148,9 +149,10 @@ class Scrub(Worker):
             return False
         if self._between_passes:
             since_s = (self.env.wall_us() - self._began_us) / 1e6
-            if 0 <= since_s < self.pass_every_s:
+            if 0 <= since_s < self.pass_every_s and not self._requested:
                 return False
-            self._began_us = self.env.wall_us()
+            self._began_us, self._requested = self.env.wall_us(), False
+            self._cursor = b"\0"  # below all keys; the pass has begun, even if its first page fails
         phase = _PHASES[self._phase]
         if phase == "segments":
             await self._delete_strays()
