@@ -151,3 +151,25 @@ def test_chunks_come_from_survivors_that_own_them_no_more() -> None:
         assert await owners[0].get(name) == LARGE
 
     simulate_stores(scenario, peers=7)
+
+
+def test_a_recovery_ends_when_a_new_ring_leaves_nothing_to_pull() -> None:
+    """Goal: if the ring changes while chunks are still to be pulled, and no other member is left, the recovery ends
+    without an error."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        for store in (a, b):
+            dataset_of(store)
+        epoch = override(a.peer.replica.epoch, a.peer, b.peer)
+        for store in (a, b):
+            await store.peer.replica.epochs.install(epoch)
+        worker = Recovery(a.peer.replica)
+        while a.peer.replica.recovering:
+            await worker.step()
+        assert worker.queue()
+        alone = replace(override(epoch, a.peer), generation=epoch.generation, number=3)
+        await a.peer.replica.epochs.install(alone)
+        assert not await worker.step()
+        assert worker.queue() == 0
+
+    simulate_stores(scenario)

@@ -55,6 +55,8 @@ class Recovery(Worker):
             await replica.recovered(replica.epoch.generation)
             replica.register_dataset.void_promises = False
             return True
+        if not self._left:  # the new epoch leaves nothing to pull
+            return False
         dataset, member, partitions = self._left[0]
         replica.register_dataset.void_promises = replica.recovering
         try:
