@@ -12,6 +12,7 @@ from peer.errors import Unavailable
 from peer.replication import hints as hints_module
 from peer.replication import messages
 from peer.replication.agreement.proposals import renumbered
+from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.healing.handoff import Handoff
 from peer.replication.hints import REGISTER
 from peer.replication.messages import HINTED, HINTS
@@ -302,6 +303,29 @@ def test_a_hint_for_a_member_that_left_goes_to_the_present_owners() -> None:
         await until(lambda: healers.kept == 0, 60)
 
     simulate_stores(scenario, peers=4, founded=False)
+
+
+def test_hints_of_a_keeper_that_left_are_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: the hints that a member has reported to keep for this peer leave the queue when that member leaves the ring."""
+
+    async def undecided(*_: Any) -> None:
+        """As for a put in progress, whose hint has to stay."""
+
+    monkeypatch.setattr(ChunkDataset, "is_wanted", undecided)
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        healers = Healers(world, a, b, c)
+        healers.lose(c)
+        await a.put(SMALL)
+        await until(lambda: healers.kept == 1)
+        healers.find()
+        await until(lambda: healers.workers[c].queue() == 1)
+        healers.lose(a)
+        for store in (b, c):
+            await store.peer.replica.epochs.install(replace(ring_of(b.peer.member, c.peer.member), number=2))
+        await until(lambda: healers.workers[c].queue() == 0)
+
+    simulate_stores(scenario)
 
 
 def test_a_renewed_hint_stays() -> None:

@@ -128,15 +128,15 @@ class Handoff(Worker):
 
     def _next(self, epoch: Epoch) -> str | None:
         """The member to ask now, or None if none is due. This may be the peer itself. Also adds new members to the
-        schedule, and removes those that have left."""
+        schedule, and forgets those that have left, with the hints that they had reported."""
         now = self.env.now()
         me = self._replica.me
         # There are hints here about this peer itself if its disk refused writes that a majority took.
         mine = me in self._hints.kept
         self._due_s = {m.id: self._due_s.get(m.id, 0.0) for m in epoch.members if m.id != me or mine}
-        self._pause_s = {
-            member: pause_s for member, pause_s in self._pause_s.items() if member in self._due_s
-        }
+        for known in (self._after, self._left, self._failures, self._pause_s):
+            for member in known.keys() - self._due_s.keys():
+                del known[member]
         due = [
             one
             for one, at_s in self._due_s.items()
