@@ -501,6 +501,27 @@ def test_a_paused_worker_rests_also_after_a_restart() -> None:
     simulate(scenario)
 
 
+def test_settings_made_at_the_same_time_all_count() -> None:
+    """Goal (WORK-3): of pauses, resumptions and limits that wait for the disk together, none undoes another."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        workers = Workers(a.env, a.rows, a.replica.throttle)
+        await workers.pause(["one"])
+        await asyncio.gather(
+            workers.resume(["one"]), workers.pause(["two"]), workers.pause(["three"]),
+            workers.limit(["one"], 1), workers.limit(["two"], 2),
+        )  # fmt: skip
+        again = Workers(a.env, a.rows, a.replica.throttle)
+        for name in ("one", "two", "three"):
+            worker = Limited(a.env)
+            worker.name, worker.per_second = name, None
+            again.add(worker)
+        found = [(status.state == "paused", status.per_second) for status in again.statuses()]
+        assert found == [(False, 1), (True, 2), (True, None)]
+
+    simulate(scenario)
+
+
 class Broken(Worker):
     """A worker whose first two steps raise an unexpected error."""
 

@@ -259,6 +259,7 @@ class Workers:
         self._states: dict[str, str] = {}
         self._paced: dict[str, int] = {}
         self._throttle = throttle
+        self._setting = asyncio.Lock()  # each change of the settings builds on the durable one before it
         stored, rates = meta.load(rows, _PAUSED), meta.load(rows, _RATES)
         self._paused: set[str] = set(msgpack.unpackb(stored)) if stored else set()
         self._rates: dict[str, float] = msgpack.unpackb(rates) if rates else {}
@@ -291,11 +292,13 @@ class Workers:
     async def pause(self, names: list[str]) -> None:
         """Pause these workers, durably (WORK-3). A step in progress continues, and is not waited for. Raises Full or
         Unavailable; then nothing changed."""
-        await self._keep_paused(self._paused | set(names))
+        async with self._setting:
+            await self._keep_paused(self._paused | set(names))
 
     async def resume(self, names: list[str]) -> None:
         """End the pause of these workers. Raises Full or Unavailable; then nothing changed."""
-        await self._keep_paused(self._paused - set(names))
+        async with self._setting:
+            await self._keep_paused(self._paused - set(names))
         for name in names:
             if name in self._all:
                 self._all[name].wake()
@@ -303,9 +306,10 @@ class Workers:
     async def limit(self, names: list[str], per_second: float) -> None:
         """Limit these workers to `per_second` items a second, durably (WORK-3); 0 removes the limit. Raises Full or
         Unavailable; then nothing changed."""
-        rates = self._rates | dict.fromkeys(names, per_second)
-        await self._keep(_RATES, rates)
-        self._rates = rates
+        async with self._setting:
+            rates = self._rates | dict.fromkeys(names, per_second)
+            await self._keep(_RATES, rates)
+            self._rates = rates
         for name in names:
             if name in self._all:
                 self._all[name].per_second = per_second or None
