@@ -4,6 +4,7 @@ step (EPOCH-1 and EPOCH-2 of epochs.py)."""
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 
 from peer.errors import AtollError, StartupError, Unavailable, UnknownOutcome
+from peer.replication.agreement import epochs as epochs_module
 from peer.replication.agreement.epochs import tag_of
 from peer.replication.agreement.proposals import RingRefused, renumbered
 from peer.replication.ballot import NONE
@@ -83,6 +85,20 @@ def test_peers_join_one_after_the_other() -> None:
         assert await peers[1].get() == b"v"
 
     simulate(scenario, peers=5, founded=False)
+
+
+def test_the_history_has_the_last_epochs_also_after_gaps(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: the history keeps the newest epochs, also if the peer skipped some or a new generation began."""
+    monkeypatch.setattr(epochs_module, "HISTORY_KEPT", 3)
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        orders = [(0, 2), (0, 3), (0, 10), (0, 20), (1, 2), (1, 3)]
+        for generation, number in orders:
+            await a.replica.epochs.install(replace(a.replica.epoch, generation=generation, number=number))
+        assert [(one["generation"], one["number"]) for one in a.replica.epochs.history()] == orders[-3:]
+        assert sum(key.startswith(b"epochs/") for key in a.disk.tables["meta"]) == 3
+
+    simulate(scenario)
 
 
 def test_two_proposers_one_winner_and_the_loser_on_top() -> None:

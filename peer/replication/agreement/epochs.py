@@ -60,14 +60,17 @@ def store(
     rows: RowStore, epoch: Epoch, more: Sequence[Write], done: Callable[[AtollError | None], None]
 ) -> None:
     """Store this epoch as the current one of a database, in one commit with the writes `more` (EPOCH-6). The commit
-    also adds it to the history of epochs, and raises the database's format to what its level needs."""
-    tag = tag_of(epoch)
+    also adds it to the history of epochs, which keeps the last HISTORY_KEPT, and raises the database's format to what
+    its level needs."""
+    key = _HISTORY + tag_of(epoch).to_bytes(8, "big")
+    # Only the keys are read, so that a damaged summary does not keep an epoch from being installed.
+    earlier = [known for known, _ in rows.scan(meta.TABLE, _HISTORY, key, 2 * HISTORY_KEPT)]
     names = [member.name for member in epoch.members]
     summary = msgpack.packb((epoch.generation, epoch.number, epoch.kind, names, epoch.replicas))
     writes = [
         meta.write(_CURRENT, epoch.encode()),
-        meta.write(_HISTORY + tag.to_bytes(8, "big"), bytes(summary)),
-        meta.remove(_HISTORY + max(0, tag - HISTORY_KEPT).to_bytes(8, "big")),
+        meta.write(key, bytes(summary)),
+        *map(meta.remove, earlier[: 1 - HISTORY_KEPT]),
         *more,
     ]
     rows.commit(writes, done, levels.needs(epoch.format_level).database)
@@ -265,7 +268,7 @@ class Epochs:
     def history(self) -> list[dict[str, Any]]:
         """Summaries of the last HISTORY_KEPT epochs that this peer has used, oldest first. They are kept over
         restarts."""
-        rows = meta.scan(self._rows, _HISTORY, HISTORY_KEPT + 1)
+        rows = meta.scan(self._rows, _HISTORY, 2 * HISTORY_KEPT)[-HISTORY_KEPT:]
         fields = ("generation", "number", "kind", "members", "replicas")
         return [dict(zip(fields, msgpack.unpackb(value), strict=True)) for value in rows]
 
