@@ -114,9 +114,7 @@ class Copies:
         """Build the digests of these partitions. On return only the last one is sure to be ready, as the others may
         have been dropped meanwhile."""
         for partition in partitions:
-            while not dataset.digests.ready(partition):  # it may be dropped while it is built
-                for _ in dataset.digests.build(partition):
-                    await self._env.sleep(0)
+            await self._ready(dataset, partition)
 
     # --- this peer answers
 
@@ -212,8 +210,9 @@ class Copies:
 
     async def _ready(self, dataset: Dataset, partition: int) -> None:
         """Make sure that the digest is ready. Call this after each `await`, as the digest may be dropped meanwhile."""
-        while not dataset.digests.ready(partition):
-            await self.build(dataset, [partition])
+        while not dataset.digests.ready(partition):  # it may be dropped while it is built
+            for _ in dataset.digests.build(partition):
+                await self._env.sleep(0)
 
     async def _pull_partition(
         self, number: int, member: str, tag: int, partition: int, pulled: Pulled
