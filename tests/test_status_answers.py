@@ -14,7 +14,7 @@ WHOLE = "Every object has its 3 copies."
 
 
 def node(number: int, state: str = "alive", *flags: str) -> dict[str, Any]:
-    return {"name": f"peer-{number}", "state": state, "flags": list(flags)}
+    return {"name": f"peer-{number}", "state": state, "flags": list(flags), "ring": "active"}
 
 
 def cluster(
@@ -66,6 +66,21 @@ def test_full_disks_keep_people_from_writing(nodes: tuple[dict[str, Any], ...], 
     told = answers_of(cluster(*nodes, codes=(("disk_full", "peer-1"),)))
     assert told["answers"][0]["answer"] == work
     assert (told["title"] == "Not all can work") == (work != "Yes")
+
+
+@pytest.mark.parametrize(
+    ("nodes", "work"),
+    [
+        ((node(1, "alive", "full"),), "Only read"),
+        ((node(1, "alive", "read-only"), node(2)), "Only read"),
+        ((node(1, "alive", "full"), node(2), node(3) | {"ring": "drained"}), "Only read"),
+        ((node(1), node(2, "alive", "full") | {"ring": "drained"}), "Yes"),
+    ],
+)
+def test_with_fewer_owners_than_replicas(nodes: tuple[dict[str, Any], ...], work: str) -> None:
+    """Goal: a majority of one or two owners is all of them, so one full disk stops writes. A drained peer is no owner."""
+    told = answers_of(cluster(*nodes, codes=(("too_few_peers", ""),)))
+    assert told["answers"][0]["answer"] == work
 
 
 def test_a_full_disk_is_as_good_as_a_failed_peer_for_writes() -> None:

@@ -74,8 +74,11 @@ def _stuck(cluster: Cluster) -> list[str]:
 
 def _spare(cluster: Cluster) -> int:
     """How many more peers may fail while all writes still succeed; below 0 if some writes may fail now. A write needs a
-    majority of its owners. The worst case is assumed: all peers that are down or take no writes own one partition."""
-    return int((cluster["replicas"] - 1) // 2 - len({*_stuck(cluster), *_down(cluster)}))
+    majority of its owners. The worst case is assumed: one partition has all the owners that are down or take no writes.
+    Drained peers own nothing, and with too few other peers a partition has fewer owners than `replicas`."""
+    owners = {node["name"] for node in cluster["nodes"] if node["ring"] != "drained"}
+    failed = owners.intersection((*_stuck(cluster), *_down(cluster)))
+    return int((min(cluster["replicas"], len(owners)) - 1) // 2 - len(failed))
 
 
 def _title(cluster: Cluster, work: str) -> tuple[str, str]:
