@@ -45,3 +45,10 @@ def test_one_is_told_as_one() -> None:
         "1 chunk",
         "2,000 chunks",
     ]
+
+
+def test_other_places_of_faults_are_counted() -> None:
+    place = {"count": 1, "since_us": 0, "error": "KeyError", "at": "a.py:1"}
+    for places, words in ((2, "at 1 other place;"), (3, "at 2 other places;")):
+        (found,) = reasons.warnings_of([("peer-1", {"failing": [place] * places}, ())])
+        assert words in found["message"]

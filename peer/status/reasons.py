@@ -119,7 +119,7 @@ def _failing(places: Sequence[Mapping[str, Any]]) -> str:
         return ""
     last = places[0]
     times = "once" if last["count"] == 1 else f"{last['count']} times"
-    more = f", and at {len(places) - 1} other places" if len(places) > 1 else ""
+    more = f", and at {counted(len(places) - 1, 'other place')}" if len(places) > 1 else ""
     since = iso_time(last["since_us"])[:19]
     return f"its software fails: {last['error']} at {last['at']}, {times} since {since}Z{more}; its log has the traceback"
 
