@@ -8,6 +8,8 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from peer.accounts.first import make_first
 from peer.accounts.records import ACTIVE, OPERATOR, USER, User
 from peer.accounts.users import NewUser
@@ -59,6 +61,18 @@ def test_a_user_of_that_name_is_not_promoted() -> None:
         assert (await accounts_of(c).users.find("admin")).role == USER
 
     simulate(scenario)
+
+
+def test_the_name_of_the_root_key_is_an_error(caplog: pytest.LogCaptureFixture) -> None:
+    """Goal: no user can have this name, so the peer logs an error and does not try for ever."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        making = a.env.spawn(make(a, "Root"), "first user")
+        await a.env.sleep(30)
+        assert making.done() and not await operators(b)
+
+    simulate(scenario)
+    assert any(one.levelname == "ERROR" and "root key" in one.getMessage() for one in caplog.records)
 
 
 def signs_in(cluster: ClusterWorld) -> bool:

@@ -6,6 +6,8 @@ from __future__ import annotations
 import logging
 from typing import Final
 
+from peer.accounts.names import folded
+from peer.accounts.principal import ROOT
 from peer.accounts.records import NEW, OPERATOR
 from peer.accounts.users import NewUser, Users
 from peer.errors import AtollError, Conflict, NotFound, Unavailable
@@ -34,7 +36,7 @@ async def make_first(env: Env, users: Users, name: str, password: str) -> None:
 
 async def _make(users: Users, name: str, password: str) -> None:
     """Look for an operator among all users. If there is none, create it, or activate one that another peer has begun to
-    create. If `name` belongs to a user who is no operator, only log an error."""
+    create. If `name` belongs to a user who is no operator, or to the root key, only log an error."""
     start: bytes | None = b""
     while start is not None:
         page = await users.page(start)
@@ -42,7 +44,9 @@ async def _make(users: Users, name: str, password: str) -> None:
             return
         start = page.next
     known = await users.of_login(name)
-    if known is not None and known.role != OPERATOR:
+    if folded(name) == folded(ROOT.name):  # `create` would raise Conflict, which is tried again
+        log.error("the first operator was not created: %r is the root key's name; choose another one", name)
+    elif known is not None and known.role != OPERATOR:
         log.error("the first operator was not created: %r is a user already; choose another name", known.name)
     elif known is not None and not users.is_stale(known):
         # The peer that created it died before that, or is about to activate it as well.
