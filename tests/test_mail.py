@@ -111,7 +111,8 @@ def test_a_mail_over_starttls(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "url", ["mail.example.org", "http://x", "smtp://", "smtp://x:y", "smtp://x/y", "smtp://a:b@x"]
+    "url",
+    ["mail.example.org", "http://x", "smtp://", "smtp://x:y", "smtp://x/y", "smtp://a:b@x", "smtp://[::1"],
 )
 def test_what_is_no_mail_server(url: str) -> None:
     """Goal: an invalid address of a mail server is refused, and the message names --smtp."""
@@ -138,6 +139,7 @@ def test_a_hook_gets_the_code(tmp_path: Path) -> None:
             await error_of(CodeHook(f"{sys.executable} -c 'exit(1)'").send(user, "0"))
         )
         assert "No such file" in str(await error_of(CodeHook(str(tmp_path / "none")).send(user, "0")))
+        assert "empty" in str(await error_of(CodeHook(" ").send(user, "0")))
         app = web.Application()
         app.router.add_post("/sms", answer)
         runner = web.AppRunner(app)

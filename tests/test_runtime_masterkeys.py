@@ -66,6 +66,7 @@ def test_each_source_is_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         {"encryption_key_file": "none"},
         {"encryption_key_command": "/none"},
         {"encryption_key_command": "false"},
+        {"encryption_key_command": " "},
     ],
 )
 def test_only_a_peer_with_data_starts_without_its_keys(tmp_path: Path, wrong: dict[str, str]) -> None:

@@ -60,6 +60,8 @@ class CodeHook:
 
     async def _run(self, content: bytes) -> str:
         """Run the command with this content as its input. Return what went wrong, "" if nothing did."""
+        if not self._command:
+            return "its command is empty"
         process = await asyncio.create_subprocess_exec(
             *self._command, stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE, env=environment(),

@@ -26,13 +26,14 @@ class Smtp:
         """`sender`: the From address, "" for atoll@HOST. `tls`: the context that verifies the server's certificate;
         None: the machine's default. With `tls`, STARTTLS is required for a loopback address, too. Raises Invalid if
         `url` is malformed or contains a password."""
-        parts = urlsplit(url)
+        malformed = f"--smtp {url}: give smtp://HOST, with USER@ and :PORT if needed, or smtps://HOST"
         try:
+            parts = urlsplit(url)
             port = parts.port
         except ValueError:
-            port = 0
+            raise Invalid(malformed) from None
         if parts.scheme not in PORTS or not parts.hostname or port == 0 or parts.path.strip("/"):
-            raise Invalid(f"--smtp {url}: give smtp://HOST, with USER@ and :PORT if needed, or smtps://HOST")
+            raise Invalid(malformed)
         if parts.password is not None:
             raise Invalid("--smtp: the password does not belong there; give --smtp-password-file")
         self._host = parts.hostname
