@@ -13,12 +13,13 @@ from typing import Any
 
 import pytest
 
+from peer.membership.addressbook import AddressBook
 from peer.replication import meta
 from peer.runtime import rejoin
-from peer.runtime.cluster_file import note_cluster
+from peer.runtime.cluster_file import known_peers, note_cluster
 from peer.runtime.rejoin import MEMBER_KEY, Forgot, Return, check_database, come_back
 from peer.runtime.settings import PEER_FILE, PeerConfig
-from peer.storage.datadir import DataDir
+from peer.storage.datadir import RETURN_FILE, DataDir
 from peer.storage.sqlite import SqliteRows
 from ring.epoch import Epoch
 from ring.members import Member
@@ -188,3 +189,23 @@ def test_a_database_from_before_an_override_outlives_other_returns(
     directory.close()
     assert kept >= {number for number, override in enumerate(overrides) if override}
     assert any(overrides) or not kept
+
+
+def test_a_damaged_return_file_does_not_end_the_notes(tmp_path: Path) -> None:
+    """Goal: DIR/cluster.json follows the ring although DIR/return.json cannot be read."""
+
+    async def scenario(directory: DataDir) -> None:
+        (directory.path / RETURN_FILE).write_text("{")
+        book, rings = AddressBook(), [RING]
+        noting = asyncio.create_task(rejoin.keep_ring(directory, member(1).id, lambda: rings[-1], book))
+        await asyncio.wait([noting], timeout=0.5)
+        rings.append(ring_of(member(1), member(2), member(3), member(9)))
+        book.changed.set()
+        async with asyncio.timeout(20):
+            while len(known_peers(directory.path)) != 3:
+                assert not noting.done()
+                await asyncio.sleep(0.02)
+        noting.cancel()
+
+    with closing(DataDir.open(tmp_path / "data")) as directory:
+        asyncio.run(scenario(directory))

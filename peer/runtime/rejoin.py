@@ -259,13 +259,15 @@ def _finish(directory: DataDir, me: str, epoch: Epoch) -> None:
 
 async def keep_ring(directory: DataDir, me: str, ring: Callable[[], Epoch], book: AddressBook) -> NoReturn:
     """Write DIR/cluster.json whenever the ring, or an address in it, changes. If this peer is returning to the ring,
-    also complete the return (`_finish`) once the ring is final without its former id. Never returns."""
+    also complete the return (`_finish`) once the ring is final without its former id. Errors of these files are
+    logged. Never returns."""
     while True:
         book.changed.clear()
         epoch = ring()
         try:
             await asyncio.to_thread(note_cluster, directory, me, epoch, book.kept())
             await asyncio.to_thread(_finish, directory, me, epoch)
-        except OSError as error:  # such as a full disk; the next change tries again
+        except (OSError, StartupError) as error:
+            # Such as a full disk, or a damaged DIR/return.json. The next change tries again.
             log.warning("cannot note the ring in %s: %s", directory.path, error)
         await book.changed.wait()
