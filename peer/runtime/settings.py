@@ -387,7 +387,16 @@ def _problems(config: PeerConfig) -> list[str]:
         "the root access key and the file with its secret belong together "
         "(ATOLL_ROOT_ACCESS_KEY, ATOLL_ROOT_SECRET_KEY_FILE)",
     )
-    return found
+    return found + _text_problems(config)
+
+
+def _text_problems(config: PeerConfig) -> list[str]:
+    """Which remembered texts and paths are not printable. A restart would take DIR/peer.json for damaged (`_is_kind`)."""
+    return [
+        f"--{name.replace('_', '-')} may have only printable characters; remove line breaks and tabs"
+        for name, kind in _KINDS.items()
+        if kind in (str, Path) and not str(getattr(config, name)).isprintable()
+    ]
 
 
 def _size_problems(config: PeerConfig) -> list[str]:
