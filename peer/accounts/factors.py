@@ -82,7 +82,7 @@ class Factors:
     async def ask(self, user: User, kinds: Sequence[str], origin: Origin) -> SecondFactorRequired:
         """Make a sign-in wait for a code of one of these kinds, and return the error that tells the client. The code is
         sent at once, unless TOTP is among `kinds`. Raises Denied, Unavailable."""
-        sent = [kind for kind in kinds if kind != TOTP] if TOTP not in kinds else []
+        sent = () if TOTP in kinds else kinds
         code = await self._new_code(user, origin) if sent else ""
         ticket = await self._proofs.begin(user, SIGN_IN, CODE_S, code=code, about=" ".join(kinds))
         self._send(user, sent, code)
