@@ -470,15 +470,14 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
             try:
                 response = await self.send(url, call.request, waiting, body)
                 content = await read_whole(response)
-                result = self._core.judge(
-                    call, response.status, lower(response.headers), content, in_doubt=attempts.in_doubt
-                )
+                result = self._core.judge(call, response.status, lower(response.headers), content, attempts)
             except AttemptError as failure:
                 if self._core.failed(failure, call.request, body):
                     await self._learn(transfer=True)
                 pause_s = attempts.failed(failure, can_repeat=body is None or body.can_repeat())
-            except AtollError:
+            except AtollError as error:
                 attempts.answered()
+                attempts.raise_if_in_doubt(error)
                 raise
             except BaseException:
                 attempts.abandoned()

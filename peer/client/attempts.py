@@ -11,6 +11,8 @@ The rules:
 * After a lost answer it is unknown whether a write was applied, unless its body was cut off, which no peer applies.
   Unconditional writes are sent again, because writing the same bytes twice has the same result. Conditional writes are
   not: a second attempt could be refused because of the first one. They raise UnknownOutcome, and the caller has to look.
+* If a write may have been applied, only a success ends that doubt. A refusal of the retry does not undo the first
+  attempt, and may even be caused by it. So it is reported as UnknownOutcome.
 * Every peer is tried once before any pause, except those that other peers believe dead or suspect.
 * A request is retried for at most `patience_s` after its first failure. That time begins again after an attempt that
   transferred bytes, at most MAX_RESTARTS times. If no peer accepts connections, it is QUIET_PATIENCE_S.
@@ -134,6 +136,16 @@ class Attempts:
         """End the attempt with a final answer, which may be an error."""
         self._over(worked=True)
 
+    def end_doubt(self) -> None:
+        """Note that the present attempt got an answer that the call expects, so that earlier ones no longer matter."""
+        self._doubt = False
+
+    def raise_if_in_doubt(self, error: Exception) -> None:
+        """Called with the error that ends the request. If that is an AtollError which says that nothing changed, but
+        the request is `in_doubt`, raise UnknownOutcome in its place."""
+        if self._doubt and isinstance(error, AtollError) and not isinstance(error, UnknownOutcome):
+            raise still_unknown(self._request.what, error)
+
     def abandoned(self) -> None:
         """End the attempt because the caller gave up (cancelled, or an error of its own). The peer is not blamed. Takes no
         lock."""
@@ -248,3 +260,14 @@ class Attempts:
                 + f" ({failure}); start a peer or give the endpoint of one that runs"
             )
         return Unavailable(f"{what}: no peer could do this now ({self.last_problem}); try again later")
+
+
+def still_unknown(what: str, error: AtollError) -> UnknownOutcome:
+    """The error of the write `what`, if an earlier attempt may have applied it and the last one failed with `error`.
+    Its `__cause__` is `error`."""
+    reason = str(error).removeprefix(f"{what}: ")
+    unknown = UnknownOutcome(
+        f"{what}: an earlier attempt may have been applied, and the last one failed ({reason}); check before you try again"
+    )
+    unknown.__cause__ = error
+    return unknown

@@ -212,7 +212,8 @@ def read_blocks(file: Any, size: int | None, name: str) -> Iterator[Bytes]:
         if not got:
             if left:
                 raise Invalid(
-                    f"{name} became {left} bytes shorter while it was sent; nothing was stored", code=SHRANK
+                    f"{name} became {left} bytes shorter while it was sent; this attempt stored nothing",
+                    code=SHRANK,
                 )
             return
         if left is not None:

@@ -9,7 +9,7 @@ from peer.client import wire
 from peer.client.calls import Call, Steps, every, given, json_request, limits, nothing, read, send
 from peer.client.model import BucketInfo, UsageInfo
 from peer.client.operations import Operation
-from peer.errors import Invalid
+from peer.errors import Invalid, NotFound
 
 
 class BucketOperations:
@@ -87,7 +87,7 @@ class BucketOperations:
         """Remove an empty bucket. Raises NotFound, and Conflict if it holds objects."""
         path, what = wire.bucket_path(name), f"delete bucket {name}"
         request = json_request("DELETE", path, what, None, silence_s=wire.STREAM_SILENCE_S)
-        return Call(request, nothing, ok=(200, 204), gone_is_done=True)
+        return Call(request, nothing, ok=(200, 204), done_if=NotFound)
 
     @Operation
     def rename_bucket(self, name: str, title: str) -> Call[BucketInfo]:

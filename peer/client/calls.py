@@ -13,6 +13,7 @@ from typing import Any, Generic, TypeVar
 
 from peer.client import wire
 from peer.client.wire import Repeat, Request, parse_json
+from peer.errors import AtollError, NotFound
 
 T = TypeVar("T")
 Headers = Mapping[str, str]
@@ -25,8 +26,10 @@ class Call(Generic[T]):
     request: Request
     parse: Callable[[int, Headers, bytes], T]
     ok: tuple[int, ...] = (200,)
-    gone_is_done: bool = False
-    """Whether "not found" means success after a lost answer, because the first attempt has removed it."""
+    done_if: type[AtollError] | None = None
+    """The refusal that means success after a lost answer, because the first attempt has removed what the request names."""
+    on_doubt: Callable[[], None] | None = None
+    """Called before `parse` if an earlier attempt may have been applied. For answers that report errors among results."""
 
 
 Steps = Generator[Call[Any] | float | Callable[[], Any], Any, T]
@@ -95,7 +98,7 @@ def send(
 
 def remove(path: str, what: str) -> Call[None]:
     """Build a DELETE call. "Not found" counts as success if an earlier attempt may have been applied."""
-    return Call(json_request("DELETE", path, what, None), nothing, ok=(204,), gone_is_done=True)
+    return Call(json_request("DELETE", path, what, None), nothing, ok=(204,), done_if=NotFound)
 
 
 def nothing(status: int, headers: Headers, body: bytes) -> None:

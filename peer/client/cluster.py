@@ -216,4 +216,5 @@ def ready() -> Call[list[str]]:
 def _change_ring(path: str, what: str, body: Mapping[str, Any] | None, *, plan: bool) -> Call[dict[str, Any]]:
     """The call that changes the ring; `path` is relative to /v1/cluster/. With `plan` it is a dry run."""
     path = f"/v1/cluster/{path}" + ("?plan=true" if plan else "")
-    return send("POST", path, what, body, dict[str, Any], silence_s=wire.RING_SILENCE_S)
+    repeat = Repeat.FREELY if plan else Repeat.SAME_RESULT
+    return send("POST", path, what, body, dict[str, Any], repeat, silence_s=wire.RING_SILENCE_S)

@@ -15,7 +15,7 @@ from peer.client.model import ClusterInfo
 from peer.client.peers import PeerBook, normal_url
 from peer.client.pulse import Pulse, Waiting
 from peer.client.wire import PROXY, Request, error_of, retry_after_s
-from peer.errors import AtollError, Invalid, NotFound, Unavailable
+from peer.errors import AtollError, Invalid, Unavailable
 from peer.etag import DEFAULT_CHUNK_BYTES, EtagHasher
 
 T = TypeVar("T")
@@ -210,16 +210,21 @@ class Core:
         return headers
 
     def judge(
-        self, call: Call[T], status: int, headers: Mapping[str, str], body: bytes, *, in_doubt: bool = False
+        self, call: Call[T], status: int, headers: Mapping[str, str], body: bytes, attempts: Attempts
     ) -> T:
         """Return the result in an answer. Raises AttemptError if a retry may help, else the AtollError of the answer.
 
-        `in_doubt`: an earlier attempt may have been applied. Then "not found" can mean success (`Call.gone_is_done`).
+        If an earlier attempt may have been applied (`attempts.in_doubt`), the refusal `call.done_if` counts as success.
+        An answer with one of the statuses in `call.ok` ends that doubt.
         """
+        in_doubt = attempts.in_doubt
         if status in call.ok and (status < 500 or body.startswith(b"{")):  # a 503 without JSON is a proxy's
+            attempts.end_doubt()
+            if in_doubt and call.on_doubt is not None:
+                call.on_doubt()
             return call.parse(status, headers, body)
         error = error_of(status, headers, body, call.request.what)
-        if in_doubt and call.gone_is_done and isinstance(error, NotFound):
+        if in_doubt and call.done_if is not None and isinstance(error, call.done_if):
             return call.parse(status, headers, body)
         raise retryable(error, headers) or error
 

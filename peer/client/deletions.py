@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from peer.client import wire
+from peer.client.attempts import still_unknown
 from peer.client.calls import Call
 from peer.client.model import Deleted
 from peer.client.wire import Repeat, Request, error_of_one, parse_json
+from peer.errors import UnknownOutcome
 
 MOST = 1000
 """The most objects that one request may name."""
@@ -40,6 +43,7 @@ class Deletions:
         """How long to wait before the next request."""
         self._operation = wire.operation_header()
         self._tries = 0
+        self._in_doubt: set[tuple[str, str | None]] = set()  # objects that an attempt may have deleted
 
     def call(self) -> Call[Sequence[Deleted]]:
         """Build the call that deletes the objects in `left`; pass its result to `take`. Raises Invalid for a malformed
@@ -59,7 +63,7 @@ class Deletions:
         def parse(status: int, headers: Mapping[str, str], body: bytes) -> Sequence[Deleted]:
             return [self._result(entry) for entry in parse_json(body, what).get("results", ())]
 
-        return Call(request, parse)
+        return Call(request, parse, on_doubt=lambda: self._in_doubt.update(self.left))
 
     def _result(self, entry: Mapping[str, Any]) -> Deleted:
         """The result for one object, from its JSON."""
@@ -73,12 +77,20 @@ class Deletions:
 
     def take(self, results: Sequence[Deleted]) -> None:
         """Record the results of the last call, which are in the order of `left`, and set `pause_s`. Objects with a
-        retryable error stay in `left`, for up to TRIES tries. The results of all others go to `self.results`."""
+        retryable error stay in `left`, for up to TRIES tries. The results of all others go to `self.results`. There an
+        error becomes UnknownOutcome if an earlier attempt may have deleted the object."""
         self._tries += 1
         again = []
         for asked, result in zip(self.left, results, strict=True):
-            if result.error is not None and result.error.retry and self._tries < TRIES:
+            error = result.error
+            if isinstance(error, UnknownOutcome):
+                self._in_doubt.add(asked)
+            if error is not None and error.retry and self._tries < TRIES:
                 again.append(asked)
+            elif error is not None and asked in self._in_doubt and not isinstance(error, UnknownOutcome):
+                self.results.append(
+                    replace(result, error=still_unknown(f"delete {self.bucket}/{result.key}", error))
+                )
             else:
                 self.results.append(result)
         self.left = again

@@ -267,7 +267,8 @@ class AccountOperations:
         """End the session of this client, or with `everywhere` all sessions of its user. The client goes on sending the
         ended token until the next `sign_in`."""
         path = "/v1/auth/logout" + wire.query({"everywhere": "true" if everywhere else None})
-        return Call(json_request("POST", path, "sign out", {}), nothing, ok=(204,))
+        request = json_request("POST", path, "sign out", {})
+        return Call(request, nothing, ok=(204,), done_if=None if everywhere else Denied)
 
     @Operation
     def audit(

@@ -56,7 +56,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     bucket is not empty), Invalid (the request is wrong), Unavailable (no peer could do it, with retries for
     `patience_s`), UnknownOutcome (a write may or may not have been done), Full and Corrupt. If an answer is lost, reads
     and unconditional writes are sent again. Conditional writes are not, because a second attempt could be refused
-    because of the first: they raise UnknownOutcome.
+    because of the first: they raise UnknownOutcome. So does a write that is sent again and then refused; the refusal is
+    the error's `__cause__`.
     """
 
     def __init__(
@@ -135,9 +136,9 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         `if_none_match="*"` stores it only if there is no object of this key, `if_match=ETAG` only if there is one with
         this ETag. Raises Conflict otherwise. The client checks that the peer has stored the bytes that were sent, and
         raises Corrupt if not. After other errors than UnknownOutcome and Corrupt the object is unchanged, with two
-        exceptions. An older peer may store it without its `tags` (AtollError, status 501). And an attempt whose answer
-        was lost may have stored it before the retry was refused, as with Full. A pipe, or an iterable that is no
-        sequence, can be sent again after a failure only if at most 4 MiB were read.
+        exceptions. An older peer may store it without its `tags` (AtollError, status 501). And an exception of `data` or
+        `progress` may come during a retry, after an attempt whose answer was lost has stored it. A pipe, or an iterable
+        that is no sequence, can be sent again after a failure only if at most 4 MiB were read.
 
         `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its readers. They do
         not change the bytes: `content_encoding="gzip"` says that `data` is compressed already, and `get` returns it as
@@ -360,18 +361,18 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
                     url, call.request, headers, body, waiting, self._core.connect_s()
                 )
                 content = answer.read()
-                result = self._core.judge(
-                    call, answer.status, answer.headers, content, in_doubt=attempts.in_doubt
-                )
+                result = self._core.judge(call, answer.status, answer.headers, content, attempts)
             except AttemptError as failure:
                 if self._core.failed(failure, call.request, body):
                     self._learn(transfer=True)
                 pause_s = attempts.failed(failure, can_repeat=body is None or body.can_repeat())
-            except AtollError:
+            except AtollError as error:
                 attempts.answered()
+                attempts.raise_if_in_doubt(error)
                 raise
             except BodyError as problem:
                 attempts.abandoned()
+                attempts.raise_if_in_doubt(problem.cause)
                 raise problem.cause from None
             except BaseException:
                 attempts.abandoned()

@@ -1,0 +1,143 @@
+"""Goal: a client never reports "nothing changed" for a write that one of its attempts may have applied."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from peer.client import (
+    AtollError,
+    Client,
+    Deleted,
+    Denied,
+    Full,
+    Invalid,
+    NotFound,
+    Unavailable,
+    UnknownOutcome,
+)
+from peer.client.attempts import AttemptError, Fate
+from peer.client.cluster import ClusterOperations
+from peer.client.core import Core
+from peer.client.deletions import Deletions
+from peer.client.people import AccountOperations
+from peer.client.wire import Repeat
+from tests.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    with fake_cluster(bucket="box") as running:
+        yield running
+
+
+@pytest.fixture
+def client(kind: Any, cluster: FakeCluster) -> Iterator[Client]:
+    with kind(
+        cluster.urls[0], access_key=ACCESS_KEY, secret_key=SECRET_KEY, pin=True, patience_s=60
+    ) as opened:
+        yield opened
+
+
+@pytest.mark.parametrize("fault", ["lose-answer", "unknown"])
+def test_a_refused_retry_leaves_the_outcome_unknown(client: Client, cluster: FakeCluster, fault: str) -> None:
+    """Goal: the refusal of a retry is the cause of an UnknownOutcome, because the first attempt has stored the object."""
+    cluster.peers[0].plan(fault, "early-403")
+    with pytest.raises(UnknownOutcome, match=r"^put box/k: an earlier attempt .*\(refused before") as raised:
+        client.put("box", "k", b"x")
+    assert isinstance(raised.value.__cause__, Denied) and "k" in cluster.buckets["box"]
+
+
+def test_a_move_is_not_refused_because_of_itself(client: Client, cluster: FakeCluster) -> None:
+    """Goal: a move whose retry finds no source does not raise NotFound, because the first attempt has moved it."""
+    client.put("box", "from", b"x")
+    cluster.peers[0].plan("lose-answer")
+    with pytest.raises(UnknownOutcome):
+        client.move("box", "from", "box", "to")
+    assert list(cluster.buckets["box"]) == ["to"]
+
+
+def test_a_refusal_stays_one_without_doubt(client: Client, cluster: FakeCluster) -> None:
+    """Goal: a refusal is raised as it is after a 503, which changed nothing, and after the lost answer to a read."""
+    cluster.peers[0].plan("503", "early-403")
+    with pytest.raises(Denied):
+        client.put("box", "k", b"x")
+    cluster.peers[0].plan("drop")
+    with pytest.raises(NotFound):
+        client.stat("box", "k")
+
+
+def test_a_file_that_shrinks_before_the_retry(client: Client, cluster: FakeCluster) -> None:
+    """Goal: if the body cannot be read for the retry, the error does not claim that nothing was stored."""
+    file = io.BytesIO(b"abc")
+
+    def shrink(moved: int) -> None:
+        if moved < 0:
+            file.truncate(1)
+
+    cluster.peers[0].plan("lose-answer")
+    with pytest.raises(UnknownOutcome) as raised:
+        client.put("box", "k", file, progress=shrink)
+    assert isinstance(raised.value.__cause__, Invalid) and "nothing was stored" not in str(raised.value)
+    assert cluster.buckets["box"]["k"].data == b"abc"
+
+
+def test_an_error_in_a_successful_answer_is_certain(client: Client, cluster: FakeCluster) -> None:
+    """Goal: if the retry stores the object, but an older peer drops its tags, that is the error."""
+    cluster.released = True
+    cluster.peers[0].plan("lose-answer")
+    with pytest.raises(AtollError, match="without its tags") as raised:
+        client.put("box", "k", b"x", tags={"a": "b"})
+    assert raised.value.status == 501
+
+
+def test_one_of_many_deletions_after_a_lost_answer(
+    client: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: if the retry of a deletion of many objects is refused for one, the outcome for that one is unknown."""
+    monkeypatch.setattr(
+        Deletions, "_result", lambda _, entry: Deleted("box", entry["key"], error=Full("no room"))
+    )
+    assert [type(one.error) for one in client.delete_many("box", ["k"])] == [Full]
+    cluster.peers[0].plan("lose-answer")
+    assert [type(one.error) for one in client.delete_many("box", ["k"])] == [UnknownOutcome]
+
+
+def test_one_of_many_deletions_stays_in_doubt() -> None:
+    """Goal: after UnknownOutcome for one object, only a success makes its outcome known. Others are not affected."""
+    page = Deletions("box", ["a", "b", "c"])
+    doubt, busy, full = UnknownOutcome("maybe"), Unavailable("busy"), Full("no room")
+    for errors in ((doubt, doubt, busy), (busy, busy, busy), (full, None, full)):
+        page.take([Deleted("box", key, error=error) for key, error in zip("abc", errors, strict=True)])
+    assert [type(one.error) for one in page.results] == [UnknownOutcome, type(None), Full]
+
+
+def test_a_plan_is_never_in_doubt() -> None:
+    """Goal: the plan of a change of the ring changes nothing, so it is repeated like a read."""
+    assert ClusterOperations.set_replicas.make(None, 3, plan=True).request.repeat is Repeat.FREELY
+    assert ClusterOperations.set_replicas.make(None, 3).request.repeat is Repeat.SAME_RESULT
+
+
+def test_a_session_ended_by_a_lost_attempt_is_ended() -> None:
+    """Goal: if the retry of a sign-out is denied, this session has ended. Whether the user's others have is unknown."""
+
+    def retry_is_denied(*, everywhere: bool) -> None:
+        core, call = (
+            Core("127.0.0.1", None, None, pin=True),
+            AccountOperations.sign_out.make(None, everywhere=everywhere),
+        )
+        attempts = core.attempts(call.request)
+        attempts.pick()
+        attempts.failed(AttemptError(Fate.LOST, ConnectionResetError()))
+        try:
+            core.judge(call, 401, {}, b"", attempts)
+        except Denied as refusal:
+            attempts.raise_if_in_doubt(refusal)
+            raise
+
+    retry_is_denied(everywhere=False)
+    with pytest.raises(UnknownOutcome):
+        retry_is_denied(everywhere=True)
