@@ -378,6 +378,19 @@ def test_a_download_never_joins_two_versions(kind: Any, cluster: FakeCluster) ->
             download.read()
 
 
+def test_a_save_that_cannot_begin_closes_the_download(
+    kind: Any, cluster: FakeCluster, tmp_path: Path
+) -> None:
+    """Goal: if the file cannot be made, `save` still closes the download, which frees its connection."""
+    with open_client(kind, cluster) as client:
+        client.put("box", "k", BIG)
+        download = client.get("box", "k")
+        with pytest.raises(FileNotFoundError):
+            download.save(tmp_path / "no folder" / "k")
+        with pytest.raises(ValueError, match="closed"):
+            download.read()
+
+
 def test_lost_answers(kind: Any, cluster: FakeCluster) -> None:
     """Goal: after a lost answer, an unconditional put is repeated. A conditional one is not, and raises UnknownOutcome."""
     with open_client(kind, cluster) as client:

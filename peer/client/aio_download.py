@@ -64,6 +64,7 @@ class AsyncDownload(DownloadBase):
         """
         total = 0
         with ExitStack() as stack:
+            stack.callback(self.close)
             # In a thread, because opening a pipe waits for its reader.
             file = await asyncio.to_thread(stack.enter_context, output_file(Path(path), overwrite=overwrite))
             async for block in self:
