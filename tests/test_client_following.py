@@ -100,6 +100,14 @@ def test_credentials_meant_for_tls_stay_in_it() -> None:
     assert heard[-1].kind == UNREACHABLE and not {A, B} & set(world.asked)
 
 
+def test_an_event_without_usable_addresses_leaves_the_endpoints() -> None:
+    """Goal: a client with many https endpoints keeps them if the peers name only plain http addresses."""
+    urls = [f"https://h{number}:7401" for number in range(9)]
+    world = World()
+    world.told[urls[0]], world.told[urls[1]] = [CLUSTER, Silent("broke")], [CLUSTER]
+    assert world.heard(3, *urls)[-1] == connected(urls[1], urls[0], "broke")
+
+
 def test_streams_that_break_at_once_are_not_hammered() -> None:
     """Goal: if all peers break off their streams at once, the client pauses before it asks them again."""
     broken = [CLUSTER, Silent("broke")] * 20

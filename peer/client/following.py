@@ -151,9 +151,9 @@ class Following:
         return sorted(self._urls, key=lambda url: (url == self._last, url in self._doubtful))
 
     def _learn(self, event: Event) -> None:
-        """From a `cluster` event, add the peers' addresses and note which peers may be dead. If the list then has far
-        more addresses than the event, keep only those of the event, even without the given endpoints. Does nothing for
-        other events, or if pinned."""
+        """From a `cluster` event, add the peers' addresses and note which peers may be dead. If the event has usable
+        addresses, and the list far more, keep only those of the event, even without the given endpoints. Does nothing
+        for other events, or if pinned."""
         if event.kind != "cluster" or self._pinned:
             return
         known = {}
@@ -165,7 +165,7 @@ class Following:
             known = {url: usable for url, usable in known.items() if url.startswith("https:")}
         self._doubtful = frozenset(url for url, usable in known.items() if not usable)
         self._urls += [url for url in known if url not in self._urls]
-        if len(self._urls) > 2 * len(known) + 8:  # most are addresses of former members
+        if known and len(self._urls) > 2 * len(known) + 8:  # most are addresses of former members
             self._urls = list(known)  # this drops the given endpoints, too
 
 
