@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import threading
 from typing import Any
 
 import pytest
@@ -137,6 +138,25 @@ def test_a_late_loop_accuses_nobody(run: Run) -> None:
             assert results == [] and a.peers.in_flight() == 1
             await until(lambda: len(results) == 1)
             assert isinstance(results[0], Unavailable)
+
+    run(main())
+
+
+def test_deadlines_pass_in_a_loop_that_stays_late(run: Run) -> None:
+    """Goal: a call fails within a few turns after its deadline, even if every check of deadlines comes late."""
+
+    async def main() -> None:
+        a, b = Peer(1), Peer(2)
+        async with peers(a, b):
+            await a.call(b.id, "echo", 1)
+            results: list[Any] = []
+            a.peers.call(b.id, ("hold",), 0.0, results.append)
+            for _ in range(10):
+                threading.Event().wait(3 * peers_module.SWEEP_INTERVAL_S)  # a long turn
+                await asyncio.sleep(0)
+                if results:
+                    break
+            assert [type(result) for result in results] == [Unavailable]
 
     run(main())
 

@@ -294,14 +294,15 @@ class Peers:
             self._sweeper = self._loop.call_later(SWEEP_INTERVAL_S, self._sweep)
 
     def _sweep(self) -> None:
-        """Fail the calls whose deadline has passed, and repeat this while any call is pending. If this check itself is
-        more than one interval late, leave the calls to the next one."""
+        """Fail the calls whose deadline has passed, and repeat this while any call is pending.
+
+        If this check itself is more than one interval late, it fails only the calls whose deadline had passed when it
+        was scheduled. The sockets were read since then, while replies to the other calls may still wait there.
+        """
         self._sweeper = None
         now = self._loop.time()
         if now - self._sweep_due > SWEEP_INTERVAL_S:
-            # The loop was late, so replies may wait in the sockets. Read them before any call fails.
-            self.watch()
-            return
+            now = self._sweep_due - SWEEP_INTERVAL_S
         busy = False
         for link in list(self._links):
             if link.pending:
