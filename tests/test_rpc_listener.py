@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
 from collections.abc import Coroutine
@@ -91,6 +92,22 @@ def test_strangers_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> Non
             for sock in silent:
                 sock.close()
             await until(lambda: a.stats.strangers == 0)
+
+    run(main())
+
+
+def test_strangers_that_come_at_once_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: MAX_STRANGERS also holds for connections that are accepted in one turn of the event loop."""
+    monkeypatch.setattr(listener_module, "MAX_STRANGERS", 3)
+
+    async def main() -> None:
+        a = Peer(1)
+        async with peers(a):
+            with contextlib.ExitStack() as silent:
+                for _ in range(8):
+                    silent.enter_context(socket.create_connection(a.address))
+                await until(lambda: a.stats.strangers + a.stats.strangers_dropped == 8)
+                assert a.stats.strangers == 3
 
     run(main())
 

@@ -93,14 +93,15 @@ class Listener:
             sock.close()
             return
         sock.setblocking(False)
+        self._strangers += 1  # here, because more connections may be accepted before the task begins
+        self.stats.strangers = self._strangers
         task = asyncio.create_task(self._serve(sock, address_text(*address[:2])), name="peer port stranger")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     async def _serve(self, sock: socket.socket, where: str) -> None:
-        """Identify the other side, then refuse the connection or pass it to the service of its kind."""
-        self._strangers += 1
-        self.stats.strangers = self._strangers
+        """Identify the other side, which then no longer counts as a stranger. Refuse the connection, or pass it to the
+        service of its kind."""
         try:
             session = await self._identify(sock, where)
         except BaseException:
