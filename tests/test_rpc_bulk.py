@@ -166,6 +166,22 @@ def test_a_cancelled_dial_fails_no_other_transfer(run: Run, monkeypatch: pytest.
     run(main())
 
 
+def test_a_cancelled_transfer_is_not_counted_as_late(run: Run) -> None:
+    """Goal: a running transfer that its caller cancels counts as failed, but not as timed out."""
+
+    async def main() -> None:
+        a, b = Peer(1), Peer(2)
+        async with peers(a, b):
+            results: list[Any] = []
+            transfer = a.bulk.call(b.id, ("hang",), None, None, 60.0, results.append)
+            await until(lambda: b.hanging == 1)
+            transfer.cancel()
+            await until(lambda: len(results) == 1)
+            assert (a.stats.bulk_failed, a.stats.bulk_timed_out) == (1, 0)
+
+    run(main())
+
+
 def test_progress_is_reported_while_bytes_move(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (BULK-3): progress is reported for each piece that the receiver reads, and not while it reads nothing."""
     pieces = threading.Semaphore(0)

@@ -318,6 +318,7 @@ class BulkClient:
         )
         for job in self._running:
             if job.deadline <= now and not job.expired:
+                self.stats.bulk_timed_out += 1
                 self._expire(job)
         for route in list(self._members.values()):
             while route.idle and route.idle[0].used < now - IDLE_S:
@@ -350,7 +351,6 @@ class BulkClient:
     def _expire(self, job: Job) -> None:
         """Give up a transfer that a worker has. If the worker has not begun to use the caller's memory, it no longer
         will, and the failure is reported at once. Otherwise the worker is woken and reports it."""
-        self.stats.bulk_timed_out += 1
         with self._lock:
             job.expired = True
             started = job.started
