@@ -242,7 +242,8 @@ class TopApp(Top, TellsTroubles):
     def get_system_commands(self, screen: Screen[object]) -> Iterable[SystemCommand]:
         yield from self.page.commands()
         for number, page in PAGES.items():
-            yield SystemCommand(f"Page {page.title}", f"show it (key {number})", self._opener(number))
+            opens = partial(self.call_later, self.action_page, number)
+            yield SystemCommand(f"Page {page.title}", f"show it (key {number})", opens)
         if not self.readonly:
             for action in ACTIONS.values():
                 if not action.ring:
@@ -260,14 +261,6 @@ class TopApp(Top, TellsTroubles):
 
     def search_themes(self) -> None:
         self.push_screen(palette.themes())
-
-    def _opener(self, number: int) -> Callable[[], None]:
-        """Return a function that opens the page with this number."""
-
-        def open_page() -> None:
-            self.call_later(self.action_page, number)
-
-        return open_page
 
     # --- keys
 

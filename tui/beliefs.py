@@ -195,7 +195,7 @@ def _disputes(beliefs: Beliefs, found: Differing) -> list[str]:
         explained.add(one.id)
     by_id = {one.id: one for one in beliefs.observers}
     reported: set[frozenset[str]] = set()
-    for member, name in beliefs.members:
+    for member, _ in beliefs.members:
         if member not in found.disputed:
             continue
         opinions = {
@@ -205,7 +205,7 @@ def _disputes(beliefs: Beliefs, found: Differing) -> list[str]:
         opinions = {state: ones for state, ones in opinions.items() if ones}
         if len(opinions) < 2 and (len(opinions) == 0 or next(iter(opinions)) == found.usual[member]):
             continue  # only observers that are cut off deviate
-        sentence = _dispute(by_id[member], name, opinions, reported)
+        sentence = _dispute(by_id[member], opinions, reported)
         if sentence:
             sentences.append(sentence)
     if len(sentences) > SENTENCES_MOST:
@@ -238,17 +238,15 @@ def _lost(one: Observer, found: Differing) -> int:
 
 
 def _dispute(
-    subject: Observer,
-    name: str,
-    opinions: Mapping[str, Sequence[Observer]],
-    reported: set[frozenset[str]],
+    subject: Observer, opinions: Mapping[str, Sequence[Observer]], reported: set[frozenset[str]]
 ) -> str:
-    """One sentence on the differing opinions about the peer `subject`, called `name`, with the likely cause. `opinions`
-    maps a state to the observers that believe `subject` to be in it.
+    """One sentence on the differing opinions about the peer `subject`, with the likely cause. `opinions` maps a state
+    to the observers that believe `subject` to be in it.
 
     If `subject` and a single observer consider each other gone, their ids are added to `reported` as a pair. If the
     pair is there already, the result is "", so that it is told only once.
     """
+    name = subject.name
     parts = sorted(opinions.items(), key=lambda item: (len(item[1]), -_place(item[0])))
     state, few = parts[0]
     if len(few) == 1 and state not in UP and subject.believes is not None:
@@ -260,7 +258,7 @@ def _dispute(
             reported.add(pair)
             return f"{few[0].name} and {name} consider each other gone, the others do not: is the link between them broken?"
         return f"{_clauses(name, parts)}; {name} considers {few[0].name} {back}: a one-way network fault?"
-    return _clauses(name, parts) + _guess(state, parts, name)
+    return _clauses(name, parts) + _guess(name, parts)
 
 
 def _clauses(name: str, parts: Sequence[tuple[str, Sequence[Observer]]]) -> str:
@@ -276,15 +274,16 @@ def _clauses(name: str, parts: Sequence[tuple[str, Sequence[Observer]]]) -> str:
     return ", ".join(words)
 
 
-def _guess(state: str, parts: Sequence[tuple[str, Sequence[Observer]]], name: str) -> str:
+def _guess(name: str, parts: Sequence[tuple[str, Sequence[Observer]]]) -> str:
     """The likely cause of the differing opinions about `name`, after a colon; "" if no single cause is likely. `parts`
-    are (state, observers), the smallest group first. `state` is that group's opinion."""
+    are (state, observers), the smallest group first."""
     states = {found for found, _ in parts}
     if states <= {"alive", "suspect"}:
         return ": a suspicion, to be confirmed or refuted within seconds"
     if "suspect" in states and "alive" not in states:
         return ": the news of its death is still spreading"
-    if state == "alive" and len(parts[0][1]) == 1:
+    state, few = parts[0]
+    if state == "alive" and len(few) == 1:
         return f": only it still hears of {name}, or the news has not reached it"
     return ""
 

@@ -162,10 +162,10 @@ class Ring(Page):
         joint = self._table.before is not None or self._table.kind == "joint"
         if not joint and not self._pending:
             return Text()
-        reports_chunks = "pending" in state.ring
+        reports_pending = "pending" in state.ring
         total = max(len(self._table.changed), self._most_pending)
         return progress(
-            Progress(total, len(self._pending) if reports_chunks else None, joint), unicode=self.unicode
+            Progress(total, len(self._pending) if reports_pending else None, joint), unicode=self.unicode
         )
 
     def _draw_about(self) -> None:

@@ -107,7 +107,6 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         self._rows: Sequence[T] = ()
         self._cursor = 0
         self._dim = False
-        self._header = True
 
     # --- what is in it
 
