@@ -239,6 +239,7 @@ def test_profile_by_fingerprint(
     assert atoll("profile", "add", "it", *keys, "--ca-fingerprint", fingerprint).returncode == 0
     assert atoll("ls", "-o", "name").stdout.split() == ["box"]
     assert atoll("status", "-o", "json").returncode == 0
+    assert atoll("ls", "-o", "name", "--endpoint", secured.api_url(1)).stdout.split() == ["box"]
     with Client.from_profile("it") as client:
         assert [bucket.name for bucket in client.buckets()] == ["box"]
     with pytest.raises(Invalid, match="https"):

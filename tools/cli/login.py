@@ -25,8 +25,8 @@ from tools.cli.session import note, read_secret, resolve
 def login(user: str | None, password_file: str | None) -> None:
     """Sign in. All commands then act for this user, until `atoll logout`.
 
-    The session is stored in the profile, beside its keys. With --endpoint URL a profile is created if none has that
-    address. ATOLL_PASSWORD may hold the password.
+    The session is stored in the profile, beside its keys. With --endpoint URL a profile is created if there is none for
+    that host and cluster. ATOLL_PASSWORD may hold the password.
     """
     settings = current()
     found = replace(resolve(settings), access_key=None, secret_key=None, token=None)

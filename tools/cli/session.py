@@ -17,7 +17,7 @@ from peer.client.attempts import PATIENCE_S
 from peer.client.peers import normal_url
 from peer.client.profile import Profile, config_path, load_profile, read_profiles
 from peer.client.sync import Client
-from peer.errors import AtollError, Invalid
+from peer.errors import AtollError, Denied, Invalid, NotFound
 from peer.textfile import read_text, text_of
 from tools.cli.common_options import Settings, current
 from tools.cli.exits import UnsafeRefusal
@@ -73,7 +73,9 @@ def connect_async(settings: Settings) -> AsyncClient:
 
 def resolve(settings: Settings) -> Profile:
     """The profile to connect with. An endpoint, keys or a CA file from options or the environment replace the stored
-    ones; such keys also displace the session token. Without --endpoint, warns if others can read the profile file.
+    ones; such keys also displace the session token. Without --endpoint, warns if others can read the profile file. With
+    --endpoint and no --profile, stored credentials are used only if they are for that cluster; finding that out may
+    send requests.
 
     Raises NotFound (code NoSuchProfile) if the named profile does not exist, or if there is neither an endpoint nor a
     default profile. Raises Invalid for options or a profile that are not valid.
@@ -85,7 +87,7 @@ def resolve(settings: Settings) -> Profile:
     elif settings.profile is not None:
         profile = replace(load_profile(settings.profile), endpoints=(settings.endpoint,))
     else:
-        profile = _profile_of_endpoint(settings.endpoint)
+        profile = _profile_of_endpoint(settings.endpoint, settings.ca_file)
     if keys is not None:
         profile = replace(profile, access_key=keys[0], secret_key=keys[1], token=None)
     if settings.ca_file is not None:
@@ -93,21 +95,57 @@ def resolve(settings: Settings) -> Profile:
     return profile
 
 
-def _profile_of_endpoint(endpoint: str) -> Profile:
+def _profile_of_endpoint(endpoint: str, ca_file: str | None) -> Profile:
     """A profile with only this endpoint. Its credentials are those of a stored profile that has the endpoint, or else
-    of one with the same host at any port. Among several, the default profile wins.
+    of one for the same host and the same cluster. Among several, the default profile wins. If none matches, the result
+    has no name and no credentials.
 
-    If none matches, the result has no name and no keys, so stored keys are not sent to an unknown host.
+    Sends requests to find out the cluster, but only if a profile has the host and none has the endpoint. `ca_file`: the
+    value of --ca-file.
     """
     url = normal_url(endpoint)
     with suppress(AtollError):  # a broken profile file must not matter if it is not needed
         profiles = read_profiles()
         ordered = sorted(profiles.usable.values(), key=lambda profile: profile.name != profiles.default)
-        for same in (normal_url, _host):
-            for profile in ordered:
-                if same(url) in map(same, profile.endpoints):
-                    return replace(profile, endpoints=(endpoint,))
+        for profile in ordered:
+            if url in map(normal_url, profile.endpoints):
+                return replace(profile, endpoints=(endpoint,))
+        for profile in ordered:
+            if _host(url) in map(_host, profile.endpoints) and _is_of_cluster(url, profile, ca_file):
+                return replace(profile, endpoints=(endpoint,))
     return Profile("", (endpoint,))
+
+
+def _is_of_cluster(url: str, profile: Profile, ca_file: str | None) -> bool:
+    """Whether the normalised `url` leads to the profile's cluster, as a peer or a proxy. Asks `url` and the profile's
+    endpoints for their members; `url` gets no credentials. `ca_file`: the value of --ca-file.
+
+    If both answer, they must have a member in common. If only one does, an address of the other must be among its
+    members. This prevents mistakes, not attacks: a server can claim any members, and only TLS proves who it is.
+    """
+    there = _members(Profile("", (url,), ca_file=ca_file or profile.ca_file))
+    ours = _members(replace(profile, ca_file=profile.ca_file or ca_file))
+    if there and ours:
+        return not there.keys().isdisjoint(ours)
+    return url in ours.values() or any(normal_url(known) in there.values() for known in profile.endpoints)
+
+
+def _members(profile: Profile) -> dict[str, str]:
+    """The id and the normalised API address of each member, as one of the profile's endpoints reports them; {} if that
+    fails. Does not retry. The profile's credentials are sent only if the peer refuses to answer without them."""
+    # Without credentials first, because a session that has ended would be refused.
+    anonymous = replace(profile, access_key=None, secret_key=None, token=None)
+    with suppress(AtollError):
+        try:
+            with Client.from_profile(anonymous, pin=True, patience_s=0.0) as client:
+                nodes = client.members()
+        except (Denied, NotFound):  # peers of earlier versions name their members only to operators
+            if profile == anonymous:
+                raise
+            with Client.from_profile(profile, pin=True, patience_s=0.0) as client:
+                nodes = client.nodes()
+        return {node.id: normal_url(node.api_url) for node in nodes if node.api_url}
+    return {}
 
 
 def _host(url: str) -> str:
