@@ -16,7 +16,7 @@ from tests.fake_api import FakeCluster, fake_cluster
 from tools.cli import sync
 from tools.cli.differences import Entry, Protected, pairs
 from tools.cli.filetimes import METADATA_BYTES, MTIME, same_time, with_time
-from tools.cli.localtree import LocalFile, walk
+from tools.cli.localtree import LocalFile, LocalTree, walk
 
 
 @pytest.fixture
@@ -287,6 +287,45 @@ def test_slashes_in_patterns(atoll: Atoll, cluster: FakeCluster, pattern: str, k
         atoll("put", "-", f"box/p/{name}", stdin=b"x")
     assert atoll("sync", "--delete", "src", "box/p", "--exclude", pattern).code == 0
     assert set(stored(cluster)) == set(tree(atoll.home / "src")) | kept
+
+
+@pytest.mark.parametrize("pattern", ["cache", "cache/", "/cache"])
+def test_what_is_left_out_need_not_be_usable(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, pattern: str
+) -> None:
+    """Goal: an excluded link without a target, key that cannot be a file, or unreadable folder is no failure."""
+    write(atoll.home / "src", {"cache/x": "1"})
+    (atoll.home / "src/cache/link").symlink_to("missing")
+    assert atoll("sync", "src", "box/p", "--exclude", pattern).code == 0
+    atoll("put", "-", "box/p/cache//x", stdin=b"x")
+    assert atoll("sync", "box/p", "./back", "--exclude", pattern).code == 0
+    assert atoll("sync", "box/p", "./back").code == 7
+    scandir = os.scandir
+
+    def refuse(path: Path) -> object:
+        if str(path).endswith("cache"):
+            raise PermissionError(13, "Permission denied")
+        return scandir(path)
+
+    monkeypatch.setattr(os, "scandir", refuse)
+    assert atoll("sync", "--delete", "src", "box/p", "--exclude", pattern).code == 0
+    assert atoll("sync", "--delete", "src", "box/p", "--exclude", "other").code == 7
+    assert "cache//x" in stored(cluster)
+
+
+def test_a_folder_is_removed_meanwhile(atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: it is no failure if another thread removes a folder as soon as its last file is deleted."""
+    atoll("sync", "src", "box/p")
+    write(atoll.home / "src", {"old/deep/x": "1"})
+    remove = LocalTree.remove
+
+    def with_its_folder(self: LocalTree, parts: list[str]) -> None:
+        remove(self, parts)
+        self.remove_empty(parts[:-1])
+
+    monkeypatch.setattr(LocalTree, "remove", with_its_folder)
+    ran = atoll("sync", "--delete", "box/p", "./src")
+    assert ran.code == 0 and "deleted 1" in ran.err
 
 
 def test_marks_of_folders(atoll: Atoll, cluster: FakeCluster) -> None:

@@ -35,10 +35,12 @@ class Unmappable(Invalid):
 
     code = "Unmappable"
 
-    def __init__(self, message: str, relative: str = "") -> None:
-        """`relative`: the path below the folder. If it is a folder, the problem concerns everything below it."""
+    def __init__(self, message: str, relative: str = "", *, is_folder: bool = False) -> None:
+        """`relative`: the path below the folder. If it is a folder, the problem concerns everything below it.
+        `is_folder`: it is known to be one."""
         super().__init__(message)
         self.relative = relative
+        self.is_folder = is_folder
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +81,7 @@ class _Walk:
             with os.scandir(folder) as found:
                 entries = sorted(found, key=_place)
         except OSError as problem:
-            yield Unmappable(f"{folder}: {problem.strerror}", before.removesuffix("/"))
+            yield Unmappable(f"{folder}: {problem.strerror}", before.removesuffix("/"), is_folder=True)
             return
         for entry in entries:
             path, relative = folder / entry.name, before + entry.name
@@ -102,7 +104,9 @@ class _Walk:
                 yield from self.files(path, f"{before}{entry.name}/", inner)
             elif _contains(target := os.path.realpath(path), real):
                 yield Unmappable(
-                    f"{path}: a loop: this link leads to {target}, which contains it; not stored", relative
+                    f"{path}: a loop: this link leads to {target}, which contains it; not stored",
+                    relative,
+                    is_folder=True,
                 )
             else:
                 yield from self.files(path, f"{before}{entry.name}/", (*real, target))

@@ -38,9 +38,10 @@ class Manner:
     checksum: bool
     exclude: tuple[str, ...]
 
-    def leaves_out(self, entry: Entry) -> bool:
-        """Whether a pattern matches the entry's path, its name, or the path or name of a folder above it."""
-        return any(_matches(entry.name, pattern) for pattern in self.exclude)
+    def leaves_out(self, path: str) -> bool:
+        """Whether a pattern matches the path, its last name, or the path or name of a folder above it. The path of a
+        folder ends in `/`."""
+        return any(_matches(path, pattern) for pattern in self.exclude)
 
 
 def _matches(path: str, pattern: str) -> bool:
@@ -215,16 +216,16 @@ class _Sync:
         Calls `refused` for each source entry that cannot be transferred, and `unchanged` for each that need not be.
         Sets `_source_empty` before it yields the first difference.
         """
-        protected = Protected()
+        protected, leaves_out = Protected(), self._manner.leaves_out
 
         def refuse(problem: Unmappable) -> None:
-            """Protect the name from deletion at the target, and pass the problem to `refused`."""
+            """Protect the name from deletion at the target, and pass the problem to `refused` unless it is excluded."""
             protected.add(problem.relative)
-            refused(problem)
+            if not (problem.relative and leaves_out(problem.relative + "/" * problem.is_folder)):
+                refused(problem)
 
-        leaves_out = self._manner.leaves_out
-        source = (entry for entry in readable(self._way.source(), refuse) if not leaves_out(entry))
-        target = (entry for entry in self._way.target() if not leaves_out(entry))
+        source = (entry for entry in readable(self._way.source(), refuse) if not leaves_out(entry.name))
+        target = (entry for entry in self._way.target() if not leaves_out(entry.name))
         first = list(islice(source, 1))
         self._source_empty = not first
         for new, old in pairs(chain(first, source), target):

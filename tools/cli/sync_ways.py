@@ -225,9 +225,12 @@ class Down:
         source. The root folder stays."""
         with suppress(FileNotFoundError):
             self._tree.remove(parts)
-        while len(parts) > 1 and not self._is_marked(parts := parts[:-1]):
-            if not self._tree.remove_empty(parts):
-                return
+        with suppress(
+            FileNotFoundError
+        ):  # another thread has removed the folder, and goes on with those above it
+            while len(parts) > 1 and not self._is_marked(parts := parts[:-1]):
+                if not self._tree.remove_empty(parts):
+                    return
 
     def _is_marked(self, parts: list[str]) -> bool:
         """Whether the folder must stay: it is not empty, or the source has an object that stands for it."""
