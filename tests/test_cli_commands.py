@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib.metadata
 import json
 import os
+import socket
 import stat
 import subprocess
 import sys
@@ -18,11 +19,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer import __version__
-from peer.errors import Invalid, NotFound
+from peer.client.sync import Client
+from peer.errors import Invalid, NotFound, Unavailable
 from tests.cli_runner import Atoll, started_peers
-from tests.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
+from tests.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, fake_cluster
 from tools.cli import profiles, root
 from tools.cli.localtree import Shadows, Unmappable, parts_of
+from tools.cli.parallel import HOPELESS
 
 
 @pytest.fixture
@@ -34,6 +37,14 @@ def cluster() -> Iterator[FakeCluster]:
 @pytest.fixture
 def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
     return Atoll(tmp_path, monkeypatch)
+
+
+@pytest.fixture
+def dead() -> Iterator[str]:
+    """An address that refuses connections."""
+    with socket.socket() as held:
+        held.bind(("127.0.0.1", 0))
+        yield f"http://127.0.0.1:{held.getsockname()[1]}"
 
 
 def test_start_up_imports_little() -> None:
@@ -140,26 +151,26 @@ def test_the_simulator_with_and_without_its_name(atoll: Atoll) -> None:
         assert atoll("--config", str(file), *line.split()).code == 0
 
 
-def test_no_profile(atoll: Atoll) -> None:
+def test_no_profile(atoll: Atoll, dead: str) -> None:
     """Goal: without a profile a command exits with 2 and says how to get one. If no peer answers it exits with 5."""
     lost = atoll("ls")
     assert lost.code == 2 and "atoll dev" in lost.err and "atoll profile add" in lost.err
     assert atoll("ls", "--profile", "nix").code == 2
-    nobody = atoll("ls", "--endpoint", "http://127.0.0.1:9")
+    nobody = atoll("ls", "--endpoint", dead)
     assert nobody.code == 5 and "start a peer or give the endpoint" in nobody.err
-    down = atoll("health", "--endpoint", "http://127.0.0.1:9")
+    down = atoll("health", "--endpoint", dead)
     assert (down.code, down.out) == (11, "unavailable\n")
-    assert "no peer answers at http://127.0.0.1:9" in down.err and "atoll profile list" in down.err
+    assert f"no peer answers at {dead}" in down.err and "atoll profile list" in down.err
     assert atoll("ls", "--endpoint", "gopher://x").code == 2
 
 
-def test_profiles(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_profiles(atoll: Atoll, cluster: FakeCluster, dead: str) -> None:
     """Goal: profiles can be added, selected, listed without their secrets, and removed."""
     keys = atoll.home / "root.json"
     keys.write_text(json.dumps({"access_key": ACCESS_KEY, "secret_key": SECRET_KEY}))
     added = atoll("profile", "add", "one", "--endpoint", cluster.urls[0], "--credentials-file", str(keys))
     assert added.code == 0 and atoll("ls", "-o", "name").out == "box\n"
-    atoll("profile", "add", "two", "--endpoint", "http://127.0.0.1:9")
+    atoll("profile", "add", "two", "--endpoint", dead)
     assert atoll("profile", "list", "-o", "name").lines == ["one", "two"]
     assert SECRET_KEY not in atoll("profile", "list").out
     assert atoll("ls", "--profile", "two").code == 5
@@ -226,14 +237,14 @@ def test_precedence(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.Monk
 
 
 def test_options_ahead_of_the_command(
-    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+    atoll: Atoll, cluster: FakeCluster, dead: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: common options work before and after the command's name. A command that cannot use one refuses it in both
     places."""
     monkeypatch.setattr("peer.client.attempts.QUIET_PATIENCE_S", 0.0)
     started = started_peers(monkeypatch)
     atoll.use(cluster)
-    nobody = ("--endpoint", "http://127.0.0.1:9")
+    nobody = ("--endpoint", dead)
     lines = "ls, status, health, node list, node show self, ring show, ring lookup box/k, cluster show"
     lines += ", mb abc, rb box, stat box/k, cat box/k, get box/k -, put - box/k, rm box/k, rm -r box/k"
     for line in lines.split(", "):
@@ -377,3 +388,20 @@ def test_keys_become_paths_or_are_refused(keys: list[str]) -> None:
         files.add(key)
     folders = {key[:i] for key in files for i, char in enumerate(key) if char == "/"}
     assert not files & folders
+
+
+def test_aborting_uploads_gives_up(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: when `uploads --abort` says that it has given up, it tries no further upload."""
+    atoll.use(cluster)
+    cluster.uploads |= {f"u{number}": Upload(f"u{number}", f"k{number}", {}) for number in range(10)}
+    tried = []
+
+    def refuse(*arguments: object) -> None:
+        tried.append(arguments)
+        raise Unavailable("no peer answers")
+
+    monkeypatch.setattr(Client, "abort_upload", refuse)
+    ran = atoll("uploads", "box", "--abort", "--yes")
+    assert (ran.code, ran.err.count("gave up"), len(tried)) == (5, 1, HOPELESS)

@@ -44,6 +44,7 @@ def uploads(target: str, abort: bool) -> int:
                 client.abort_upload(bucket, one.key, one.upload)
                 tally.count(one.key, None)
             except AtollError as problem:
-                tally.count(one.key, problem)
+                if not tally.count(one.key, problem):
+                    break
     note(f"aborted {count_text(tally.done, 'upload')}")
     return tally.exit_code()
