@@ -405,3 +405,14 @@ def test_aborting_uploads_gives_up(
     monkeypatch.setattr(Client, "abort_upload", refuse)
     ran = atoll("uploads", "box", "--abort", "--yes")
     assert (ran.code, ran.err.count("gave up"), len(tried)) == (5, 1, HOPELESS)
+
+
+def test_sim_hides_the_warnings_of_its_peers() -> None:
+    """Goal: `atoll sim` does not print what the simulated peers log about the simulated faults."""
+    script = (
+        "import logging; from tools.cli.root import run\n"
+        "assert run(['sim', 'versions', '--seed', '1']) == 0\n"
+        "logging.getLogger('peer.replication').warning('a simulated fault')"
+    )
+    ran = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=120)
+    assert (ran.returncode, ran.stderr) == (0, "")

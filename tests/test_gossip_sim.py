@@ -131,6 +131,7 @@ def test_the_command_prints_a_line_for_each_run() -> None:
     assert len(result.output.splitlines()) == 3
     result = runner.invoke(gossip_sim, ["--members", "8", "--stall", "1"])
     assert result.exit_code == 0 and "false_deaths=0" in result.output
+    assert runner.invoke(gossip_sim, ["--members", "8", "--seconds", "0"]).exit_code == 2
 
 
 @pytest.mark.full

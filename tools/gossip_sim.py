@@ -165,7 +165,13 @@ def _line(report: Report) -> str:
 @click.option(
     "--loss", multiple=True, type=click.FloatRange(0, 0.9), default=(0.0, 0.05, 0.1, 0.3), show_default=True
 )
-@click.option("--seconds", default=120.0, show_default=True, help="Virtual time before the crash.")
+@click.option(
+    "--seconds",
+    type=click.FloatRange(0, min_open=True),
+    default=120.0,
+    show_default=True,
+    help="Virtual time before the crash.",
+)
 @click.option("--seed", default=1, show_default=True, help="The same seed repeats a run exactly.")
 @click.option("--tcp/--no-tcp", default=True, show_default=True, help="The fallback probe over TCP.")
 @click.option("--encrypt/--no-encrypt", default=False, show_default=True, help="Seal every datagram.")

@@ -49,6 +49,9 @@ STORY_LINES = 60
 FAULT_LINES = 12
 """At least this many of the printed lines are faults: the last ones, however long before the problem they happened."""
 
+# The peers' warnings are about the simulated faults. This is not in `sim` below, as `atoll sim` runs only its commands.
+logging.getLogger("peer").addHandler(logging.NullHandler())
+
 
 def _consoles() -> tuple[Console, Console]:
     """Consoles for stdout and stderr, in this order."""
@@ -159,8 +162,6 @@ def with_options(command: Any) -> Any:
 @click.pass_context
 def sim(ctx: click.Context, /, **options: Any) -> None:
     """Run the replication code on virtual time under random faults, and check every answer."""
-    # The peers' warnings are about the simulated faults.
-    logging.getLogger("peer").addHandler(logging.NullHandler())
     if ctx.invoked_subcommand is None:
         ctx.invoke(registers, **options)
 
