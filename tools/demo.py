@@ -135,13 +135,13 @@ class _Tour:
         await self._cluster.start(START_S)
         guide.show(f"ready after {seconds_text(time.monotonic() - began_s)}, in {self._cluster.layout.data}")
         root = self._cluster.layout.credentials()
-        async with self._client(root, 0) as operator:
+        async with self._client(root) as operator:
             await guide.explain(
                 "Two people get accounts, through different peers. Every peer knows every account."
             )
             keys = [await self._account(name, root, at) for at, name in enumerate(("ann", "bob"))]
             guide.show("ann and bob have access keys")
-            async with self._client(keys[0], 1) as ann, self._client(keys[1], 2) as bob:
+            async with self._client(keys[0]) as ann, self._client(keys[1]) as bob:
                 await self._privacy(ann, bob)
                 await self._failure(operator, ann, bob, peers[1])
         await guide.explain("The tour is over. The peers stop, and their folder is removed.")
@@ -206,16 +206,16 @@ class _Tour:
         except TimeoutError:
             raise DevError(f"{problem} after {CHANGE_S:.0f} s") from None
 
-    def _client(self, keys: Sequence[str], first: int) -> AsyncClient:
-        """A client with `keys` (access key, secret) and all peers as endpoints, listed from index `first` on. The
-        client shuffles its endpoints, so any peer may get the first request."""
-        urls = self._urls[first:] + self._urls[:first]
-        return AsyncClient(urls, access_key=keys[0], secret_key=keys[1])
+    def _client(self, keys: Sequence[str]) -> AsyncClient:
+        """A client with `keys` (access key, secret) that uses any of the peers."""
+        return AsyncClient(self._urls, access_key=keys[0], secret_key=keys[1])
 
     async def _account(self, name: str, root: Sequence[str], peer: int) -> tuple[str, str]:
-        """Create a user with the `root` keys. Returns a new access key of the user and its secret. `peer`: the index of
-        the endpoint that is listed first."""
-        async with self._client(root, peer) as operator:
+        """Create a user with the `root` keys, through the peer with the index `peer`. Returns a new access key of the
+        user and its secret."""
+        async with AsyncClient(
+            self._urls[peer], access_key=root[0], secret_key=root[1], pin=True
+        ) as operator:
             await operator.create_user(name)
             key = await operator.create_access_key(user=name, label="demo")
         return key.access_key, key.secret_key or ""
