@@ -42,7 +42,7 @@ BITS = 40
 REMEMBERED = 200
 """Number of operations whose repetition is recognised."""
 
-Deferred = Callable[[], None]
+Deferred = Callable[[], object]
 
 
 @dataclass(slots=True)
@@ -154,7 +154,7 @@ class DevServer:
         entries = []
         for peer in self._cluster.peers:
             state = self._state(peer.place.name)
-            word = self._word(peer, state)
+            word = self._word(peer)
             if word != state.word or not state.since:
                 state.word, state.since = word, at or time.time()
             since = datetime.fromtimestamp(state.since, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
@@ -189,14 +189,14 @@ class DevServer:
     async def _kill(self, peer: Peer) -> tuple[str, Deferred | None]:
         """Return the message, and the action that sends SIGKILL. Raises DevError if the peer is not running."""
         self._check_lives(peer)
-        return f"{peer.place.name} is killed", partial(_signal, peer, signal.SIGKILL)
+        return f"{peer.place.name} is killed", partial(signal_peer, peer.place, signal.SIGKILL)
 
     async def _freeze(self, peer: Peer) -> tuple[str, Deferred | None]:
         """Return the message, and the action that sends SIGSTOP. Raises DevError if the peer is dead or frozen
         already."""
         if is_frozen(self._check_lives(peer)):
             raise DevError(f"{peer.place.name} is frozen already")
-        return f"{peer.place.name} is frozen", partial(_signal, peer, signal.SIGSTOP)
+        return f"{peer.place.name} is frozen", partial(signal_peer, peer.place, signal.SIGSTOP)
 
     async def _cut(self, peer: Peer) -> tuple[str, Deferred | None]:
         """Return the message, and the action that cuts the peer off from the network. Raises DevError if it is cut off
@@ -239,7 +239,7 @@ class DevServer:
         if word == "dead":
             await self._cluster.launch(peer)
         else:
-            _signal(peer, signal.SIGCONT)
+            signal_peer(peer.place, signal.SIGCONT)
             self._order(state)
         self.show()
         return f"{peer.place.name} is brought back", None
@@ -250,10 +250,9 @@ class DevServer:
         """The recorded faults of the peer with this name; an entry without faults is created on first use."""
         return self._states.setdefault(name, State())
 
-    def _word(self, peer: Peer, state: State | None = None) -> str:
-        """The first of these that applies to the peer: "dead", "frozen", "cut", "full", else "runs". `state`: its
-        State, if the caller has it at hand."""
-        state, pid = state or self._state(peer.place.name), live_pid(peer.place)
+    def _word(self, peer: Peer) -> str:
+        """The first of these that applies to the peer: "dead", "frozen", "cut", "full", else "runs"."""
+        state, pid = self._state(peer.place.name), live_pid(peer.place)
         if pid is None:
             return "dead"
         return "frozen" if is_frozen(pid) else "cut" if state.cut else "full" if state.full else "runs"
@@ -280,10 +279,6 @@ class DevServer:
         """Send a peer its current faults, if it is connected."""
         if state.orders is not None:
             state.orders.write(json.dumps({"cut": state.cut, "full": state.full}).encode() + b"\n")
-
-
-def _signal(peer: Peer, number: signal.Signals) -> None:
-    signal_peer(peer.place, number)
 
 
 @asynccontextmanager

@@ -103,15 +103,11 @@ def _path_for(key: str, target: str | None) -> Path:
     UsageError if that part is needed and cannot be a file name."""
     if target is not None and not target.endswith("/") and not Path(target).is_dir():
         return Path(target)
-    folder = Path(target or ".")
-    try:
-        name = parts_of(key)[-1]
-    except Unmappable:
-        name = key.rpartition("/")[2]
-        if name in ("", ".", "..") or "\0" in name:
-            what = "give a PATH, or -r for everything below it" if key.endswith("/") else "give a PATH"
-            raise click.UsageError(f"the end of {key!r} cannot be a file name; {what}") from None
-    return folder / name
+    name = key.rpartition("/")[2]
+    if name in ("", ".", "..") or "\0" in name:
+        what = "give a PATH, or -r for everything below it" if key.endswith("/") else "give a PATH"
+        raise click.UsageError(f"the end of {key!r} cannot be a file name; {what}")
+    return Path(target or ".") / name
 
 
 def _tree(source: str, target: str | None, jobs: int) -> int:

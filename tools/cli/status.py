@@ -10,7 +10,7 @@ import click
 
 from peer.client.model import ClusterInfo
 from peer.client.sync import Client
-from peer.errors import AtollError, Denied, Unavailable
+from peer.errors import AtollError, Unavailable
 from tools.cli import cluster_text
 from tools.cli.cluster import NODE_COLUMNS
 from tools.cli.common_options import Seconds, connects, current, lists
@@ -151,9 +151,6 @@ def _ask(client: Client) -> tuple[str, dict[str, object], list[str]]:
     After any other error, such as missing keys, fetch only the verdict, which every peer gives to anyone."""
     try:
         info = client.cluster()
-    except Denied:
-        verdict = client.health()
-        return verdict, {"verdict": verdict}, []
     except Unavailable:
         raise
     except AtollError:  # the peer may still know the verdict alone
