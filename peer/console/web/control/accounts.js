@@ -13,7 +13,9 @@ import { bytesIn, countIn } from "./quota.js";
 
 const PAGE = 100;
 
-/** A long list that is loaded page by page, and can be searched. @param {string} path @param {string} kind */
+/** A long list that is loaded page by page from `path`, and can be searched. `kind` is the field of the answer that has
+ * the rows.
+ * @param {string} path @param {string} kind */
 export function paged(path, kind) {
   const state = signal(/** @type {{rows: One[], next: string} | null} */ (null));
   let text = "";
@@ -57,7 +59,8 @@ export const quotaOf = (limits) =>
     ", ",
   );
 
-/** Asks for a quota, and sets it.
+/** Asks for a quota for the user or tenant `one`, and sets it. `what` explains the quota in the dialog. Resolves to the
+ * changed account; undefined if the dialog was closed.
  * @param {string} path @param {One} one @param {string} what @param {number} [held] Bytes that are stored already. */
 export async function setQuota(path, one, what, held = 0) {
   const bytes = signal(one.limits.bytes ? size(one.limits.bytes) : "");

@@ -140,7 +140,7 @@ export function setReplicas() {
   });
 }
 
-/** Gives up the present change of the ring. */
+/** Aborts the present change of the ring, after a confirmation. */
 export async function giveUp() {
   const done = await dialog(
     "Abort this change?",
@@ -280,7 +280,7 @@ function targets(told) {
   );
 }
 
-/** Which peer has no room for a plan, as a sentence; "" if all have. @param {Told} told */
+/** A sentence that names the peer that a plan would overfill most; "" if it overfills none. @param {Told} told */
 function tooMuch(told) {
   const full = gains(told).find((/** @type {Told} */ one) => one.part !== null && one.part > 1);
   return full ? `${full.name} has no room for that. Add a peer first, or free space.` : "";

@@ -1,4 +1,5 @@
-/** The steps that follow a failure on purpose, with the seconds since it began, from the journals of the peers. Pure. */
+/** What follows a deliberate failure, as steps with the seconds since it began. They are read from the peers' journals.
+ * Pure. */
 
 /** `back`: when the peer was brought back. `whole`: when the cluster was healthy after that. `moved`: when this page went
  * on at another peer, and at which. Times are milliseconds since 1970.

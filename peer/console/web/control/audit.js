@@ -58,7 +58,8 @@ function sentence({ kind, who, about, result }) {
   return result === "ok" ? did : `${did}: refused, ${result}`;
 }
 
-/** The newest rows before a time. @param {string} who Only what this user did, or what was done to the user; "" for all. @param {string} [until] @returns {Promise<{rows: Row[], more: boolean}>} */
+/** The newest rows before `until`, the newest first. Newer ones are missed if a span has more than PAGES_MOST pages.
+ * @param {string} who Only what this user did, or what was done to the user; "" for all. @param {string} [until] @returns {Promise<{rows: Row[], more: boolean}>} */
 async function newest(who, until) {
   const end = until ? Date.parse(until) : Date.now();
   for (let span = 10 * MINUTE_MS;; span *= GROWS) {
@@ -79,7 +80,8 @@ async function newest(who, until) {
   }
 }
 
-/** The log beside the people. @param {import("../core/signal.js").Signal<string>} who The user whom it is about; "" for all. @param {import("../core/signal.js").Signal<number>} changes Read again when this changes. */
+/** The audit log, as a section of the page People.
+ * @param {import("../core/signal.js").Signal<string>} who The user that it is about; "" for all. @param {import("../core/signal.js").Signal<number>} changes Read again when this changes. */
 export function audit(who, changes) {
   const found = signal(/** @type {{rows: Row[], more: boolean} | null} */ (null));
   let turn = 0;

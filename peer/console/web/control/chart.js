@@ -10,6 +10,7 @@ import { atOf, decades, marks, newest, placed, roundUp, runs, spanOf, ticks } fr
 /** @typedef {import("./hour.js").Cause} Cause */
 /** @typedef {{samples: Sample[], causes: Cause[], every_ms: number}} Data */
 
+/** Heights in pixels, from the top: the marks' texts, the requests, a gap, the latencies, the axis of time. */
 const [LABELS, RATES, GAP, TIMES, AXIS] = [20, 108, 36, 72, 20];
 const HEIGHT = LABELS + RATES + GAP + TIMES + AXIS;
 const ERRORS_LEAST_PX = 3;

@@ -12,7 +12,8 @@ const LEVELS = ["info", "warning", "error"];
 /** Classes of the style sheet by level. @type {Record<string, string>} */
 export const LOOKS = { error: "act", warning: "mind" };
 
-/** A message as a sentence. It gets a capital letter, unless its first word may be the name of a peer.
+/** The message with a capital letter if it begins with "the", "a", "all", "some" or "no". Any other first word may be
+ * the name of a peer, and stays as it is.
  * @param {string} message */
 export const sentence = (message) =>
   message.replace(/^(the|a|all|some|no) /, (word) => word.charAt(0).toUpperCase() + word.slice(1));

@@ -68,8 +68,8 @@ async function look() {
   follow(told.peers, before);
 }
 
-/** Asks every second until the returned function is called. If `atoll dev` does not run the cluster, it stops after one
- * answer. */
+/** Asks for the states of the peers every second while the page is visible, until the returned function is called. If
+ * `atoll dev` does not run the cluster, it stops after one answer. */
 export function watch() {
   let goes_on = true;
   const run = async () => {
@@ -92,8 +92,8 @@ export function watch() {
   };
 }
 
-/** Finds the failure to show in the states of the peers: a command may have caused it, or it may be older than the page.
- * A peer that has just been added is not up yet, which is no failure.
+/** Updates `broken` from the states of the peers. So the page also shows a failure that a shell command caused, or that
+ * began before the page was opened. A peer that has just been added is not up yet, which is no failure.
  * @param {Peer[]} told @param {Peer[]} before */
 function follow(told, before) {
   const known = broken.value;
@@ -160,7 +160,7 @@ export const backButton = (name) =>
     () => (busy.value === `start ${name}` ? "One moment…" : `Bring ${name} back`),
   );
 
-/** Such a button for each broken peer, for other pages; none if `atoll dev` does not run the cluster. */
+/** A `backButton` for each broken peer, for use on other pages; none if `atoll dev` does not run the cluster. */
 export const backButtons = () => peers.value.filter((one) => STATES[one.state]).map((one) => backButton(one.name));
 /** A button that starts one more peer. */
 export const addButton = () =>

@@ -147,7 +147,7 @@ function map(ring, nodes) {
   ];
 }
 
-/** The peers because of which partitions lack a copy. @param {Told} ring @param {Told[]} nodes */
+/** List items that name the peers whose copies do not count. @param {Told} ring @param {Told[]} nodes */
 function reasons(ring, nodes) {
   const found = missing(ring, nodes);
   const rest = found.length - REASONS_MOST;
@@ -193,7 +193,7 @@ function changing(ring) {
   ];
 }
 
-/** The epochs of the ring. Earlier joint ones, during which data moved, are left out. */
+/** A table of the newest epochs of the ring. A joint epoch, in which data moves, is listed only while it lasts. */
 function history() {
   const found = signal(/** @type {Told[]} */ ([]));
   const epoch = derived(() => JSON.stringify(states.value.cluster?.epoch ?? null));

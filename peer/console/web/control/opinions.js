@@ -156,7 +156,8 @@ function disputes(told, telling, disputed, most) {
   return [...kept, `And ${sentences.length - kept.length} more differences.`];
 }
 
-/** One sentence about a member on which opinions differ; "" if the same pair was reported from its other end already.
+/** One sentence about a member on which opinions differ. `odd` are the views that deviate, `itself` is the member's
+ * own. Two peers that consider each other gone are added to `pairs`; the result is "" if they were in it already.
  * @param {Told} member @param {View[]} odd @param {View[]} all @param {Map<string, string>} most @param {Set<string>} pairs @param {View | undefined} itself */
 function dispute(member, odd, all, most, pairs, itself) {
   const usually = most.get(member.id) ?? "";

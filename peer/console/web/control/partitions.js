@@ -1,11 +1,11 @@
 /** Ranks the partitions of the ring by the state of their copies. Pure.
  *
- * A partition is never shown better than it is: during a change of the ring the worse of its two sets of owners counts,
- * and a copy counts only if its peer is known to live and to lack nothing. */
+ * A partition is never shown better than it is: during a change of the ring the worse of its two sets of owners
+ * counts, and a copy counts only if its peer is alive or suspected, and is not reported to lack anything. */
 
 /** @typedef {Record<string, any>} Told */
-/** Classes of partitions, the worst last. In MOVED and MOVING every copy exists: of MOVING ones a new owner must still
- * fetch data, MOVED ones wait for the end of the change. */
+/** Classes of partitions, the worst last. In MOVED and MOVING no copy is missing. A new owner must still fetch a MOVING
+ * partition. A MOVED one waits for the end of the change. */
 export const [FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN] = /** @type {const} */ ([0, 1, 2, 3, 4, 5]);
 const LIVE_MOST = 31;
 const VOTES = new Set(["alive", "suspect"]);
@@ -102,7 +102,7 @@ export function moved(ring) {
   return { all, done: all - left };
 }
 
-/** The members whose copies do not count, with the number of partitions that lack them, the most first.
+/** The members whose copies do not count, each with the number of partitions that it owns, the highest first.
  * @param {Told} ring @param {Told[]} nodes */
 export function missing(ring, nodes) {
   const known = new Map(nodes.map((node) => [node.id, node]));

@@ -13,7 +13,7 @@ import { atOf, causes, extended, spanOf } from "./hour.js";
 
 const EVERY_MS = 10_000;
 const LATE_MS = 35_000;
-/** They are kept while other pages are open. */
+/** The samples of the last hour. They are kept while other pages are open. */
 const samples = signal(/** @type {Sample[]} */ ([]));
 /** Why there are no samples, or which peers' latencies are missing; "" if nothing is. */
 const missing = signal("");

@@ -26,7 +26,9 @@ function arc(from, to) {
   }A${INNER} ${INNER} 0 ${large} 0 ${point(from, INNER)}Z`;
 }
 
-/** @param {Arc[]} peers @param {number} lacking The fraction of the partitions that lack a copy. @param {{value: string}} lit The id of the peer that is pointed at. @param {ReadonlySet<string>} [owners] Peers to highlight. */
+/** The ring as an SVG: an arc for each peer, around a circle of dashes. The dashes show only how many partitions lack a
+ * copy, not which.
+ * @param {Arc[]} peers @param {number} lacking The fraction of the partitions that lack a copy. @param {{value: string}} lit The id of the peer that is pointed at. @param {ReadonlySet<string>} [owners] Peers to highlight. */
 export function ring(peers, lacking, lit, owners = new Set()) {
   const whole = peers.reduce((sum, peer) => sum + peer.share, 0) || 1;
   const gap = Math.min(GAP, 0.2 / peers.length);

@@ -1,7 +1,8 @@
 /** The commands of the palette (`ui/palette.js`). Each module offers its own: at its top level, or while its page is
  * shown. */
 
-/** `words`: further words that find it. `key`: the shortcut that does the same. @typedef {{name: string, group: "Do" | "Go to" | "Find", icon?: import("./icons.js").IconName, key?: string, words?: string, told?: string, run: () => void}} Command */
+/** `words`: further words that find it. `key`: the shortcut that does the same. `told`: a note beside its name.
+ * @typedef {{name: string, group: "Do" | "Go to" | "Find", icon?: import("./icons.js").IconName, key?: string, words?: string, told?: string, run: () => void}} Command */
 /** Returns the commands for the typed text, which is "" at first. @typedef {(text: string) => Command[]} Source */
 
 /** @type {Set<Source>} */
@@ -23,8 +24,8 @@ function fit(word, text) {
   return text.includes(` ${word}`) ? 2 : 1;
 }
 
-/** The commands that match all typed words, the best match first; of equal matches, those of the newest source. Commands
- * of the group "Find" come last.
+/** The commands that match all typed words, the best match first; of equal matches, those of the newest source.
+ * Commands of the group "Find" follow, whether they match or not.
  * @param {string} text @returns {Command[]} */
 export function matching(text) {
   const words = text.toLocaleLowerCase().split(/\s+/).filter(Boolean);

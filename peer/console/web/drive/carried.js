@@ -1,5 +1,5 @@
-/** Files that are copied, cut or dragged. The system's own clipboard carries them, so that another tab of the console can
- * paste them, and so that always the last thing that was copied is pasted. */
+/** Files that are copied, cut or dragged. The system's own clipboard carries them, so another tab of the console can
+ * paste them, and a paste always gives what was copied last. */
 
 import { signal } from "../core/signal.js";
 import { fail } from "../ui/toast.js";
@@ -8,7 +8,8 @@ import { upload } from "./later.js";
 import { folderAround } from "./names.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
-/** `move`: after a cut or a drag. @typedef {{way: "move" | "copy", bucket: string, entries: Entry[]}} Carried */
+/** `way` is "move" after a cut or a drag.
+ * @typedef {{way: "move" | "copy", bucket: string, entries: Entry[]}} Carried */
 /** Where files go. @typedef {{bucket: string, prefix: string}} Target */
 
 const TYPE = "application/x-atoll-files";

@@ -13,7 +13,8 @@ const AT_ONCE = 6;
 const KEYS_MOST = 1000;
 const MARKERS_MOST = 50_000;
 
-/** Runs `work` on all items, six at a time. After an error it begins no further one.
+/** Runs `work` on all items, six at a time. Rejects at the first error, and begins no further item; those that have
+ * begun go on.
  * @template T @param {T[]} items @param {(item: T) => Promise<unknown>} work */
 export async function each(items, work) {
   const left = [...items];

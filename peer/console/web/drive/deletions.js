@@ -1,5 +1,5 @@
 /** Finds deleted files among the versions of a drive. A key is deleted while its newest version is a delete marker.
- * Without the markers above the newest file, that file exists again. */
+ * Removing the markers that are newer than its newest file restores that file. */
 
 /** A version as the API lists it. @typedef {{key: string, version: string, marker: boolean, moved?: boolean, modified: string}} Version */
 /** `markers`: ids of the delete markers that hide the file. `modified`: when it was deleted.

@@ -23,9 +23,9 @@ import { Reading } from "./reading.js";
 const TYPED_MS = 300;
 const HITS_MOST = 10_000;
 
-/** The hits in one page of objects: files, and folders that no earlier page had. Every word must be in the path, and one
- * of them in the name itself.
- * @param {any[]} objects @param {string[]} words @param {Set<string>} known Folders that were found already. @returns {Entry[]} */
+/** The hits in one page of objects: files, and folders that no earlier page had. Every word must be in the path, and
+ * one of them in the name itself.
+ * @param {any[]} objects @param {string[]} words @param {Set<string>} known The folders of earlier pages; those of this page are added. @returns {Entry[]} */
 function hitsIn(objects, words, known) {
   /** @type {Entry[]} */
   const found = [];

@@ -28,7 +28,7 @@ export async function* everything(bucket, prefix, ended) {
   } while (after);
 }
 
-/** Reads one page of a folder's names.
+/** Returns a function that reads one page of a folder's names.
  * @param {string} bucket @param {string} prefix @returns {import("./reading.js").Read} */
 export const folderPages = (bucket, prefix) => async (after, ended) => {
   const path = at(bucket, "objects") + query({ prefix, delimiter: "/", after, limit: PAGE });

@@ -104,7 +104,8 @@ export function listPage(
       if (reading.order !== now) reading.sort(now);
     });
   });
-  /** How many entries are selected; 0 if the bar with actions is not needed: beside the details of a single entry. */
+  /** The number that the bar with actions shows; 0 hides the bar. A single entry on a wide page needs no bar, because
+   * its details offer the actions. */
   const many = derived(() => (selection.chosen.value.size > (wide.matches ? 1 : 0) ? selection.all.length : 0));
   effect(() => {
     if (many.value) say(`${counted(many.value, "item")} selected`);

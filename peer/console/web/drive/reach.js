@@ -1,4 +1,4 @@
-/** What follows from a share link: whether it still works, and from where it can be opened. */
+/** Tells whether a share link still works, and from where it can be opened. */
 
 /** A link as the API describes it.
  * @typedef {{id: string, url: string, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null}} Link */

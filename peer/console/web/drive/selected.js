@@ -2,7 +2,7 @@
 
 import { quoted } from "../core/shell.js";
 
-/** `key`: of a folder it ends with a slash. @typedef {{key: string, folder?: boolean, version?: string}} Item */
+/** The `key` of a folder ends with a slash. @typedef {{key: string, folder?: boolean, version?: string}} Item */
 
 /** The deepest folder that contains all these keys. @param {string[]} keys */
 export function commonFolder(keys) {

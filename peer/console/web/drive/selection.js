@@ -3,7 +3,8 @@
 import { signal } from "../core/signal.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
-/** `shift` selects all from the last place on. `control` leaves the selection as it is.
+/** `shift` selects the range from the entry that was chosen last. `control` keeps the selection; with `shift`, the
+ * range is added to it.
  * @typedef {{shift?: boolean, control?: boolean}} With */
 
 const TYPED_MS = 800;

@@ -147,7 +147,7 @@ export async function share(bucket, entry) {
   await told(made);
 }
 
-/** Shows a new link. @param {Link} link */
+/** Shows a link in a dialog, with its limits and a button that stops it. @param {Link} link */
 function told(link) {
   const where = reachOf(link.url);
   const { host } = new URL(link.url);

@@ -16,7 +16,7 @@ const REST_MS = 3_000;
 export const usage = signal(null);
 let timer = 0;
 
-/** Asks the cluster for the usage, at most once in 3 s. */
+/** Updates `usage`: at once if it is not known yet, otherwise in 3 s. Calls in the meantime add no request. */
 export function learnUsage() {
   if (timer) return;
   const learn = () =>
@@ -35,14 +35,15 @@ export function learnUsage() {
 const part = (/** @type {Line} */ one) => (one.max_bytes ? one.bytes / one.max_bytes : 0);
 const told = (/** @type {Line} */ one) => `${size(one.bytes)} of ${size(one.max_bytes ?? 0)} used`;
 
-/** The quota that is nearest to its limit: of the tenant, the user, or one drive. @param {string} [bucket] */
+/** The quota of bytes that is nearest to its limit: of the tenant, the user, or one drive. @param {string} [bucket] */
 function tightest(bucket) {
   const { tenants = [], users = [], buckets = [] } = usage.value ?? {};
   const all = [...tenants, ...users, ...buckets.filter((one) => one.name === bucket)];
   return all.filter((one) => one.max_bytes).sort((a, b) => part(b) - part(a))[0];
 }
 
-/** Why nothing more can be stored in a drive; "" if something can. @param {string} bucket */
+/** The usage in words if a quota of bytes leaves no room in a drive; otherwise "". Quotas of files are not checked.
+ * @param {string} bucket */
 export function whyFull(bucket) {
   const line = tightest(bucket);
   return line && part(line) >= 1 ? told(line) : "";

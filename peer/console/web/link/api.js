@@ -11,12 +11,13 @@ import { sentence } from "./words.js";
 
 /** `looks`: may see the control room.
  * @typedef {{name: string, operator: boolean, looks?: boolean, tenant: string, email: string | null, phone: string | null, factors: string[]}} User */
-/** `stream`: resolve before the body has arrived; the reader notices if it stops. `single`: the request works only once,
- * so a second peer would refuse it. A slow peer then gets the timeout of the second round from the start.
+/** `stream`: resolve before the body has arrived; the reader notices if it stops. `single`: the request works only
+ * once, so a second peer would refuse it. Every peer therefore gets the longer timeout of SILENT_MS from the start.
  * @typedef {{method?: string, json?: unknown, headers?: Record<string, string>, signal?: AbortSignal, pause_ms?: number, stream?: boolean, single?: boolean}} Ask */
 
-/** If a peer is silent for this long, the page asks for its health, with the same timeout. The second round gives all
- * peers more time: the first one may have failed because all of them are slow. */
+/** A request tries all peers in two rounds, with these timeouts. If a peer is silent for that long, the page asks for
+ * its health, with the same timeout. The second round gives all peers more time: the first one may have failed because
+ * all of them are slow. */
 const SILENT_MS = [1_000, 5_000];
 /** The pause after a failed attempt to renew the pass. */
 const AGAIN_MS = 20_000;
@@ -36,8 +37,9 @@ export const mails = signal(false);
 export const version = signal("");
 /** How many files are being uploaded. They wait if the session ends. */
 export const uploading = signal(0);
+/** A short-lived credential for the session, which every peer accepts; "" without a session. */
 let pass = "";
-/** A credential that shows operators the cluster while their session cannot be checked for want of a quorum. */
+/** A credential with which operators can still see the cluster while no quorum can check their session. */
 let view = "";
 let renew_at = 0;
 /** When the pass expires, in milliseconds since 1970. */
@@ -45,7 +47,8 @@ let ends_at = 0;
 /** @type {Promise<void> | null} */
 let renewing = null;
 
-/** An error that a peer answered, or that no peer answered. `code` is the API's error code; "" without an answer. */
+/** A failed request. `code` is the API's error code, and `more` the whole error. If no peer answered, `code` is "" and
+ * `status` is 0. */
 export class Problem extends Error {
   /** @param {string} message @param {string} code @param {number} status @param {Record<string, unknown>} [more] */
   constructor(message, code, status, more = {}) {

@@ -1,6 +1,6 @@
 /** The events of the cluster as signals. Read by fetch, because EventSource cannot send credentials. A page has one
- * stream, and none while it is hidden, because a peer serves only 64. After 3 s of silence the page opens a new one, at
- * another peer if necessary. */
+ * stream, and none while it is hidden, because a peer serves at most 64 streams. After 3 s of silence the page opens a
+ * new one, at another peer if necessary. */
 
 import { signal } from "../core/signal.js";
 import { request } from "./api.js";
@@ -56,7 +56,7 @@ document.addEventListener("visibilitychange", () => {
   else if (wanted && !running) run();
 });
 
-/** Keeps one stream of events open while the page is visible and follows them. */
+/** Keeps one stream of events open as long as the page is visible and a caller of `follow` wants them. */
 async function run() {
   if (running) return;
   while (wanted && !document.hidden) {

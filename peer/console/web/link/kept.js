@@ -1,6 +1,7 @@
 /** What this browser keeps across reloads: handles to files and folders whose upload is not finished. */
 
-/** `handle`: of a file, or of the folder that `files` were taken from. @typedef {{id: string, user: string, name: string, bucket: string, prefix: string, replace: boolean, folder: boolean, files: number, at: number, handle: any}} Kept */
+/** `handle`: of the file or folder that is uploaded. `files`: how many files the upload has.
+ * @typedef {{id: string, user: string, name: string, bucket: string, prefix: string, replace: boolean, folder: boolean, files: number, at: number, handle: any}} Kept */
 
 const STORE = "uploads";
 const DAYS = 30;

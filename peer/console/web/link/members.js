@@ -42,7 +42,8 @@ export function switchTo(from, url) {
 const KNOCK_MS = 5_000;
 const KNOCKED = 12;
 
-/** Asks up to 12 other living members for their health. `open` answer this browser, `closed` do not. */
+/** Asks up to 12 other living members for their health. Returns those that answer this browser as `open`, the others as
+ * `closed`. */
 export async function probe() {
   const others = members.value.filter((one) => one.alive && one.url !== home.value).slice(0, KNOCKED);
   const open = await Promise.all(others.map((one) => answers(one.url, KNOCK_MS)));

@@ -1,4 +1,4 @@
-/** Words the API's errors for people who only want their files. */
+/** Rewrites the API's error messages for people who only want their files. */
 
 const names = new Intl.ListFormat("en", { type: "conjunction" });
 

@@ -6,7 +6,8 @@ import { icon } from "../core/icons.js";
 import { signal, untracked } from "../core/signal.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
-/** `told`: the dialog only informs, so it has no Cancel button.
+/** `does`: the label of the confirming button, which works only while `ready()`. `told`: the dialog only informs, so it
+ * has no Cancel button.
  * @typedef {{does?: string, danger?: boolean, ready?: () => boolean, wide?: boolean, told?: boolean}} Look */
 
 /** Shows a dialog, and calls `run` when it is confirmed. The dialog stays open while `run` works, and shows its error.

@@ -1,4 +1,4 @@
-/** Shows how far long work is, and a button that stops it. The page stays usable meanwhile. */
+/** Shows the progress of a long task, and a button that stops it. The page stays usable meanwhile. */
 
 import { h } from "../core/dom.js";
 import { count } from "../core/format.js";

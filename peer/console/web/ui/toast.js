@@ -1,5 +1,6 @@
 /** Messages on what was done, with an Undo button. One is shown at a time, for 8 s, longer while the pointer is on it.
- * Errors stay until they are closed. Ctrl+Z undoes the last action, even after its message has gone. */
+ * An error stays until it is closed or the next message replaces it. Ctrl+Z undoes the last action, even after its
+ * message has gone. */
 
 import { h } from "../core/dom.js";
 import { icon } from "../core/icons.js";

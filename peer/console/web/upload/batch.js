@@ -145,7 +145,8 @@ export class Batch {
     }
   }
 
-  /** Notes a refused file. Throws errors that hold for the other files, too. @param {string} path @param {unknown} error */
+  /** Notes a refused file. Throws the error instead if it is no Refused, or if it holds for the other files, too.
+   * @param {string} path @param {unknown} error */
   #refused(path, error) {
     if (!(error instanceof Refused) || error.whole) throw error;
     this.failed.push({ path, why: error.message, changed: error.code === CHANGED });

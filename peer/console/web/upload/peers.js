@@ -147,8 +147,8 @@ export class Peers {
     }
   }
 
-  /** Makes all uploads use the next peer. Reports this as soon as that peer is known to live, because a large part may
-   * take a while.
+  /** Makes all uploads use the next peer. If `from` is `dead`, the move is reported as soon as the next peer is known
+   * to live: its answer to a large part may take a while.
    * @param {string} from @param {boolean} dead */
   async #leave(from, dead) {
     this.#home = (this.#home + 1) % this.origins.length;
@@ -179,7 +179,7 @@ export class Peers {
 }
 
 /** Watches a request. After `silent_s` seconds without progress it asks whether the peer lives, and ends the request if
- * not.
+ * not. Call `heard` on progress, and `done` when the request has ended.
  * @param {{silent_s: number, alive: () => Promise<boolean>, end: () => void, wait: (seconds: number) => Promise<void>}} how */
 export function watch({ silent_s, alive, end, wait }) {
   let quiet_s = 0;

@@ -20,7 +20,7 @@ import { LARGE } from "./sizes.js";
  * @property {string} bucket
  * @property {string} prefix
  * @property {boolean} replace
- * @property {Map<string, Picked>} files By path.
+ * @property {Map<string, Picked>} files Those that are not stored yet, by path.
  * @property {number} bytes Of all files.
  * @property {Signal<State>} state
  * @property {Signal<number>} sent Bytes.
@@ -196,7 +196,9 @@ function rowsOf(picked) {
  * @param {{bucket: string, prefix: string, name: string, folder: boolean}} row */
 export const idOf = ({ bucket, prefix, name, folder }) => `${bucket}/${prefix}${name}${folder ? "/" : ""}`;
 
-/** @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {boolean} replace Whether files that are there may be replaced. @param {string} [note] */
+/** Adds rows for these files, and begins to send them. If no upload is running, first removes the rows that ended
+ * without a problem.
+ * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {boolean} replace Whether files that are there may be replaced. @param {string} [note] */
 export function add(bucket, prefix, picked, replace, note = "") {
   if (!busy()) {
     moved.value = "";

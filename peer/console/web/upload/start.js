@@ -20,7 +20,8 @@ import { fitting, groups, roomIn } from "./room.js";
 const SHOWN = 100;
 const KEY_BYTES = 1_024;
 
-/** `resumed`: these files continue an earlier upload, so those that are stored already are left out.
+/** Asks about names that exist and quotas that are too small, then adds the files to the uploads. Resolves before they
+ * are sent. `resumed`: these files continue an earlier upload, so those that are stored already are left out.
  * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {{resumed?: boolean, replace?: boolean, note?: string}} [how] */
 export async function upload(bucket, prefix, picked, { resumed = false, replace = false, note = "" } = {}) {
   checkNames(prefix, picked);

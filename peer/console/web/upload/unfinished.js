@@ -48,7 +48,8 @@ export async function reload() {
 /** @param {import("../link/kept.js").Kept} one @returns {Unfinished} */
 const ofFolder = (one) => ({ ...one, upload: "", bytes: 0, modified: 0, arrived: signal(0) });
 
-/** Unfinished uploads in parts that this page, in any browser, has begun. @returns {Promise<Unfinished[]>} */
+/** Unfinished uploads in parts that the console has begun, in this browser or another.
+ * @returns {Promise<Unfinished[]>} */
 async function begun() {
   const found = [];
   /** @type {Record<string, string> | null} */

@@ -10,7 +10,8 @@ import { Busy, Gate, Locked, Peers, Refused, Silent, Slots, watch } from "./peer
 
 /** @typedef {import("./batch.js").Entry} Entry */
 /** @typedef {{bucket: string, prefix: string, replace: boolean}} Target */
-/** `ended`: the error, "" if there was none; undefined while the row is being sent.
+/** `stored`, `taken` and `failed` have only the files that are new since the last message. `ended`: the error, "" if
+ * there was none; undefined while the row is being sent.
  * @typedef {{row: number, sent: number, stored: string[], taken: string[], failed: {path: string, why: string, changed: boolean}[], anew: boolean, ended?: string, stopped?: boolean}} Progress */
 /** @typedef {{files: Entry[], gate: Gate, stop: AbortController, target?: Target, runs: boolean}} Row */
 
@@ -229,7 +230,7 @@ function known(id) {
   return row;
 }
 
-/** Begins the next rows, three at a time. Paused rows do not count. */
+/** Begins waiting rows until three are running. Paused rows do not count. */
 function next() {
   let running = [...rows.values()].filter((row) => row.runs && !row.gate.closed).length;
   for (const [id, row] of rows) {
