@@ -366,6 +366,12 @@ def made_us(row: bytes, payload: bytes) -> int | None:
     return None if row.endswith(_POLICY) else counter_of(place_of(KeyRecord.decode(payload).attempt))
 
 
+def chunk_in(row: bytes, payload: bytes) -> bytes | None:
+    """Return the name of the chunk with the sealed key, if this row of the table SYSTEM is that of a bucket's key; None
+    for any other row. Raises Corrupt."""
+    return KeyRecord.decode(payload).name if row[3:11] == KEYS_ID and not row.endswith(_POLICY) else None
+
+
 def key_row(key: KeyId, partition_power: int) -> bytes:
     """Return the row key of a bucket's key."""
     space = keys_space(partition_power)

@@ -23,8 +23,13 @@ def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:
         return [back]
     if back[0] != OBJECT:
         return []
-    prefix = bytes((HISTORY,)) + back[1:PREFIX_BYTES] + escaped(back[PREFIX_BYTES:])
+    prefix = history_prefix(back)
     return [prefix + column_of(place_of(attempt), False), prefix + NULL_COLUMN]
+
+
+def history_prefix(head_row: bytes) -> bytes:
+    """Return the prefix of all rows of history of the key whose head has this row key."""
+    return bytes((HISTORY,)) + head_row[1:PREFIX_BYTES] + escaped(head_row[PREFIX_BYTES:])
 
 
 def first_row(back: bytes) -> bytes:

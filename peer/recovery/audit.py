@@ -1,8 +1,9 @@
 """Counts missing copies in the data directories of a cluster, without asking its peers, which may be running (`atoll
 chaos`).
 
-Every owner of a register must hold its newest accepted ballot, intact. Every owner of a chunk that an object uses must
-hold that chunk: a live row and, in a deep audit, bytes that match the chunk's name. Each missing copy is counted.
+Every owner of a register must hold its newest accepted ballot, intact. Every owner of a chunk that is in use must hold
+that chunk: a live row and, in a deep audit, bytes that match the chunk's name. A chunk is in use if it belongs to a
+version of an object, to a part of an unfinished upload, or to a bucket's encryption key. Each missing copy is counted.
 """
 
 from __future__ import annotations
@@ -16,12 +17,16 @@ from itertools import groupby
 from pathlib import Path
 
 from peer.errors import AtollError, Corrupt, NotFound
-from peer.objects.heads import Head
-from peer.objects.layout import named_in, names_in_manifest
+from peer.objects.bucketkeys import chunk_in
+from peer.objects.heads import Head, Unsettled, decode_head
+from peer.objects.layout import named_in, names_in_head, names_in_manifest
+from peer.objects.naming import first_row
+from peer.objects.parts import PartRecord
 from peer.recovery.disks import read_chunk
+from peer.recovery.removals import overridden_row, successor
 from peer.replication import meta
 from peer.replication.chunks.rows import LIVE, chunk_key, decode_chunk_row, split_names
-from peer.replication.keys import OBJECT, SYSTEM, partition_in
+from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, TABLES, partition_in
 from peer.replication.value import Accepted, decode_row, payload_of
 from peer.storage.offline import OfflineRows, OfflineSegments
 from ring.epoch import Epoch
@@ -33,8 +38,8 @@ Lacking = tuple[str, bytes]
 
 @dataclass(slots=True)
 class Audit:
-    """The result of an audit. `objects` counts the objects; `lacking` has the size in bytes of each missing copy, 0 for
-    a chunk that no owner holds and for a register without an intact copy."""
+    """The result of an audit. `objects` counts the current objects; `lacking` has the size in bytes of each missing
+    copy, 0 for a chunk that no owner holds and for a register without an intact copy."""
 
     objects: int = 0
     lacking: dict[Lacking, int] = field(default_factory=dict)
@@ -86,12 +91,10 @@ def heads_in(directory: Path) -> int:
 
 def audit(directories: Sequence[Path], deep: bool = False) -> Audit:
     """Find the copies of registers and chunks that are missing in these data directories, by the newest ring among
-    them. An owner whose directory is not given, or cannot be read, lacks all its copies. Old versions and unfinished
-    multipart uploads are not checked.
+    them. An owner whose directory is not given, or cannot be read, lacks all its copies. Inline bytes are not checked.
 
-    `deep`: also read and verify the chunks that objects use. Raises NotFound if no directory belongs to a member of a
-    ring.
-    """
+    `deep`: also read and verify the chunks that are in use. Raises NotFound if no directory belongs to a member of a
+    ring, and Corrupt for an intact row whose record cannot be decoded."""
     with ExitStack() as stack:
         members: dict[str, _Member] = {}
         epochs: list[Epoch] = []
@@ -117,26 +120,36 @@ class _Auditor:
         self._found = Audit()
 
     def run(self) -> Audit:
-        """Compare the members' copies of the registers that `_scan` yields, check the objects' chunks, and return what
-        is missing."""
-        scans = [self._scan(member_id) for member_id in sorted(self._members)]
-        for key, rows in groupby(heapq.merge(*scans), key=lambda one: one[0]):
-            self._register(key, {member: row for _, member, row in rows})
+        """Compare the members' copies of all registers, check the chunks that are in use, and return what is missing."""
+        for key, held in self._registers(bytes((TABLES[0],)), bytes((TABLES[-1] + 1,))):
+            self._compare(key, held)
+            if (payload := _newest_payload(held)) is not None:
+                self._record(key, payload)
         return self._found
 
-    def _scan(self, member: str) -> Iterator[tuple[bytes, str, bytes]]:
-        """Yield (row key, `member`, row) for the member's registers in the tables SYSTEM, GATE and OBJECT, in key
-        order."""
-        for key, row in self._members[member].rows.scan("rows", bytes((SYSTEM,)), bytes((OBJECT + 1,))):
+    def _registers(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, dict[str, Accepted]]]:
+        """Yield (row key, its intact copies by member id) for the registers with start <= key < end, in key order."""
+        scans = [self._scan(member_id, start, end) for member_id in sorted(self._members)]
+        for key, rows in groupby(heapq.merge(*scans), key=lambda one: one[0]):
+            held: dict[str, Accepted] = {}
+            for _, member, row in rows:
+                with suppress(Corrupt):
+                    held[member] = decode_row(key, row)
+            yield key, held
+
+    def _scan(self, member: str, start: bytes, end: bytes) -> Iterator[tuple[bytes, str, bytes]]:
+        """Yield (row key, `member`, row) for the member's registers with start <= key < end, in key order."""
+        for key, row in self._members[member].rows.scan("rows", start, end):
             yield key, member, row
 
-    def _register(self, key: bytes, rows: dict[str, bytes]) -> None:
-        """Record the owners that lack the newest ballot of one register. `rows` is keyed by member id. If the register
-        holds an object, count it and check its chunks. If no row is intact, every owner lacks it."""
-        held: dict[str, Accepted] = {}
-        for member, row in rows.items():
-            with suppress(Corrupt):
-                held[member] = decode_row(key, row)
+    def _payloads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yield (row key, newest payload) for the registers with start <= key < end; None if it was deleted or has no
+        intact copy."""
+        return ((key, _newest_payload(held)) for key, held in self._registers(start, end))
+
+    def _compare(self, key: bytes, held: dict[str, Accepted]) -> None:
+        """Record the owners that lack the newest ballot of one register. `held`: its intact copies by member id. If
+        there is none, every owner lacks it."""
         if not held:
             with suppress(IndexError):  # the key itself is damaged, and names no partition
                 for owner in self._epoch.table.owners(partition_in(key)):
@@ -146,14 +159,36 @@ class _Auditor:
         for owner in self._epoch.table.owners(partition_in(key)):
             if owner not in held or held[owner].ballot != newest.ballot:
                 self._found.lacking[owner, key] = len(key) + len(newest.value)
-        payload = payload_of(newest.value)
-        if key[0] == OBJECT and payload is not None:
-            self._found.objects += 1
-            self._chunks_of(Head.decode(payload))
 
-    def _chunks_of(self, head: Head) -> None:
-        """Check the chunks that an object's head names, and those that its manifests name."""
-        for name, kind in [(name, kind) for names, kind in named_in(head) for name in split_names(names)]:
+    def _record(self, key: bytes, payload: bytes) -> None:
+        """Check the chunks that the record in the row `key` uses. If it is the head of a key that has an object, count
+        that. Raises Corrupt."""
+        if key[0] == OBJECT:
+            head = decode_head(payload)
+            if isinstance(
+                head, Unsettled
+            ):  # the chunks of the next version are checked with its row of history
+                self._found.objects += successor(key, head, self._payloads) is not None
+            elif not head.is_marker:
+                self._found.objects += 1
+                self._chunks(named_in(head))
+        elif key[0] == HISTORY and not self._is_overridden(key):
+            self._chunks(named_in(Head.decode(payload)))
+        elif key[0] == PART:
+            self._chunks([names_in_head(PartRecord.decode(payload))])
+        elif key[0] == SYSTEM and (name := chunk_in(key, payload)):
+            self._chunk(name)
+
+    def _is_overridden(self, row: bytes) -> bool:
+        """Whether a row of history does not count, because the head of its key holds that version or has removed it."""
+        head_row = first_row(row)
+        payload = dict(self._payloads(head_row, head_row + b"\0")).get(head_row)
+        return payload is not None and row == overridden_row(head_row, decode_head(payload))
+
+    def _chunks(self, named: list[tuple[bytes, int]]) -> None:
+        """Check these chunks, and those that the manifests among them list. `named`: groups (concatenated names, kind),
+        where kind 0 means that they are no manifests."""
+        for name, kind in [(name, kind) for names, kind in named for name in split_names(names)]:
             self._chunk(name)
             if kind:
                 key = chunk_key(name, self._epoch.partition_power)
@@ -177,3 +212,8 @@ class _Auditor:
         for owner, length in lengths.items():
             if length is None:
                 self._found.lacking[owner, key] = size
+
+
+def _newest_payload(held: dict[str, Accepted]) -> bytes | None:
+    """The payload of the copy with the highest ballot; None for a tombstone, or without a copy."""
+    return payload_of(max(held.values(), key=lambda accepted: accepted.ballot).value) if held else None

@@ -17,10 +17,11 @@ from typing import Self
 from peer.errors import Corrupt, Invalid, NotFound
 from peer.objects.bucketkeys import KeyId, KeyRecord, column_of, key_row
 from peer.objects.ciphers import BucketCipher
-from peer.objects.heads import INLINE, Bucket, Head, bucket_names
+from peer.objects.heads import INLINE, Bucket, Head, Unsettled, bucket_names, decode_head
 from peer.objects.layout import runs_of
 from peer.objects.masters import Masters, MissingMaster, masters_in, sealed_by
 from peer.recovery.disks import ChunkIndex, Disk
+from peer.recovery.removals import successor
 from peer.replication.chunks.rows import chunk_key
 from peer.replication.keys import OBJECT, PREFIX_BYTES, SYSTEM
 from peer.replication.value import Accepted, decode_row, decode_side, payload_of
@@ -28,7 +29,8 @@ from peer.replication.value import Accepted, decode_row, decode_side, payload_of
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """One object: its bucket and key, its head, and the disks that hold this version."""
+    """One object: its bucket and key, its head, and the disks that hold this version. `row_key` is that of the head,
+    or of a row of history after an interrupted removal."""
 
     bucket: str
     key: bytes
@@ -96,20 +98,35 @@ class Export:
         return found
 
     def objects(self) -> Iterator[Found | str]:
-        """Yield the current version of every key, unless it is a delete marker, in the order of row keys, not of
-        names. If a head cannot be decoded, yield a sentence that says so instead. An object without an intact row is
-        only noted in `problems`. A bucket without a readable record is named `bucket-` and its id in hex."""
+        """Yield the current version of every key, unless it is a delete marker, in the order of row keys, not of names.
+        If the removal of the current version was interrupted, yield the version that a peer would make current. If a
+        head cannot be decoded, yield a sentence that says so instead. An object without an intact row is only noted in
+        `problems`. A bucket without a readable record is named `bucket-` and its id in hex."""
         names = self.buckets()
         for key, _, payload, held in self._registers(bytes((OBJECT,)), bytes((OBJECT + 1,))):
             if payload is None:
                 continue
             bucket = names.get(key[3:11], f"bucket-{key[3:11].hex()}")
             try:
-                head = Head.decode(payload)
-                if not head.is_marker:
+                head = decode_head(payload)
+                if isinstance(head, Unsettled):
+                    yield from self._after_removal(bucket, key, head)
+                elif not head.is_marker:
                     yield Found(bucket, key[PREFIX_BYTES:], head, key, held)
             except Corrupt as error:
                 yield f"{bucket}/{key[PREFIX_BYTES:].decode(errors='replace')}: {error}"
+
+    def _after_removal(self, bucket: str, head_row: bytes, mark: Unsettled) -> Iterator[Found]:
+        """Yield the object that becomes current when `mark`, the unsettled head in `head_row`, is settled; nothing if
+        there is none. Raises Corrupt."""
+        if found := successor(head_row, mark, self._payloads):
+            row, head = found
+            for _, _, _, held in self._registers(row, row + b"\0"):
+                yield Found(bucket, head_row[PREFIX_BYTES:], head, row, held)
+
+    def _payloads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yield (row key, newest payload) for every register in a range of row keys; None if it was deleted."""
+        return ((key, payload) for key, _, payload, _ in self._registers(start, end))
 
     def _registers(
         self, start: bytes, end: bytes
@@ -156,7 +173,7 @@ class Export:
         keys opens it."""
         if key not in self._ciphers:
             row = key_row(key, self._power)
-            payload = next((payload for _, _, payload, _ in self._registers(row, row + b"\0")), None)
+            payload = dict(self._payloads(row, row + b"\0")).get(row)
             if payload is None:
                 raise Corrupt("its bucket's encryption key is on none of these disks")
             sealed = self._chunk(KeyRecord.decode(payload).name)
