@@ -63,6 +63,14 @@ def test_an_operator_looks_and_acts(cluster: ClusterWorld, bucket: str) -> None:
         page.get_by_role("button", name="Undo").click()
         until(page, "Undone", ".toasts")
         until(page, zone, ".cards")
+
+        # The answer is faked, because other tests share the cluster.
+        page.route("**/v1/cluster/ring/replicas*", lambda route: route.fulfill(json={"copies": 0}))
+        page.keyboard.press("3")
+        page.get_by_role("button", name="Number of copies").click()
+        page.get_by_role("spinbutton", name="Copies").fill("2")
+        page.get_by_role("button", name="Set it").click()
+        assert "All data gets 2 copies" in until(page, "All data gets", ".toasts")
         with page_of(browser, f"{cluster.api_url(1)}/admin") as other:
             enter(other, "rooms-viewer")
             other.keyboard.press("2")

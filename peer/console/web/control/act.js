@@ -135,7 +135,9 @@ export function setReplicas() {
     content: [field("Copies", wanted, { type: "number", min: 1, max: 16, autofocus: true, onfocus: choose })],
     command: () => `atoll ring set-replicas ${number() || "NUMBER"}`,
     does: "Set it",
-    done: `All data gets ${wanted.value} copies`,
+    get done() {
+      return `All data gets ${number()} ${number() === 1 ? "copy" : "copies"}`;
+    },
     back: () => ask("/v1/cluster/ring/replicas", { method: "POST", json: { replicas: before } }),
   });
 }
