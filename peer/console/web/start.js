@@ -97,7 +97,7 @@ async function begin() {
       await useLink();
       if (user.value === undefined) await renewPass();
     } catch (error) {
-      trouble.value = error instanceof Error ? error.message : String(error);
+      trouble.value = `${error instanceof Error ? error.message : String(error)} This page tries again by itself.`;
       await new Promise((go) => setTimeout(go, AGAIN_MS));
     }
   }

@@ -118,7 +118,7 @@ export async function request(
     sent.set("content-type", "application/json");
     options.body = JSON.stringify(json);
   }
-  let last = new Problem("No peer answers. You see the last known state. The page tries again by itself.", "", 0);
+  let last = new Problem("No peer answers.", "", 0);
   for (const [round, first_ms] of SILENT_MS.entries()) {
     const silent_ms = single ? Math.max(...SILENT_MS) : first_ms;
     const from = home.value;

@@ -69,3 +69,16 @@ Deno.test("a page that slept asks for a new pass before anything else", async ()
     Date.now = now;
   }
 });
+
+Deno.test("a request that no peer answers does not promise another try", async () => {
+  const { fetch: real } = globalThis;
+  Object.defineProperty(globalThis, "location", { value: new URL(FIRST), configurable: true });
+  const { ask } = await import("./api.js");
+  globalThis.fetch = () => Promise.reject(new TypeError("refused"));
+  try {
+    const told = await ask("/v1/keys", { method: "POST", json: {}, pause_ms: 0 }).catch((error) => error.message);
+    if (told !== "No peer answers.") throw new Error(told);
+  } finally {
+    globalThis.fetch = real;
+  }
+});
