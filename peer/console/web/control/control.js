@@ -100,9 +100,13 @@ const silence = () => [
     h("b", {}, "Too few peers answer. Start those that are down; this page then goes on by itself."),
     ` These figures are from ${time(heardAt.value)}. Stored data stays on the peers' disks.`,
   ),
-  dev.value
-    ? show(h("p", { class: "acts" }), backButtons)
-    : h("p", {}, "On a peer's machine, ", h("code", {}, "atoll top"), " shows them with the key in its root.json."),
+  dev.value ? show(h("p", { class: "acts" }), backButtons) : h(
+    "p",
+    {},
+    "On a peer's machine, ",
+    h("code", {}, "atoll top"),
+    " shows the cluster. It uses the key in that peer's root.json.",
+  ),
 ];
 
 /** Links to the pages for which phones have no tab. */

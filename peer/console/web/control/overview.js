@@ -116,7 +116,7 @@ function happened() {
       h("time", { datetime: new Date(at).toISOString(), title: exactly(at) }, time(at)),
       h(
         "span",
-        { title: () => `${sentence(one.value.message)}, says ${told(one.value.names)}` },
+        { title: () => `${sentence(one.value.message)}, reported by ${told(one.value.names)}` },
         () => sentence(one.value.message),
       ),
     );

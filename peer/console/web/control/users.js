@@ -124,11 +124,11 @@ function userActs(one, changed) {
       if (now) changed(now);
     }],
     ["New password…", "key", newPassword],
-    ...(one.email && mails.value ? [["Mail a code for a new one", "link", mailCode]] : []),
+    ...(one.email && mails.value ? [["Mail a code for a new password", "link", mailCode]] : []),
     ["Link that signs in once", "link", link],
     ...(one.factors.length
       ? [[
-        "Sign in without a code…",
+        "Switch off the codes…",
         "undo",
         asked(
           `Switch off the codes of ${one.name}?`,

@@ -64,7 +64,7 @@ async function switchOn(kind, name) {
   const begun = await proven(
     name,
     kind === "totp"
-      ? "Have the app at hand: the next step shows a code for it."
+      ? "Have the app at hand: the next step shows a QR code to scan with it."
       : "A code is sent to you, to check that it arrives.",
     (password) => ask("/v1/auth/factors/begin", { method: "POST", json: { kind, password } }),
     "Go on",
@@ -111,7 +111,7 @@ async function switchOff(kind, name) {
     ask("/v1/auth/factors/remove", { method: "POST", json: { kind, password } }).then(() => true);
   const why = last
     ? "Your password alone is then enough to sign in. The recovery codes stop working."
-    : "The other method stays on.";
+    : "Signing in still needs a code, by another method.";
   if (await proven(`${name}: switch off`, why, off, "Switch off")) await renewPass();
 }
 
