@@ -197,3 +197,8 @@ def test_unfinished_uploads() -> None:
     assert not lifecycle.aborts(b"a/k", NOON, 20_002 * DAY - 1) and not lifecycle.aborts(
         b"k", NOON, 20_002 * DAY
     )
+
+
+def test_a_week_date_becomes_a_calendar_date() -> None:
+    """Goal: a date in ISO's form with weeks is kept as YYYY-MM-DD, the only form that S3's answers may have."""
+    assert rules(expire={"date": "2027-W01-1"}).to_map()["rules"][0]["expire"] == {"date": "2027-01-04"}

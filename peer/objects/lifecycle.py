@@ -300,7 +300,8 @@ def _rule(number: int, told: object) -> Rule:
         part.end()
     if part := fields.part("expire"):
         known["days"] = part.take("days", int, _days)
-        known["date"] = part.take("date", str, _date)
+        if day := part.take("date", str, _date):
+            known["date"] = date.fromisoformat(day).isoformat()  # it may be a week date, such as 2027-W01-1
         part.end()
     if part := fields.part("expire_old"):
         known["old_days"] = part.take("days", int, _days)
