@@ -32,7 +32,7 @@ import msgpack
 from peer.buffers import BufferPool
 from peer.caches import remember
 from peer.errors import AtollError, NotFound, Unavailable
-from peer.objects.ciphers import KEY_BYTES, BucketCipher, Work, here
+from peer.objects.ciphers import KEY_BYTES, BucketCipher
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, fields_in
 from peer.objects.history import GarbageCan
 from peer.objects.levels import need
@@ -119,11 +119,9 @@ class BucketKeys:
     """Makes, opens and removes the keys of buckets; one for each peer."""
 
     def __init__(
-        self, replica: Replica, chunks: Chunks, pool: BufferPool, garbage: GarbageCan | None, masters: Masters,
-        work: Work = here,
+        self, replica: Replica, chunks: Chunks, pool: BufferPool, garbage: GarbageCan | None, masters: Masters
     ) -> None:  # fmt: skip
         self.masters = masters
-        self.work = work
         self.lacking = b""
         """The fingerprint of a master that this peer needs but does not have; b"" if it has all."""
         self._replica = replica

@@ -189,12 +189,6 @@ def stored_by(user: bytes, more: dict[str, Any] | None) -> dict[str, Any] | None
     return (others | {USER: user} if user else others) or None
 
 
-def attempt_in(payload: bytes) -> bytes:
-    """Return the attempt that holds the chunks of an encoded head (`Head.holder`). Raises Corrupt, also for an
-    unsettled head."""
-    return Head.decode(payload).holder
-
-
 def version_at(place: bytes) -> str:
     """Return the version id or upload id of a place: 32 characters that sort as places do."""
     return base64.b32hexencode(place).decode().lower()

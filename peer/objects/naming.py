@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from peer.objects.bucketkeys import KeyRecord
+from peer.objects.heads import Head
 from peer.objects.history import NULL_COLUMN, column_of
 from peer.objects.layout import names_in_manifest
-from peer.objects.parts import named_attempt
+from peer.objects.parts import PartRecord
 from peer.replication.garbage.attempt_state import Naming
 from peer.replication.garbage.attempts import place_of
-from peer.replication.keys import HISTORY, OBJECT, PREFIX_BYTES, SYSTEM, escaped, unescaped
+from peer.replication.keys import HISTORY, OBJECT, PART, PREFIX_BYTES, SYSTEM, escaped, unescaped
 
 
 def attempt_named(row: bytes, payload: bytes) -> bytes:
-    """Return the attempt that is named by the record of an object, a part, or a bucket's key. Raises Corrupt."""
-    return KeyRecord.decode(payload).attempt if row[0] == SYSTEM else named_attempt(row, payload)
+    """Return the attempt that holds the chunks of the object, part or bucket's key in this row. Raises Corrupt, also
+    for an unsettled head."""
+    if row[0] == SYSTEM:
+        return KeyRecord.decode(payload).attempt
+    return PartRecord.decode(payload).attempt if row[0] == PART else Head.decode(payload).holder
 
 
 def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:

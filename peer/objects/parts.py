@@ -21,10 +21,10 @@ from typing import Any, NamedTuple
 import msgpack
 
 from peer.errors import Corrupt, NotFound
-from peer.objects.heads import SUMS, Bucket, Head, attempt_in, fields_in, place_in
+from peer.objects.heads import SUMS, Bucket, Head, fields_in, place_in
 from peer.objects.history import GarbageCan
 from peer.objects.layout import PART_LISTS, names_in_head
-from peer.replication.keys import PART, escaped, prefix_end
+from peer.replication.keys import escaped, prefix_end
 from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign
 from peer.replication.replica import Replica
@@ -122,11 +122,6 @@ def no_such_upload() -> NotFound:
         "there is no such upload: it was finished or aborted, or never begun; check its id and the key",
         code="NoSuchUpload",
     )
-
-
-def named_attempt(row: bytes, payload: bytes) -> bytes:
-    """Return the attempt that is named by the record of a part or an object. Raises Corrupt."""
-    return PartRecord.decode(payload).attempt if row[0] == PART else attempt_in(payload)
 
 
 class UploadRows:
