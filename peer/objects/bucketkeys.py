@@ -303,7 +303,8 @@ class BucketKeys:
                 name = await self._chunks.put(buffer, len(sealed), attempt, row, self._pool.give)
                 record = KeyRecord(attempt, name).encode()
                 there = None if old is None else old.encode()
-                stands = await self._registers.change(row, judges.replace(there, record))
+                judge = self._replica.attempts.while_open(attempt, judges.replace(there, record))
+                stands = await self._registers.change(row, judge)
                 written = stands.payload == record
             finally:
                 if not written and name and self._garbage is not None:

@@ -190,9 +190,10 @@ class Commit:
             self._sent = self._sent or isinstance(said, Assign)
             return said
 
+        attempt = b"" if head is None or self._referred is None else head.attempt
         try:
             return await self._replica.registers.change(
-                versions.row, judge, gate=known.generation,
+                versions.row, self._replica.attempts.while_open(attempt, judge), gate=known.generation,
                 want_side=known.versioning != NEVER, above=above, follows=change.follows,
                 operation=change.operation if announcement is None else announcement.operation,
             )  # fmt: skip

@@ -283,6 +283,7 @@ class History:
         `side`: the new inline bytes. Return True if that was done; the old chunks are then reported as garbage. Return
         False if the version was removed or changed."""
         row, above = Row.of(old), NONE
+        attempt = b"" if new.kind == INLINE else new.holder
         for _ in range(TRIES):
             read = await self._read_head(above)
             head = decoded(read)
@@ -292,12 +293,12 @@ class History:
                 if not _is_same(head, old):
                     return False
                 changed = new._replace(flags=head.flags & ~KEPT)
-                if await self._replace(read.payload, Assign(changed.encode(), side)):
+                if await self._replace(read.payload, Assign(changed.encode(), side), attempt=attempt):
                     await self.renew(changed)
                     tell_replaced(self._garbage, old)
                     return True
             else:
-                said, _ = await self._alter(row, read, partial(_judge_swap, old, new, side))
+                said, _ = await self._alter(row, read, partial(_judge_swap, old, new, side), attempt=attempt)
                 if isinstance(said, bytes):
                     above = said
                 elif isinstance(said, Assign):
@@ -433,13 +434,14 @@ class History:
 
     async def _alter(
         self, row: Row, head: Current, judge: Callable[[Current], Say], *, want_side: bool = False,
-        stands: Head | None = None,
+        stands: Head | None = None, attempt: bytes = b"",
     ) -> tuple[Say, Current]:  # fmt: skip
         """Change a row after a reading of the head (VERSION-4). Return the judge's verdict, and the value that it
         judged. If the verdict is a ballot, the row is too young: the head must be read again, above this ballot.
 
         The chunks of a replaced value are reported as garbage, unless the version `stands`, by default the new value,
-        has the same `holder`."""
+        has the same `holder`. `attempt`: that of chunks which the new value is the first to name; Unavailable is raised
+        if it is no longer open."""
         told: list[tuple[Say, Current]] = []
         sent: list[tuple[Say, Current]] = []
 
@@ -454,8 +456,9 @@ class History:
             sent.append((said, current))
             return said
 
+        guarded = self._replica.attempts.while_open(attempt, judge_age)
         done = await self._registers.change(
-            self.row_of(row), judge_age, gate=self._known.generation, want_side=want_side, above=head.under
+            self.row_of(row), guarded, gate=self._known.generation, want_side=want_side, above=head.under
         )
         if not done.done:
             return told[-1]
@@ -468,9 +471,12 @@ class History:
                 tell_replaced(self._garbage, old)
         return said, judged
 
-    async def _replace(self, there: bytes | None, by: Assign, since: bytes | None = None) -> bool:
+    async def _replace(
+        self, there: bytes | None, by: Assign, since: bytes | None = None, *, attempt: bytes = b""
+    ) -> bool:
         """Replace the head's value if it is still `there` and, with `since`, still has that ballot. Return whether it was
-        replaced."""
+        replaced. `attempt`: that of chunks which `by` is the first to name; Unavailable is raised if it is no longer
+        open."""
 
         def judge(current: Current) -> Any:
             found = current.payload
@@ -480,7 +486,8 @@ class History:
                 return by
             return by if found == there and since in (None, current.ballot) else Keep
 
-        stands = await self._registers.change(self.row, judge, gate=self._known.generation)
+        guarded = self._replica.attempts.while_open(attempt, judge)
+        stands = await self._registers.change(self.row, guarded, gate=self._known.generation)
         return stands.done
 
     def row_of(self, row: Row) -> bytes:

@@ -135,6 +135,7 @@ class UploadRows:
         self.upload = upload
         self._registers = replica.registers
         self._scans = replica.scans
+        self._attempts = replica.attempts
         self._garbage = garbage
         power = replica.epoch.partition_power
         self.head_row = known.objects(power).row_key(key)
@@ -167,9 +168,8 @@ class UploadRows:
         """Store the record of a part, in the place of an earlier one; None removes it. The chunks of the earlier one
         are reported as garbage."""
         wanted = Assign(None if record is None else record.encode())
-        stands = await self._registers.change(
-            self.part_row(number), lambda _: wanted, gate=self.known.generation
-        )
+        judge = self._attempts.while_open(b"" if record is None else record.attempt, lambda _: wanted)
+        stands = await self._registers.change(self.part_row(number), judge, gate=self.known.generation)
         if stands.replaced is not None and self._garbage is not None:
             old = PartRecord.decode(stands.replaced)
             self._garbage.replaced(old.attempt, *names_in_head(old))

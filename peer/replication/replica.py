@@ -415,8 +415,8 @@ class Replica:
 
     def _use(self, epoch: Epoch) -> None:
         """Compute the owners of all partitions from an epoch, and drop what was computed from the previous one. Also
-        update `identity` and `progress`. On a peer that has just joined, record the epoch's generation as merged
-        (MSG-4)."""
+        update `identity`, `attempts` and `progress`. On a peer that has just joined, record the epoch's generation as
+        merged (MSG-4)."""
         if self._new_here:  # a peer that joins has nothing to merge
             self._new_here, self._merged = False, epoch.generation
             if epoch.generation:
@@ -425,6 +425,7 @@ class Replica:
         self._fallbacks = {}
         self._everybody = frozenset(member.id for member in epoch.everybody)
         self.identity.ring_changed(self._everybody)
+        self.attempts.ring_changed(epoch, self.epochs.tag)
         self.progress.load(self.epochs.tag)
         known: dict[Any, Owners] = {}
         self._owners = []

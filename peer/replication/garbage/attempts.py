@@ -16,6 +16,9 @@ ATTEMPT-2  A member that is not in the ring coordinates nothing, so all its atte
     members are still in the ring: they coordinate, and the change may be aborted.
 ATTEMPT-3  Accepts of an attempt that is over may still be in flight. Only an identity change of the register shows
     whether one of them was chosen. It must begin after the attempt is over, so that its ballot is above all of theirs.
+ATTEMPT-4  A peer whose join is aborted and repeated is out of the ring for one epoch, which it may never receive. The
+    others may then collect its chunks (ATTEMPT-2). So it ends its open attempts unless it knows that it was in every
+    epoch. Each change that names stored chunks for the first time checks its attempt (`Attempts.while_open`).
 
 If a coordinator does not answer, the chunks that it stored are kept. It is asked again until it answers or is no longer
 in the ring. A register that records each closed attempt would not help: only the same coordinator could tell when that
@@ -24,14 +27,18 @@ register may be deleted.
 
 from __future__ import annotations
 
+import math
 import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from peer.errors import AtollError, Unavailable
 from peer.replication import messages
 from peer.replication.ballot import NONE, BallotClock, counter_of
 from peer.replication.env import Reply
 from peer.replication.messages import OK
+from peer.replication.registers.coordinator import Assign, Current, Judge, Keep
+from ring.epoch import Epoch
 
 ATTEMPT_BYTES = 20
 ASKED_MOST = 1_000
@@ -61,16 +68,47 @@ class Attempts:
         self._clock = clock
         self._issued = 0
         self._open: set[int] = set()
+        self._kept_until: float = -1
+        """The highest tag of an epoch that can follow the present one without ending the open attempts."""
+
+    def ring_changed(self, epoch: Epoch, tag: int) -> None:
+        """Note that `epoch`, which has this `tag`, is in force from now on. End all open attempts if this peer may have
+        been out of the ring in an epoch since they were issued (ATTEMPT-4)."""
+        me = self._me.hex()
+        if tag > self._kept_until:
+            self._open.clear()
+        joined = epoch.previous_members if epoch.kind == "joint" else epoch.members
+        if any(member.id == me for member in joined):
+            self._kept_until = math.inf  # once removed, it returns only under a new id
+        elif epoch.member(me) is not None:
+            self._kept_until = tag + 1
+        else:
+            self._kept_until = -1
 
     @contextmanager
     def one(self, above: bytes = NONE) -> Iterator[bytes]:
-        """Issue an attempt whose place is above the ballot `above`. It is open until the `with` block ends."""
+        """Issue an attempt whose place is above the ballot `above`. It is open until the `with` block ends, or
+        `ring_changed` ends it."""
         number = self._issued = counter_of(self._clock.next(above))
         self._open.add(number)
         try:
             yield _ATTEMPT.pack(self._me, self._boot, number)
         finally:
             self._open.discard(number)
+
+    def while_open(self, attempt: bytes, judge: Judge) -> Judge:
+        """Return a judge that decides like `judge`, but refuses to store a value, with Unavailable, unless `attempt` is
+        open (ATTEMPT-4). An `attempt` of b"" is for values that name no new chunks: `judge` itself is returned."""
+
+        def guarded(current: Current) -> Assign | type[Keep] | AtollError:
+            said = judge(current)
+            if isinstance(said, Assign) and self.state(attempt) != OPEN:
+                return Unavailable(
+                    "the join of this peer may have been interrupted during the write, so nothing was changed; try again"
+                )
+            return said
+
+        return guarded if attempt else judge
 
     def state(self, attempt: bytes) -> int:
         """OPEN or OVER; UNKNOWN for attempts of other members and of later starts (ATTEMPT-1), and for those that are
