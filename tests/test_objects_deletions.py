@@ -49,7 +49,7 @@ def test_results_have_the_order_of_the_request() -> None:
     assert results == [conflict if at == 7 else Deleted(True, None, False) for at in range(100)]
 
 
-def test_the_number_at_once_is_bounded() -> None:
+def test_concurrent_deletions_are_bounded_per_call_and_in_total() -> None:
     """Goal: one call deletes at most CALL_AT_ONCE keys at a time, and all calls together at most ALL_AT_ONCE."""
     for calls, most in ((1, CALL_AT_ONCE), (9, ALL_AT_ONCE)):
         objects: Any = Objects({})

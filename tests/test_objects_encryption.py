@@ -96,7 +96,7 @@ def simulate(scenario: Callable[[Encrypted], Coroutine[Any, Any, None]], *, swit
 # --- the cipher
 
 
-def test_a_text_opens_only_as_it_was_sealed() -> None:
+def test_decryption_needs_the_same_ciphertext_salt_and_key() -> None:
     """Goal (CRYPT-3): a text of any length decrypts to itself. A changed ciphertext, another salt or another key raises
     Corrupt."""
     chance = random.Random(3)
@@ -131,7 +131,7 @@ def test_different_texts_have_different_keystreams() -> None:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_any_range_of_any_object_comes_back(size: int) -> None:
+def test_any_range_reads_back_and_the_disks_hold_no_plain_text(size: int) -> None:
     """Goal: every peer returns the object and any range of it, with the length and ETag of the plain text. The disks hold no
     plain text."""
     chance = random.Random(size)
@@ -167,7 +167,7 @@ def test_equal_chunks_of_a_bucket_are_stored_once() -> None:
     simulate(scenario)
 
 
-def test_copies_move_bytes_only_between_keys() -> None:
+def test_a_copy_shares_chunks_in_its_bucket_and_keeps_its_etag_in_others() -> None:
     """Goal: a copy within a bucket refers to the same chunks. A copy into another bucket, encrypted or plain, is encrypted
     anew or decrypted, and keeps its ETag."""
 
@@ -271,7 +271,7 @@ def test_an_upload_that_began_plain_becomes_an_encrypted_object() -> None:
 
 
 @pytest.mark.parametrize("versioning", [NEVER, ENABLED, SUSPENDED])
-def test_upkeep_encrypts_what_a_bucket_held(versioning: int) -> None:
+def test_upkeep_encrypts_existing_versions_without_visible_change(versioning: int) -> None:
     """Goal (REWRITE-1): upkeep encrypts the objects that a bucket held before. Each version keeps its id, time, ETag, tags
     and content. After garbage collection no disk holds plain text."""
 
@@ -338,7 +338,7 @@ async def versions(it: Encrypted) -> dict[tuple[bytes, str], tuple[Any, ...]]:
     return found
 
 
-def test_a_version_that_changes_meanwhile_is_not_brought_back() -> None:
+def test_background_encryption_does_not_undo_concurrent_client_changes() -> None:
     """Goal: if clients put, tag and delete objects while upkeep encrypts them, the clients' changes stand."""
 
     async def scenario(it: Encrypted) -> None:
@@ -375,7 +375,9 @@ def test_a_version_that_changes_meanwhile_is_not_brought_back() -> None:
     simulate(scenario, switched_on=False)
 
 
-def test_the_key_of_a_deleted_bucket_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_encryption_key_of_a_deleted_bucket_is_erased_from_the_disks(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Goal: after a bucket was deleted, no row or chunk holds its key. If the peer that deleted the bucket died before it
     removed the key, upkeep removes it."""
 
@@ -472,7 +474,7 @@ def test_a_new_master_key_rewrites_no_data() -> None:
     simulate(scenario)
 
 
-def test_master_keys_are_read_from_lines() -> None:
+def test_master_keys_are_read_by_line_and_errors_never_show_the_content() -> None:
     """Goal: comments and blank lines are skipped. An error names the source and never shows its content."""
     assert masters_in(f"# new\n{NEW.hex()}\n\n{OLD.hex().upper()}  # old\n", "x") == [NEW, OLD]
     for text in ("", "# none\n", "ab" * 31, "secret" * 20, f"{OLD.hex()}\nsecret"):

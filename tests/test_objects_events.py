@@ -79,7 +79,7 @@ def simulate(scenario: Scenario, versioning: int = NEVER, *rules: Rule) -> None:
     simulate_stores(run)
 
 
-def test_each_change_has_its_event_and_what_changed_nothing_has_none() -> None:
+def test_each_change_has_an_event_and_a_request_without_effect_has_none() -> None:
     async def scenario(world: World, it: Told) -> None:
         await it.put(it.a)
         await it.put(it.b, LARGE * 3)
@@ -141,7 +141,7 @@ def test_tags_and_acls_have_events() -> None:
     simulate(scenario, ENABLED, Rule("said", "hooks", ("s3:ObjectTagging:*", "s3:ObjectAcl:Put")))
 
 
-def test_only_what_a_rule_fits_has_an_event() -> None:
+def test_rules_select_events_by_kind_prefix_and_suffix() -> None:
     """Goal: rules select events by kind, prefix and suffix. Deletions by the peers themselves are of the kind "expired"."""
     rules = (
         Rule("new", "hooks", (f"{CREATED}:*",), "in/", ".jpg"),
@@ -163,7 +163,7 @@ def test_only_what_a_rule_fits_has_an_event() -> None:
 
 
 @pytest.mark.parametrize("versioning", [NEVER, ENABLED])
-def test_events_have_the_order_of_the_heads(versioning: int) -> None:
+def test_events_of_a_key_are_in_commit_order_despite_clock_skew(versioning: int) -> None:
     """Goal (EVENT-2): three gateways change one key at once, one of them with a clock ten minutes ahead. The places of the
     events have the order in which the changes replaced each other."""
 
@@ -197,7 +197,7 @@ def test_events_have_the_order_of_the_heads(versioning: int) -> None:
     simulate(scenario, versioning)
 
 
-def test_changes_of_one_key_at_once_all_end() -> None:
+def test_concurrent_puts_of_one_key_all_succeed_with_one_event_each() -> None:
     """Goal: of thirty concurrent puts of one key through three gateways, each succeeds and has exactly one event."""
 
     async def scenario(world: World, it: Told) -> None:
@@ -227,7 +227,7 @@ def test_nothing_changes_before_its_event_is_durable() -> None:
 
 @pytest.mark.parametrize("reached", [False, True], ids=["before the head", "after the head"])
 @pytest.mark.parametrize("later", [0, 3, 20])
-def test_a_row_is_settled_by_what_became_of_the_head(reached: bool, later: int) -> None:
+def test_the_head_shows_whether_an_announced_change_happened(reached: bool, later: int) -> None:
     """Goal (EVENT-3): a gateway stops after it announced an event, before or after it changed the head. Then others change
     the key `later` times. The head's history shows whether the change happened. Once the history is too short to tell, the
     change counts as done."""
@@ -272,7 +272,7 @@ def test_a_row_is_settled_by_what_became_of_the_head(reached: bool, later: int) 
     simulate(scenario)
 
 
-def test_a_removal_is_settled_by_whether_the_version_stands() -> None:
+def test_an_announced_removal_counts_as_done_once_the_version_is_gone() -> None:
     async def scenario(world: World, it: Told) -> None:
         version = await it.put(it.a)
         known = await it.known()
@@ -287,7 +287,7 @@ def test_a_removal_is_settled_by_whether_the_version_stands() -> None:
     simulate(scenario, ENABLED)
 
 
-def test_a_bucket_without_rules_pays_nothing() -> None:
+def test_a_put_without_a_matching_rule_costs_no_extra_register_change() -> None:
     """Goal: without a matching rule a put costs one register change. With one it costs two before the answer."""
 
     async def scenario(world: World, it: Told) -> None:
@@ -335,12 +335,12 @@ def test_a_bucket_without_rules_pays_nothing() -> None:
         ([Rule(f"{n}", "hooks", ALL, f"{n:0900}/") for n in range(50)], "bytes in all"),
     ],
 )
-def test_rules_that_are_refused(rules: list[Rule], problem: str) -> None:
+def test_invalid_rules_are_refused_with_the_reason(rules: list[Rule], problem: str) -> None:
     with pytest.raises(Invalid, match=problem):
         check(rules)
 
 
-def test_rules_as_json() -> None:
+def test_rules_round_trip_through_json_and_malformed_documents_are_refused() -> None:
     told = {"rules": [{"target": "hooks", "events": [f"{CREATED}:Put"], "prefix": "é/"}]}
     (rule,) = parse(told)
     check([rule])

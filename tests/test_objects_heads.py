@@ -59,7 +59,7 @@ DELETING_BUCKET = bytes.fromhex(
 )
 
 
-def test_yesterdays_heads() -> None:
+def test_heads_of_format_1_keep_their_encoding() -> None:
     """Goal: heads written by version 1 decode to the right fields and encode to the same bytes."""
     inline = Head.decode(INLINE_HEAD)
     assert inline == Head(
@@ -74,7 +74,7 @@ def test_yesterdays_heads() -> None:
     assert (inline.encode(), chunked.encode()) == (INLINE_HEAD, CHUNKED_HEAD)
 
 
-def test_yesterdays_buckets() -> None:
+def test_bucket_records_of_format_1_keep_their_encoding() -> None:
     """Goal: a bucket's record written by version 1 decodes to the right fields and encodes to the same bytes."""
     bucket = Bucket.decode(DELETING_BUCKET)
     assert bucket == Bucket(
@@ -85,7 +85,7 @@ def test_yesterdays_buckets() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(HEADS, BUCKETS)
-def test_round_trip(head: Head, bucket: Bucket) -> None:
+def test_heads_and_bucket_records_decode_to_what_was_encoded(head: Head, bucket: Bucket) -> None:
     """Goal: decoding returns the record that was encoded."""
     assert Head.decode(head.encode()) == head
     assert Bucket.decode(bucket.encode()) == bucket
@@ -99,7 +99,7 @@ VERSION = bytes.fromhex(
 UNSETTLED = bytes.fromhex("9403c41401" + "00" * 19 + "c41402" + "00" * 19 + "c3")
 
 
-def test_heads_of_format_2() -> None:
+def test_heads_of_format_2_keep_their_encoding_and_version_id() -> None:
     """Goal: the bytes of a head with a version id never change, and the id gives the version's place."""
     version = Head(
         5, "0123456789abcdef0123456789abcdef-1", 1_700_000_000_123_456, "text/plain", None, bytes(range(20)), INLINE, b"",
@@ -111,7 +111,7 @@ def test_heads_of_format_2() -> None:
     assert place_in("null") is None and place_in("!" * 32) is None
 
 
-def test_unsettled_heads() -> None:
+def test_an_unsettled_head_keeps_its_encoding_and_is_accepted_on_a_full_disk() -> None:
     """Goal: the bytes of a removal's mark never change. The mark is so short that a full disk accepts it, and it does not
     decode as a head."""
     mark = Unsettled(b"\1" + bytes(19), b"\2" + bytes(19), True)
@@ -127,7 +127,7 @@ def test_unsettled_heads() -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=60))
-def test_any_other_bytes_are_corrupt(data: bytes) -> None:
+def test_random_bytes_raise_corrupt_when_decoded(data: bytes) -> None:
     """Goal: bytes that are not a record raise Corrupt and no other error."""
     for kind in (Head, Bucket):
         with pytest.raises(Corrupt):
@@ -142,7 +142,7 @@ def test_unknown_versions_are_refused() -> None:
             Head.decode(msgpack.packb(changed))
 
 
-def test_where_records_lie() -> None:
+def test_row_keys_of_buckets_and_objects_never_change() -> None:
     """Goal: the row keys of buckets and objects never change. A change would lose the data of existing clusters."""
     assert bucket_names(12).row_key(b"photos").hex() == "0103f70000000000000001000e70686f746f73"
     space = Bucket.decode(DELETING_BUCKET).objects(12)

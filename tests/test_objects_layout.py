@@ -95,7 +95,7 @@ def objects(draw: st.DrawFn) -> Object:
 
 @settings(max_examples=150, deadline=None)
 @given(objects(), st.data())
-def test_every_range_is_found(one: Object, data: st.DataObject) -> None:
+def test_reading_from_any_byte_yields_the_remaining_chunks_in_order(one: Object, data: st.DataObject) -> None:
     """Goal: reading from any byte returns all chunks from the one that holds it to the last one, in order, without gaps,
     each with its number."""
     start = data.draw(st.integers(0, one.head.size - 1))
@@ -110,7 +110,7 @@ def test_every_range_is_found(one: Object, data: st.DataObject) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(objects(), st.data())
-def test_every_number_is_found(one: Object, data: st.DataObject) -> None:
+def test_reading_from_any_chunk_number_yields_the_remaining_chunks(one: Object, data: st.DataObject) -> None:
     """Goal: reading from any chunk number returns the chunks from there on, and none after the last number."""
     first = data.draw(st.integers(0, len(one.lengths)))
     assert one.pieces(first=first) == one.pieces()[first:]
@@ -118,7 +118,7 @@ def test_every_number_is_found(one: Object, data: st.DataObject) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(objects())
-def test_the_names_are_all_that_is_stored(one: Object) -> None:
+def test_the_head_and_its_manifests_name_every_stored_chunk(one: Object) -> None:
     """Goal: the names in the head and its manifests cover every stored chunk and manifest, so that references can be added
     to or dropped from all of them."""
     packed, kind = names_in_head(one.head)
@@ -134,7 +134,7 @@ def test_the_names_are_all_that_is_stored(one: Object) -> None:
 
 @pytest.mark.parametrize("sized", [False, True], ids=["equal", "sized"])
 @pytest.mark.parametrize("count", [3, 100], ids=["in the head", "in manifests"])
-def test_a_head_that_names_too_little_is_corrupt(sized: bool, count: int) -> None:
+def test_a_head_whose_chunk_list_is_truncated_raises_corrupt(sized: bool, count: int) -> None:
     """Goal: if an object's lists end before its size, reading it raises Corrupt instead of returning a part as the whole."""
     one = stored([CHUNK] * count, sized=sized)
     entry = {CHUNKS: 32, MANIFEST: 32, PIECES: PIECE.size, PIECE_MANIFESTS: COVERED.size}[one.head.kind]

@@ -84,7 +84,7 @@ def simulate(scenario: Callable[[Tidy], Coroutine[Any, Any, None]], *, versioned
 
 
 @pytest.mark.parametrize("sizes", [[3 * CHUNK, 10], [70 * CHUNK // 8] * 8, [CHUNK // 2 + 1] * 60])
-def test_a_finished_upload_leaves_its_object(sizes: list[int]) -> None:
+def test_a_completed_upload_leaves_only_the_chunks_of_its_object(sizes: list[int]) -> None:
     """Goal: an open upload keeps the chunks of its parts, and a completed one exactly those of its object. This holds for
     lists in the head, in manifests, and for a list of parts in a chunk of its own."""
 
@@ -116,7 +116,7 @@ def test_an_aborted_upload_and_replaced_parts_leave_nothing() -> None:
 
 
 @pytest.mark.parametrize("ends", ["completed", "aborted"])
-def test_a_part_that_comes_too_late_goes(ends: str) -> None:
+def test_a_part_that_outlasts_its_upload_is_refused_and_its_chunks_collected(ends: str) -> None:
     """Goal (UPLOAD-1): if an upload is completed or aborted while a part is being sent, the part's client gets NoSuchUpload
     and its chunks are removed."""
 
@@ -145,7 +145,7 @@ def test_a_part_that_comes_too_late_goes(ends: str) -> None:
     simulate(scenario)
 
 
-def test_the_loser_of_two_completions_keeps_nothing() -> None:
+def test_concurrent_completions_leave_only_the_references_of_the_winner() -> None:
     async def scenario(it: Tidy) -> None:
         for number in (1, 2):
             await it.put(number, CONTENT[number:])
@@ -157,7 +157,7 @@ def test_the_loser_of_two_completions_keeps_nothing() -> None:
 
 
 @pytest.mark.parametrize("gone", [False, True], ids=["its old bytes are there", "its old bytes are gone"])
-def test_a_part_is_sent_again_while_the_upload_is_completed(gone: bool) -> None:
+def test_replacing_a_part_during_completion_never_leaves_an_object_without_chunks(gone: bool) -> None:
     """Goal: a part is replaced after the completion has read its row. Either the object has the old bytes or, if these are
     gone, the completion is refused. There is never an object without its chunks."""
 
@@ -193,7 +193,7 @@ async def _taking(rows: UploadRows) -> Any:
     return rows.known, b""
 
 
-def test_a_bucket_is_deleted_while_an_upload_is_completed() -> None:
+def test_a_completion_and_a_deletion_of_its_bucket_never_both_succeed() -> None:
     """Goal: of a completion and a deletion of its bucket at once, one fails: either the bucket is not empty, or the object
     is not created."""
 
@@ -213,7 +213,7 @@ def test_a_bucket_is_deleted_while_an_upload_is_completed() -> None:
 
 
 @pytest.mark.parametrize("others", [1, 5], ids=["once", "each time"])
-def test_others_write_the_key_while_a_long_upload_is_completed(others: int) -> None:
+def test_a_completion_overtaken_by_puts_retries_and_becomes_the_latest_version(others: int) -> None:
     """Goal: in a bucket with versions, a completion whose key was written meanwhile gets a new place and new references.
     After three tries the client is told to retry."""
 

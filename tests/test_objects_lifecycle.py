@@ -81,7 +81,7 @@ EXPIRE = {"expire": {"days": 1}}
         ({"rules": [EXPIRE | {"id": "a"}, EXPIRE, EXPIRE | {"id": "a"}]}, "rules 1 and 3 have the same id 'a'"),
     ],
 )  # fmt: skip
-def test_documents_that_are_refused(told: Any, message: str) -> None:
+def test_invalid_documents_are_refused_with_the_reason(told: Any, message: str) -> None:
     with pytest.raises(Invalid) as caught:
         Lifecycle.parse(told)
     assert str(caught.value).startswith(f"lifecycle rules: {message}")
@@ -113,7 +113,7 @@ def test_documents_that_are_refused(told: Any, message: str) -> None:
         ({"expire_markers": True, "filter": {"larger_than": 1}}, "filter expire_markers and abort_uploads by"),
     ],
 )  # fmt: skip
-def test_rules_that_are_refused(fields: dict[str, Any], message: str) -> None:
+def test_the_error_for_an_invalid_rule_names_rule_and_field(fields: dict[str, Any], message: str) -> None:
     """Goal: the message names the rule by number and id, the field, and what is allowed."""
     with pytest.raises(Invalid) as caught:
         Lifecycle.parse({"rules": [EXPIRE, {"id": "mine"} | fields]})
@@ -136,7 +136,7 @@ def test_current_versions_expire_at_the_midnight_after_their_time() -> None:
     assert dated.expiry(b"k", head(NOON)) == (DAY, "sooner")
 
 
-def test_filters() -> None:
+def test_a_rule_applies_only_if_it_is_enabled_and_all_its_filters_match() -> None:
     """Goal: a rule applies only to objects that meet all of its conditions. A disabled rule applies to none."""
     lifecycle = rules(
         filter={"prefix": "ä/", "tags": {"a": "1", "b": ""}, "larger_than": 5, "smaller_than": 11},
@@ -175,7 +175,7 @@ def test_the_newest_old_versions_are_kept() -> None:
     assert old(lifecycle, versions, NOON) == [3, 4]
 
 
-def test_a_delete_marker_that_hides_nothing() -> None:
+def test_a_delete_marker_expires_only_if_no_older_version_is_left() -> None:
     """Goal: a delete marker without older versions goes at once by `expire_markers`, and by `expire` at the age at which
     objects do. A marker that hides a version stays."""
     marker = head(NOON, marker=True)
@@ -190,7 +190,7 @@ def test_a_delete_marker_that_hides_nothing() -> None:
     assert old(rules(expire_markers=True), [head(NOON)], 30_000 * DAY) == []
 
 
-def test_unfinished_uploads() -> None:
+def test_unfinished_uploads_are_selected_for_abort_by_prefix_and_age() -> None:
     """Goal: `abort_uploads` selects uploads by prefix and age."""
     lifecycle = rules(filter={"prefix": "a/"}, abort_uploads={"days": 1})
     assert lifecycle.aborts(b"a/k", NOON, 20_002 * DAY)

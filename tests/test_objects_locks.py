@@ -15,7 +15,7 @@ from tests.test_objects_upkeep import Cluster
 from tests.test_objects_versions import KEY, Versioned, simulate
 
 
-def test_a_hold_and_a_removal_at_once() -> None:
+def test_of_a_racing_legal_hold_and_removal_exactly_one_succeeds() -> None:
     """Goal (LOCK-1): if a legal hold and a removal of one version race, exactly one of them succeeds, for current and for
     old versions."""
     seen = set()
@@ -42,7 +42,7 @@ def test_a_hold_and_a_removal_at_once() -> None:
     assert len(seen) == 4, "both came first at times, for current and for old versions"
 
 
-def test_default_retention_holds_at_once() -> None:
+def test_a_new_default_retention_applies_despite_a_cached_bucket() -> None:
     """Goal (LOCK-3): a gateway that has cached the bucket from before its new default retention still stores new versions
     with it."""
 
@@ -59,7 +59,7 @@ def test_default_retention_holds_at_once() -> None:
     simulate(scenario)
 
 
-def test_expiry_leaves_what_is_locked() -> None:
+def test_lifecycle_rules_do_not_remove_locked_versions() -> None:
     """Goal: lifecycle rules remove old versions, except for locked ones."""
 
     async def run(world: World, *stores: Store) -> None:
@@ -79,7 +79,7 @@ def test_expiry_leaves_what_is_locked() -> None:
     simulate_stores(run)
 
 
-def test_an_older_ring_refuses() -> None:
+def test_locks_are_refused_below_format_level_3() -> None:
     """Goal: below format level 3 locks are refused with 501, as earlier peers would not obey them."""
 
     async def scenario(world: World, it: Versioned) -> None:

@@ -196,7 +196,9 @@ def test_uploads_are_listed_by_key_then_by_age() -> None:
     simulate(scenario)
 
 
-def test_a_late_page_of_uploads_ends_at_no_hidden_key(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_timed_out_page_of_uploads_does_not_name_a_hidden_key_as_next(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Goal: a page whose time is up passes hidden keys, so that its `next` does not name one."""
     monkeypatch.setattr(pages, "LONGEST_S", 0.0)
 
@@ -255,7 +257,7 @@ async def _dies(rows: Any) -> None:
     """Do nothing, as a peer that has died."""
 
 
-def test_what_cannot_be_completed_stays_an_upload() -> None:
+def test_a_refused_completion_leaves_the_upload_open() -> None:
     """Goal: a refused completion changes nothing, and the upload accepts parts again at once."""
 
     async def scenario(it: Uploading) -> None:
@@ -279,7 +281,7 @@ def test_what_cannot_be_completed_stays_an_upload() -> None:
     simulate(scenario)
 
 
-def test_an_aborted_upload_leaves_nothing() -> None:
+def test_an_aborted_upload_refuses_requests_and_its_parts_are_deleted() -> None:
     async def scenario(it: Uploading) -> None:
         await it.put(1, CONTENT)
         await it.b.multipart.abort(BUCKET, KEY, it.upload)
@@ -297,7 +299,7 @@ def test_an_aborted_upload_leaves_nothing() -> None:
     simulate(scenario)
 
 
-def test_an_abort_waits_for_a_completion_and_ends_a_dead_one() -> None:
+def test_a_stalled_completion_blocks_an_abort_for_a_minute_and_then_loses_to_it() -> None:
     """Goal: while a completion is stalled, parts and aborts are refused for a minute. After that they are accepted, and once
     the upload is aborted the stalled completion creates no object."""
 
@@ -326,7 +328,7 @@ def test_an_abort_waits_for_a_completion_and_ends_a_dead_one() -> None:
     simulate(scenario)
 
 
-def test_a_dead_completion_of_a_clock_that_was_ahead_is_aborted() -> None:
+def test_a_dead_completion_can_be_aborted_after_a_minute_despite_clock_skew() -> None:
     """Goal: a gateway whose clock is an hour ahead dies during a completion. The upload can be aborted after a minute, not
     only after an hour."""
 

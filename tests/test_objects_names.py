@@ -30,7 +30,7 @@ def allowed(name: str) -> bool:
 
 @settings(max_examples=400, deadline=None)
 @given(NAMES)
-def test_bucket_names(name: str) -> None:
+def test_a_bucket_name_is_accepted_exactly_if_s3_allows_it(name: str) -> None:
     """Goal: a name that S3's rules allow is returned unchanged. Any other raises Invalid."""
     if allowed(name):
         assert check_bucket_name(name) == name
@@ -43,7 +43,7 @@ def test_bucket_names(name: str) -> None:
 @pytest.mark.parametrize(
     "name", ["abc\n", "\nabc", "abc\0", "a" * 10_000, "\u0661\u0662\u0663", "ABC", "a\u0301bc"]
 )
-def test_tricky_bucket_names(name: str) -> None:
+def test_bucket_names_that_fool_a_careless_regex_are_refused(name: str) -> None:
     """Goal: names that a careless regular expression would accept are refused, in a message of less than 400 characters."""
     with pytest.raises(Invalid) as refused:
         check_bucket_name(name)
@@ -52,8 +52,8 @@ def test_tricky_bucket_names(name: str) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=20) | st.text(max_size=20).map(lambda s: s.encode("utf-8", "surrogatepass")))
-def test_keys(raw: bytes) -> None:
-    """Goal: a key of 1 to 1,024 bytes of UTF-8 is returned unchanged. Any other raises Invalid."""
+def test_a_key_must_be_non_empty_utf_8(raw: bytes) -> None:
+    """Goal: a short key of valid UTF-8 is returned unchanged. An empty key or invalid UTF-8 raises Invalid."""
     try:
         good = bool(raw) and raw.decode() is not None
     except UnicodeDecodeError:
@@ -65,7 +65,7 @@ def test_keys(raw: bytes) -> None:
             check_key(raw)
 
 
-def test_longest_key() -> None:
+def test_the_key_limit_is_1024_bytes_not_characters() -> None:
     """Goal: the limit is 1,024 bytes, not characters. The error names the key's length and the limit."""
     assert check_key(b"x" * 1024)
     assert check_key("é".encode() * 512)

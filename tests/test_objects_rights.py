@@ -11,7 +11,7 @@ from tests.replication_world import World, error_of
 from tests.test_objects_store import objects_of
 
 
-def test_no_request_acts_by_rights_that_were_withdrawn() -> None:
+def test_owners_refuse_a_request_authorised_by_outdated_rights() -> None:
     """Goal (RIGHTS-2): if a gateway judged a request by rights that have changed since, the key's owners refuse the
     request."""
 
@@ -31,7 +31,7 @@ def test_no_request_acts_by_rights_that_were_withdrawn() -> None:
     simulate_stores(scenario)
 
 
-def test_changes_at_once_are_all_kept() -> None:
+def test_concurrent_changes_of_different_fields_are_all_kept() -> None:
     """Goal: if gateways change different fields of the rights at once, all changes are kept. The records of former rights
     are removed."""
 

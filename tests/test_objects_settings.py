@@ -11,7 +11,7 @@ from tests.replication_world import World, error_of
 from tests.test_objects_store import objects_of
 
 
-def test_settings_are_read_wherever_they_were_written() -> None:
+def test_a_changed_setting_is_visible_at_once_through_another_gateway() -> None:
     """Goal: each gateway reads at once what another one has set, replaced or removed. Settings of other names and buckets
     stay as they are."""
 
@@ -49,9 +49,9 @@ def test_a_bucket_made_anew_has_no_settings() -> None:
     simulate_stores(scenario)
 
 
-def test_what_is_refused() -> None:
-    """Goal: a setting above MOST_BYTES raises Invalid, and one in a ring below the needed format level 501. Both leave the
-    old value."""
+def test_a_setting_is_refused_if_it_is_too_large_or_the_format_level_too_low() -> None:
+    """Goal: a setting above MOST_BYTES raises Invalid. In a ring below the needed format level, a change is refused with
+    501. Both leave the old value."""
 
     async def scenario(world: World, *stores: Store) -> None:
         a, b, _ = (objects_of(store) for store in stores)

@@ -43,7 +43,7 @@ async def put(objects: Objects, key: bytes, content: bytes) -> None:
 
 
 @pytest.mark.parametrize("before", ["never written", "deleted"])
-def test_what_was_deleted_stays_deleted(before: str) -> None:
+def test_a_put_with_an_unknown_outcome_does_not_surface_after_a_delete(before: str) -> None:
     """Goal: a put with an unknown outcome reached one owner. After a delete that found no object was acknowledged, no read
     or repair ever makes that put visible."""
 
@@ -110,7 +110,9 @@ def test_a_put_by_a_peer_that_remembers_the_old_bucket_reaches_the_new_one(conte
 
 @pytest.mark.parametrize("content", [b"small", LARGE], ids=["inline", "chunks"])
 @pytest.mark.parametrize("anew", ["after the stray head is everywhere", "before"])
-def test_a_head_that_outlives_its_bucket_is_in_no_other(content: bytes, anew: str) -> None:
+def test_a_stray_head_of_a_deleted_bucket_is_invisible_in_the_recreated_bucket(
+    content: bytes, anew: str
+) -> None:
     """Schedule: a put with an unknown outcome left its head on one owner, which is cut off while the bucket is deleted.
     Later, anti-entropy copies the head to all owners, behind closed gates. A new bucket of the same name has another id, and
     so other row keys and gates: no gateway finds or lists the object there, and a put of the same key creates it."""

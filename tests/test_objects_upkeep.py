@@ -92,7 +92,7 @@ def simulate(scenario: Callable[[Cluster], Awaitable[None]], versioning: int = N
 # --- rules
 
 
-def test_objects_expire_in_their_time() -> None:
+def test_matching_objects_expire_after_the_days_of_their_rule() -> None:
     """Goal: objects that match a rule are deleted after its number of days, each by one peer. Others stay."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -113,7 +113,7 @@ def test_objects_expire_in_their_time() -> None:
     simulate(scenario)
 
 
-def test_what_was_replaced_is_not_lost() -> None:
+def test_an_object_replaced_just_before_its_expiry_is_not_deleted() -> None:
     """Goal (UPKEEP-1): an object that a client replaces between upkeep's decision and the deletion is not deleted."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -142,7 +142,7 @@ async def expire_late(cluster: Cluster, before: Callable[[Any], Awaitable[object
         objects.delete = delete  # type: ignore[method-assign]
 
 
-def test_what_was_given_other_tags_is_not_lost() -> None:
+def test_an_object_retagged_just_before_its_expiry_is_not_deleted() -> None:
     """Goal (UPKEEP-1): an object that loses the rule's tag between upkeep's decision and the deletion is not deleted."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -213,7 +213,7 @@ def test_old_versions_and_delete_markers_expire() -> None:
     simulate(scenario, ENABLED)
 
 
-def test_a_copy_with_removed_versions_does_not_count_them() -> None:
+def test_a_stale_owner_does_not_count_removed_versions_towards_keep() -> None:
     """Goal (UPKEEP-2): if the peer that judges has missed the removal of newer versions, these do not count for `keep`, and
     no further version is deleted."""
 
@@ -236,7 +236,7 @@ def test_a_copy_with_removed_versions_does_not_count_them() -> None:
 
 
 @pytest.mark.usefixtures("page")
-def test_the_null_version_expires_in_its_place() -> None:
+def test_the_null_version_expires_by_its_age_not_by_its_row_order() -> None:
     """Goal: the null version expires in the order of its time, although its row comes before those of all other versions."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -253,7 +253,7 @@ def test_the_null_version_expires_in_its_place() -> None:
     simulate(scenario, SUSPENDED)
 
 
-def test_a_current_version_that_history_has_already_is_no_old_one() -> None:
+def test_a_current_version_already_copied_to_history_does_not_expire_as_old() -> None:
     """Goal: a gateway died after it copied the current version into history and before it replaced it. That version does not
     expire as an old one."""
 
@@ -295,7 +295,7 @@ def test_unfinished_uploads_are_aborted() -> None:
 # --- what crashed gateways left
 
 
-def test_uploads_whose_gateway_died_are_ended() -> None:
+def test_rows_left_by_interrupted_aborts_and_completions_are_deleted() -> None:
     """Goal: upkeep deletes the parts that an interrupted abort left, and the rows of an upload whose object exists. Open
     uploads keep their parts."""
 
@@ -321,7 +321,7 @@ def test_uploads_whose_gateway_died_are_ended() -> None:
     simulate(scenario)
 
 
-def test_what_a_gateway_left_undone_is_finished() -> None:
+def test_leftover_delete_markers_move_to_history_and_removals_are_finished() -> None:
     """Goal: upkeep moves a delete marker out of the head into history, and finishes an interrupted removal of a version."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -365,7 +365,7 @@ def test_a_null_version_that_is_current_again_is_not_lost() -> None:
     simulate(scenario)
 
 
-def test_a_deletion_that_stalled_is_finished() -> None:
+def test_a_stalled_bucket_deletion_is_finished() -> None:
     """Goal: a gateway died after it marked a bucket for deletion and before the deletion was decided. A pass of upkeep
     deletes the bucket without any request."""
 
@@ -416,7 +416,7 @@ def test_rows_of_a_bucket_that_is_gone_are_deleted() -> None:
 # --- the walk
 
 
-def test_a_restart_goes_on_where_it_was() -> None:
+def test_a_pass_resumes_at_its_stored_position_after_a_restart() -> None:
     """Goal: after a restart a pass goes on at its stored position, and the next pass begins at the first bucket."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -479,7 +479,7 @@ def test_a_bucket_that_fails_does_not_stop_the_others() -> None:
     simulate(scenario)
 
 
-def test_a_head_of_a_newer_version_does_not_stop_the_walk() -> None:
+def test_a_head_in_a_later_format_is_reported_and_does_not_stop_the_pass() -> None:
     """Goal: a head in a later format is left as it is and reported. Other objects of the bucket expire."""
 
     async def scenario(cluster: Cluster) -> None:
@@ -515,8 +515,8 @@ def test_the_next_living_owner_takes_over() -> None:
 
 
 @pytest.mark.parametrize("versioning", [NEVER, ENABLED])
-def test_a_gate_that_closes_meanwhile(versioning: int) -> None:
-    """Goal: if a bucket's gates close during a pass, none of its objects expires and the pass still ends."""
+def test_a_pass_ends_and_expires_nothing_if_the_gates_of_the_bucket_are_closed(versioning: int) -> None:
+    """Goal: if a bucket's gates have closed before a pass, none of its objects expires and the pass still ends."""
 
     async def scenario(cluster: Cluster) -> None:
         await cluster.set_rules({"expire": {"days": 1}})

@@ -100,7 +100,9 @@ def upload(
     size=st.integers(0, 20 * CHUNK), pieces=st.lists(st.integers(1, 3 * CHUNK), max_size=20),
     broken=st.booleans(), fail_at=st.integers(-1, 8),
 )  # fmt: skip
-def test_buffers_come_back(size: int, pieces: list[int], broken: bool, fail_at: int) -> None:
+def test_every_buffer_is_released_whether_the_upload_succeeds_or_fails(
+    size: int, pieces: list[int], broken: bool, fail_at: int
+) -> None:
     """Goal: an upload stores all bytes or raises, and releases every buffer in both cases, also if the body fails in the
     turn of the event loop in which a chunk is handed over."""
     content = random.Random(size).randbytes(size)
@@ -153,7 +155,7 @@ def test_a_buffer_stays_unchanged_while_it_is_hashed(
 
 
 @pytest.mark.parametrize("count", [64, 65, 128, 129, 300])
-def test_manifests(count: int) -> None:
+def test_chunk_names_go_into_manifests_if_the_head_cannot_hold_them(count: int) -> None:
     """Goal: if an object has more chunks than its head can list, the names go into manifests, all full but the last one. If
     storing one fails, the upload raises and no buffer stays lent."""
     content = random.Random(count).randbytes(count * CHUNK - 5)

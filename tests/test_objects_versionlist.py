@@ -102,7 +102,9 @@ STEPS = st.lists(
 
 @settings(deadline=None, max_examples=25)
 @given(STEPS, st.integers(1, 7), st.sampled_from([1, 3]))
-def test_pages_spell_out_the_model(steps: list[tuple[str, int, int]], limit: int, shards: int) -> None:
+def test_listings_agree_with_the_model_for_any_page_size(
+    steps: list[tuple[str, int, int]], limit: int, shards: int
+) -> None:
     """Goal: after any sequence of puts, deletions, removals and changes of versioning, listings agree with the model for
     every page size."""
 
@@ -205,7 +207,7 @@ def test_many_versions_of_a_key_cost_ordinary_listings_nothing() -> None:
     simulate_stores(scenario)
 
 
-def test_a_page_behind_a_version_that_is_gone() -> None:
+def test_a_page_can_begin_after_a_version_that_was_removed() -> None:
     """Goal: a client that removes all versions page by page misses none: a page can begin after a version that no longer
     exists."""
 
@@ -233,7 +235,7 @@ def test_a_page_behind_a_version_that_is_gone() -> None:
     simulate_stores(scenario)
 
 
-def test_the_version_before_a_null_version_leads_behind_it() -> None:
+def test_a_listing_continued_after_the_null_version_returns_the_older_versions() -> None:
     """Goal: a listing that continues after the null version returns the older versions, each once."""
 
     async def scenario(world: World, *stores: Store) -> None:
@@ -282,7 +284,7 @@ def test_a_removal_that_was_interrupted_is_finished_before_the_key_is_listed() -
     simulate_stores(scenario)
 
 
-def test_a_delete_marker_that_still_stands_in_a_head_is_not_listed() -> None:
+def test_a_key_whose_head_is_a_delete_marker_is_not_listed_as_an_object() -> None:
     """Goal: a key whose head is a delete marker appears neither as an object nor in a common prefix."""
 
     async def scenario(world: World, *stores: Store) -> None:
@@ -308,7 +310,7 @@ def test_a_delete_marker_that_still_stands_in_a_head_is_not_listed() -> None:
     simulate_stores(scenario)
 
 
-def test_a_page_that_takes_too_long_ends_where_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slow_page_ends_early_without_missing_or_repeating_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: if many deleted keys make a page slow, it ends early with what was found and where to continue. No key is
     missing or repeated, also if a deleted key equals a common prefix."""
     monkeypatch.setattr(pages, "LONGEST_S", 0.0)

@@ -83,7 +83,7 @@ def simulate(scenario: Scenario, versioning: int = ENABLED) -> None:
     simulate_stores(run)
 
 
-def test_each_put_is_a_version_that_stays() -> None:
+def test_each_put_makes_a_version_that_is_readable_by_its_id() -> None:
     """Goal: puts of one key through any gateway each make a version, which can be read by its id with its whole content.
     Without an id the newest one is read."""
 
@@ -102,7 +102,7 @@ def test_each_put_is_a_version_that_stays() -> None:
     simulate(scenario)
 
 
-def test_a_delete_marker_hides_and_its_removal_restores() -> None:
+def test_a_delete_marker_hides_the_object_until_the_marker_is_removed() -> None:
     """Goal: a deletion adds a delete marker, which moves from the head into history. Once the marker is removed the object
     is current again."""
 
@@ -127,7 +127,7 @@ def test_a_delete_marker_hides_and_its_removal_restores() -> None:
     simulate(scenario)
 
 
-def test_removed_versions_do_not_hide_the_newest_that_stands() -> None:
+def test_tombstones_of_removed_versions_do_not_hide_the_newest_remaining_one() -> None:
     """Goal: the newest remaining version is found although tombstones of removed versions lie between its row and that of
     the null version."""
 
@@ -144,7 +144,7 @@ def test_removed_versions_do_not_hide_the_newest_that_stands() -> None:
     simulate(scenario, NEVER)
 
 
-def test_removing_versions_makes_the_newest_that_stands_current() -> None:
+def test_after_a_removal_the_newest_remaining_version_is_current() -> None:
     """Goal: whichever version is removed, the newest remaining one is current. Removing a version twice reports that it did
     not exist."""
 
@@ -161,7 +161,7 @@ def test_removing_versions_makes_the_newest_that_stands_current() -> None:
     simulate(scenario)
 
 
-def test_conditions_are_exact() -> None:
+def test_of_concurrent_puts_with_if_none_match_exactly_one_makes_a_version() -> None:
     """Goal: of concurrent creations with If-None-Match one succeeds. A delete marker counts as no object, and a refused put
     leaves no version."""
 
@@ -212,7 +212,7 @@ def test_two_puts_of_equal_bytes_are_two_versions() -> None:
     simulate(scenario)
 
 
-def test_a_version_from_a_clock_that_is_behind_comes_last() -> None:
+def test_a_put_from_a_clock_that_is_behind_still_becomes_the_newest_version() -> None:
     """Goal (VERSION-1): a put through a gateway whose clock is ten minutes behind still becomes the newest version, and its
     chunks can be read."""
 
@@ -225,7 +225,7 @@ def test_a_version_from_a_clock_that_is_behind_comes_last() -> None:
     simulate(scenario)
 
 
-def test_an_interrupted_removal_is_finished_by_whoever_comes() -> None:
+def test_an_interrupted_removal_is_finished_by_the_next_read() -> None:
     """Goal (VERSION-5): a gateway dies after the first change of a removal. The next read through another gateway finishes
     it, and the version never comes back."""
 
@@ -242,7 +242,7 @@ def test_an_interrupted_removal_is_finished_by_whoever_comes() -> None:
     simulate(scenario)
 
 
-def test_a_removal_that_cannot_be_finished_is_a_removal() -> None:
+def test_a_removal_reports_success_once_its_first_change_is_committed() -> None:
     """Goal (VERSION-5): if no majority answers after the first change of a removal, the removal still reports success, as an
     error would say that nothing changed."""
 
@@ -261,7 +261,7 @@ def test_a_removal_that_cannot_be_finished_is_a_removal() -> None:
     simulate(scenario)
 
 
-def test_a_copy_that_comes_late_brings_no_removed_version_back() -> None:
+def test_a_late_copy_into_history_does_not_restore_a_removed_version() -> None:
     """Goal (VERSION-4): a put stalls after it read the current version, and that version is removed. When the put copies it
     into history, the version stays removed."""
 
@@ -310,7 +310,7 @@ def test_a_malformed_version_id_changes_nothing() -> None:
     simulate(scenario)
 
 
-def test_a_null_version_that_is_replaced_all_the_time_is_found() -> None:
+def test_the_null_version_is_found_while_it_moves_between_head_and_history() -> None:
     """Goal (VERSION-8): the null version moves between history and head while it is being looked for, and is still found."""
 
     async def scenario(world: World, it: Versioned) -> None:
@@ -339,7 +339,7 @@ def test_a_null_version_that_is_replaced_all_the_time_is_found() -> None:
     simulate(scenario, SUSPENDED)
 
 
-def test_objects_from_before_are_null_versions() -> None:
+def test_an_object_from_before_versioning_becomes_the_null_version() -> None:
     """Goal: an object from before versioning stays readable as the null version."""
 
     async def run(world: World, *stores: Store) -> None:
@@ -355,7 +355,7 @@ def test_objects_from_before_are_null_versions() -> None:
     simulate_stores(run)
 
 
-def test_a_gateway_that_missed_the_switch_removes_the_null_version() -> None:
+def test_a_gateway_unaware_of_versioning_removes_the_null_version_without_a_marker() -> None:
     """Goal (BUCKET-3): a gateway that has not heard of versioning yet removes the null version by its id. That leaves no
     delete marker."""
 
@@ -371,7 +371,7 @@ def test_a_gateway_that_missed_the_switch_removes_the_null_version() -> None:
     simulate(scenario, NEVER)
 
 
-def test_tags_of_current_and_old_versions() -> None:
+def test_a_change_of_tags_applies_only_to_the_named_version() -> None:
     """Goal: a change of tags applies to the named version alone, and keeps its content."""
 
     async def scenario(world: World, it: Versioned) -> None:
@@ -391,7 +391,7 @@ def test_tags_of_current_and_old_versions() -> None:
     simulate(scenario)
 
 
-def test_a_move_leaves_what_was_changed_meanwhile() -> None:
+def test_a_move_keeps_a_source_that_was_retagged_meanwhile() -> None:
     """Goal: if the source of a move gets other tags after it was read, it is not removed, as the copy lacks them."""
 
     async def scenario(world: World, it: Versioned) -> None:
@@ -407,7 +407,7 @@ def test_a_move_leaves_what_was_changed_meanwhile() -> None:
     simulate(scenario, NEVER)
 
 
-def test_garbage_finds_the_versions_that_name_an_attempt() -> None:
+def test_garbage_collection_finds_the_history_row_that_names_an_attempt() -> None:
     """Goal (VERSION-8): after a version moved into history, garbage collection finds the row that names its attempt."""
 
     async def scenario(world: World, it: Versioned) -> None:
@@ -447,7 +447,7 @@ def test_on_full_disks_a_version_can_be_removed() -> None:
     simulate(scenario)
 
 
-def test_without_a_majority_nothing_is_said() -> None:
+def test_a_removal_without_a_majority_raises_unavailable_and_can_be_repeated() -> None:
     """Goal: without a majority a removal raises Unavailable, and it succeeds when it is repeated."""
 
     async def scenario(world: World, it: Versioned) -> None:
