@@ -64,7 +64,7 @@ def store(files: ChunkFiles, size: int, buffer: Buffer | None = None) -> tuple[b
 
 
 @given(st.binary(min_size=32, max_size=32), st.integers(0, 1 << 22), st.integers(0, HEADER_BYTES * 8 - 1))
-def test_headers(name: bytes, length: int, bit: int) -> None:
+def test_a_header_round_trips_and_a_flipped_bit_is_detected(name: bytes, length: int, bit: int) -> None:
     """A header decodes to what was encoded, and one with a flipped bit is not accepted."""
     header = bytearray(pack_header(name, length))
     assert len(header) == HEADER_BYTES and unpack_header(header) == (name, length)
@@ -74,7 +74,7 @@ def test_headers(name: bytes, length: int, bit: int) -> None:
 
 
 @given(st.integers(0, (1 << 32) - 1), st.integers(0, 1 << 40), st.integers(0, 1 << 22))
-def test_extents(segment: int, page: int, length: int) -> None:
+def test_an_extent_round_trips_through_16_bytes(segment: int, page: int, length: int) -> None:
     """An extent encodes to 16 bytes and back. Any other length is refused."""
     extent = Extent(segment, page * 4096, length)
     assert len(extent.encode()) == 16 and Extent.decode(extent.encode()) == extent
@@ -83,7 +83,7 @@ def test_extents(segment: int, page: int, length: int) -> None:
         Extent.decode(extent.encode()[1:])
 
 
-def test_yesterdays_record() -> None:
+def test_headers_and_extents_of_format_1_keep_their_encoding() -> None:
     """Records in format 1 stay readable. These bytes must never change."""
     header = bytes.fromhex(
         "41544f4c4c43484b01000000"
@@ -93,9 +93,9 @@ def test_yesterdays_record() -> None:
     assert Extent(1, 8192, 5).encode().hex() == "01000000" + "0020000000000000" + "05000000"
 
 
-def test_many_threads_share_syncs(opened: Opener) -> None:
-    """Eight threads append at once over several segments: all chunks can be read, no records overlap, and appends share
-    syncs."""
+def test_concurrent_appends_are_all_readable_and_do_not_overlap(opened: Opener) -> None:
+    """Eight threads append at once over several segments: all chunks can be read, no records overlap, and a restart
+    counts the same bytes."""
     files = opened()
 
     def work(seed: int) -> list[tuple[bytes, Extent]]:
@@ -117,7 +117,9 @@ def test_many_threads_share_syncs(opened: Opener) -> None:
     assert reopened.stats["live_bytes"] == sum(e.record_bytes for _, e in kept)
 
 
-def test_one_sync_serves_writes_that_returned_before(opened: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writes_that_return_during_a_sync_wait_for_and_share_the_next_one(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Writes that return during a sync share the next one, and no append returns before it."""
     files = opened()
     store(files, 100)
@@ -145,7 +147,7 @@ def test_one_sync_serves_writes_that_returned_before(opened: Opener, monkeypatch
     assert count == 2
 
 
-def test_cached_reads_never_wait(opened: Opener) -> None:
+def test_a_page_cache_miss_does_not_count_as_corruption(opened: Opener) -> None:
     """`read_cached` returns the chunk from the page cache, or None. Missing pages do not count as damage."""
     files = opened()
     name, extent = store(files, 100_000)
@@ -160,7 +162,7 @@ def test_cached_reads_never_wait(opened: Opener) -> None:
     assert files.stats["corrupt"] == 0
 
 
-def test_many_appends_under_one_sync(opened: Opener) -> None:
+def test_append_many_stores_all_items_with_one_sync(opened: Opener) -> None:
     """`append_many` returns a result for each item and syncs all of them at once."""
     files = opened()
     store(files, 10)
@@ -230,7 +232,9 @@ def test_unsealed_segments_are_cut_and_sealed_at_the_start(opened: Opener, tmp_p
     assert store(files, 10)[1].segment == 2
 
 
-def test_a_full_disk_passes_the_probe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_startup_probe_accepts_a_full_disk_but_not_io_errors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a peer can start on a full disk, to serve and delete. On a disk with I/O errors the start is refused with
     advice."""
     wrong = errno.ENOSPC
@@ -251,7 +255,9 @@ def test_a_full_disk_passes_the_probe(tmp_path: Path, monkeypatch: pytest.Monkey
         files.close()
 
 
-def test_no_fallocate_no_start(opened: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_system_that_cannot_punch_holes_is_refused(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A start on a file system that cannot punch holes is refused, with the advice to use another one."""
 
     def refuse(*_: object) -> None:
@@ -262,7 +268,9 @@ def test_no_fallocate_no_start(opened: Opener, monkeypatch: pytest.MonkeyPatch) 
         opened()
 
 
-def test_the_floor(opened: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_below_the_floor_appends_raise_full_and_reads_succeed(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """While free space is below the floor, appends raise Full and reads succeed. With room appends succeed again."""
     files = opened(
         limits=Limits(floor=100 * MIB, smallest=MIB, largest=MIB, least=512 * KIB),
@@ -282,9 +290,11 @@ def test_the_floor(opened: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
     store(files, 1000)
 
 
-def test_room_that_somebody_made_ends_it(opened: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A peer that refused a chunk stays full for `full_for_s`, so that its state does not alternate. The state ends at once
-    if there is room for another segment."""
+def test_the_full_state_ends_at_once_when_there_is_room_for_a_segment(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a refused chunk the state `full` ends at once if there is room for another segment, however long `full_for_s`
+    is."""
     files = opened(
         limits=Limits(floor=100 * MIB, smallest=MIB, largest=MIB, least=512 * KIB),
         space_every_s=0,
@@ -300,7 +310,9 @@ def test_room_that_somebody_made_ends_it(opened: Opener, monkeypatch: pytest.Mon
     store(files, 1000)
 
 
-def test_segments_do_not_outrun_the_measure_of_space(opened: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_free_space_is_measured_again_after_each_new_segment(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Free space is measured again after each new segment, so that fast writes do not use up the floor between two periodic
     measurements."""
     limits = Limits(floor=8 * MIB, smallest=MIB, largest=MIB, least=512 * KIB)
@@ -320,7 +332,9 @@ def test_segments_do_not_outrun_the_measure_of_space(opened: Opener, monkeypatch
     assert free_bytes() >= limits.floor - limits.least
 
 
-def test_a_segment_that_cannot_be_created_is_full(opened: Opener, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_preallocation_raises_full_and_leaves_no_file(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """If a segment cannot be preallocated, the append raises Full and leaves no file. The segment's id is not used again."""
     files = opened(space_every_s=0)
     real = segmentdir.fallocate
@@ -337,7 +351,7 @@ def test_a_segment_that_cannot_be_created_is_full(opened: Opener, monkeypatch: p
     assert store(files, 1000)[1].segment > 1
 
 
-def test_a_really_full_file_system(tmp_path: Path) -> None:
+def test_on_a_full_tmpfs_appends_raise_full_and_deletions_make_room(tmp_path: Path) -> None:
     """On a small full tmpfs appends raise Full, all acknowledged chunks can be read, and deletions make room."""
     with small_tmpfs(tmp_path, "4m") as mount:
         limits = Limits(floor=0, smallest=512 * KIB, largest=512 * KIB, least=256 * KIB)
@@ -376,7 +390,7 @@ def test_readers_keep_few_descriptors(opened: Opener) -> None:
     assert len(list(files._files.path.iterdir())) < 5
 
 
-def test_punches_come_by_themselves(opened: Opener) -> None:
+def test_deleted_extents_are_punched_in_the_background(opened: Opener) -> None:
     """Deleted extents of a sealed segment are punched after `punch_after_s`, without further calls."""
     files = opened(punch_after_s=0.01)
     kept = [store(files, 200_000) for _ in range(10)]
@@ -412,7 +426,7 @@ def test_a_failed_punch_is_repeated_after_a_pause(opened: Opener, monkeypatch: p
     wait_until(lambda: files.stats["punched_bytes"] == 2 * record_bytes(200_000))
 
 
-def test_deleted_bytes_leave_an_open_segment_in_time(opened: Opener, tmp_path: Path) -> None:
+def test_deleted_bytes_are_erased_even_from_an_idle_open_segment(opened: Opener, tmp_path: Path) -> None:
     """Goal: deleted bytes disappear from the files soon, also from an open segment without further writes."""
     files = opened(erase_after_s=0.05, punch_after_s=0.01)
     buffer = Buffer(LIMITS.least)
@@ -432,7 +446,7 @@ def test_deleted_bytes_leave_an_open_segment_in_time(opened: Opener, tmp_path: P
     wait_until(lambda: not held())
 
 
-def test_holes(tmp_path: Path) -> None:
+def test_fallocate_reserves_space_and_punch_hole_frees_it(tmp_path: Path) -> None:
     """`fallocate` reserves space without writing, `data_end` finds the end of written data, and `punch_hole` frees space."""
     path = tmp_path / "file"
     fd = os.open(path, os.O_RDWR | os.O_CREAT)

@@ -155,12 +155,16 @@ def chunks_bench(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Fil
 
 
 @pytest.mark.parametrize("check", ROWS_CONTRACT, ids=lambda check: check.__name__)
-def test_sqlite_rows(check: Callable[[RowsBench], None], rows_bench: SqliteBench) -> None:
+def test_sqlite_rows_keep_the_rows_contract(
+    check: Callable[[RowsBench], None], rows_bench: SqliteBench
+) -> None:
     """SQLite keeps each promise of the rows' contract."""
     check(rows_bench)
 
 
 @pytest.mark.parametrize("check", CHUNKS_CONTRACT, ids=lambda check: check.__name__)
-def test_chunk_files(check: Callable[[ChunksBench], None], chunks_bench: FilesBench) -> None:
+def test_chunk_files_keep_the_chunks_contract(
+    check: Callable[[ChunksBench], None], chunks_bench: FilesBench
+) -> None:
     """Segment files keep each promise of the chunks' contract, with and without O_DIRECT."""
     check(chunks_bench)  # type: ignore[arg-type]

@@ -181,7 +181,7 @@ def test_no_acknowledgement_precedes_its_sync(tmp_path: Path) -> None:
     ("switch", "culprit"),
     [("--no-row-sync", "-wal"), ("--no-data-sync", ".open"), ("--no-directory-sync", "/segments")],
 )
-def test_the_judge_sees_a_missing_sync(tmp_path: Path, switch: str, culprit: str) -> None:
+def test_the_trace_check_detects_a_missing_sync(tmp_path: Path, switch: str, culprit: str) -> None:
     """Goal (negative controls): if one of these syncs is left out, `judge` names the file or directory that was not
     synced."""
     early = judge(traced(tmp_path, switch))

@@ -24,7 +24,7 @@ from peer.storage.syscalls import FileSystem, file_system
 MIB = 1 << 20
 
 
-def test_layout_and_modes(tmp_path: Path) -> None:
+def test_a_new_directory_has_its_layout_private_modes_and_a_pid_file(tmp_path: Path) -> None:
     """A new directory has mode 0700 and its subdirectories, secrets have mode 0600, and peer.pid exists while it is open."""
     path = tmp_path / "deep" / "peer"
     directory = DataDir.open(path)
@@ -43,7 +43,7 @@ def test_layout_and_modes(tmp_path: Path) -> None:
     assert not (path / "peer.pid").exists()
 
 
-def test_in_use_by_a_live_peer(tmp_path: Path) -> None:
+def test_a_directory_is_locked_until_its_process_dies(tmp_path: Path) -> None:
     """A second peer is refused, and the error names the first one's pid. After a SIGKILL the directory can be opened at
     once."""
     program = (
@@ -67,7 +67,7 @@ def test_in_use_by_a_live_peer(tmp_path: Path) -> None:
     DataDir.open(tmp_path).close()
 
 
-def test_files_of_somebody_else(tmp_path: Path) -> None:
+def test_a_directory_with_unrelated_files_is_refused_and_left_unchanged(tmp_path: Path) -> None:
     """A directory with unrelated files is refused and left unchanged. One that holds only a cluster key is accepted."""
     (tmp_path / "thesis.tex").touch()
     tmp_path.chmod(0o755)
@@ -79,14 +79,16 @@ def test_files_of_somebody_else(tmp_path: Path) -> None:
     DataDir.open(tmp_path).close()
 
 
-def test_a_file_instead_of_a_directory(tmp_path: Path) -> None:
+def test_a_path_that_is_a_file_is_refused(tmp_path: Path) -> None:
     """A path that is a file raises StartupError."""
     (tmp_path / "file").touch()
     with pytest.raises(StartupError, match="cannot be used"):
         DataDir.open(tmp_path / "file")
 
 
-def test_file_systems(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_network_file_system_is_refused_and_tmpfs_gets_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A network file system is refused by name. One in memory leads to a warning."""
     assert file_system(tmp_path).kind in ("local", "memory")
     monkeypatch.setattr(datadir, "file_system", lambda _: FileSystem("NFS", "network"))
@@ -98,7 +100,9 @@ def test_file_systems(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     directory.close()
 
 
-def test_space_and_inodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scarce_space_and_inodes_refuse_a_new_peer_and_warn_an_existing_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """On a file system with little room a new peer is refused, also if its directory holds only a key. An existing peer
     starts with warnings, to serve and delete."""
     real = os.statvfs(tmp_path)
@@ -126,7 +130,9 @@ def test_space_and_inodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
     directory.close()
 
 
-def test_open_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_open_file_limit_is_raised_and_a_low_hard_limit_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The limit of open files is raised as far as allowed. If that is too low the start is refused with advice."""
     asked: list[tuple[int, int]] = []
     monkeypatch.setattr(resource, "getrlimit", lambda _: (256, 4096))
@@ -138,7 +144,7 @@ def test_open_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         DataDir.open(tmp_path)
 
 
-def test_damaged_small_files(tmp_path: Path) -> None:
+def test_a_damaged_peer_file_or_cluster_key_raises_startup_error(tmp_path: Path) -> None:
     """A damaged peer.json or cluster.key stops the start, with the file's name. It does not count as missing."""
     directory = DataDir.open(tmp_path)
     (tmp_path / "peer.json").write_text("{half")
@@ -166,7 +172,9 @@ def test_a_failed_write_keeps_the_old_content(tmp_path: Path, monkeypatch: pytes
     assert [p.name for p in tmp_path.iterdir()] == ["peer.json"]
 
 
-def test_ballast(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_ballast_is_taken_only_with_enough_room_and_released_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The ballast is taken when there is enough room, released once, and taken again when there is room again."""
     ballast = Ballast(tmp_path / "ballast", MIB)
     free_mib = 1
@@ -193,7 +201,7 @@ def test_ballast(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("total_gib", "floor_mib"), [(1, 64), (10, 204), (100, 2048), (10_000, 4096)])
-def test_floor(total_gib: int, floor_mib: int) -> None:
+def test_the_floor_is_2_percent_of_the_disk_between_64_mib_and_4_gib(total_gib: int, floor_mib: int) -> None:
     """The floor is 2 % of the file system, between 64 MiB and 4 GiB."""
     assert floor_bytes(total_gib << 30) // MIB == floor_mib
 
@@ -215,7 +223,7 @@ def test_an_unusable_directory_says_what_to_do(
         DataDir.open(tmp_path / "new")
 
 
-def test_a_disk_for_each(tmp_path: Path) -> None:
+def test_with_two_disks_the_ballast_follows_the_rows_and_the_floor_the_chunks(tmp_path: Path) -> None:
     """Goal: if rows are on a disk of their own, their ballast is there, too. The floor for chunks follows from the size of
     the chunks' disk."""
     if not os.path.ismount("/dev/shm"):

@@ -83,7 +83,7 @@ def test_the_event_loop_reads_rows_on_a_frozen_disk(tmp_path: Path) -> None:
         pytest.skip(f"cannot make a small disk here: {why}; mkfs.ext4 comes with: make test-deps")
 
 
-def test_a_peer_on_a_frozen_disk(tmp_path: Path) -> None:
+def test_a_peer_on_a_frozen_disk_keeps_answering_reports_it_and_recovers(tmp_path: Path) -> None:
     """Goal: a peer whose data and log are on a frozen disk still answers gossip and clients, reports that the disk does not
     answer, and reads its objects. It recovers by itself. Meanwhile the other peers store new objects."""
     (tmp_path / "peers").mkdir()

@@ -54,7 +54,7 @@ async def store(rows: SqliteRows, count: int) -> None:
         assert await committed(rows, [("rows", key(n + i), bytes(200)) for i in range(100)]) is None
 
 
-def test_the_log_begins_anew_when_nothing_more_fits(tmp_path: Path) -> None:
+def test_deletions_succeed_on_a_full_disk_by_reusing_the_wal(tmp_path: Path) -> None:
     """Goal: on a full disk thousands of deletions succeed, as the log is reused within its file."""
     with small_tmpfs(tmp_path, "16m") as mount:
 
@@ -73,7 +73,7 @@ def test_the_log_begins_anew_when_nothing_more_fits(tmp_path: Path) -> None:
         run(mount, body, space=Ballast(mount / "ballast", MIB), options=options)
 
 
-def test_a_copy_of_the_log_without_room_is_not_begun(tmp_path: Path) -> None:
+def test_no_checkpoint_begins_if_the_database_has_no_room_for_it(tmp_path: Path) -> None:
     """Goal: if the database has no room for the content of its log, no checkpoint begins, and no committed row is lost."""
     with small_tmpfs(tmp_path, "16m") as mount:
 
@@ -94,7 +94,7 @@ def test_a_copy_of_the_log_without_room_is_not_begun(tmp_path: Path) -> None:
         run(mount, body, space=Ballast(mount / "ballast", MIB))
 
 
-def test_the_ballast_is_for_deletions(tmp_path: Path) -> None:
+def test_the_ballast_is_kept_from_ordinary_writes_and_deletions_succeed_when_full(tmp_path: Path) -> None:
     """Goal: `roomy` is false before the ballast has to be given up. On a full disk deletions use the ballast's space. Once
     there is room the ballast is restored."""
     with small_tmpfs(tmp_path, "24m") as mount:
@@ -120,7 +120,7 @@ def test_the_ballast_is_for_deletions(tmp_path: Path) -> None:
         run(mount, body, space=ballast)
 
 
-def test_a_start_without_a_byte_of_room(tmp_path: Path) -> None:
+def test_a_start_on_a_full_disk_releases_the_ballast_or_raises_full(tmp_path: Path) -> None:
     """Goal: on a full disk a start gives up the ballast to open the database. Without ballast it raises Full, and a later
     start with room finds all rows."""
     with small_tmpfs(tmp_path, "16m") as mount:
@@ -142,7 +142,9 @@ def test_a_start_without_a_byte_of_room(tmp_path: Path) -> None:
         run(mount, found, space=ballast)
 
 
-def test_a_pid_that_exceeds_a_quota(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_start_releases_the_ballast_if_the_pid_file_exceeds_the_quota(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: if the user's quota is used up, a start gives up the ballast, as on a full disk."""
     directory = DataDir.open(tmp_path / "data")
     assert directory.ballast.take()

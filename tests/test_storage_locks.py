@@ -60,7 +60,7 @@ def read_all(path: Path) -> list[bytes]:
         return [key for (key,) in other.execute("select k from rows order by k")]
 
 
-def test_another_process_opens_and_closes_the_database(tmp_path: Path) -> None:
+def test_no_row_is_lost_if_another_process_opens_and_closes_the_database(tmp_path: Path) -> None:
     """Goal: after all that a store does with its files, it still holds its locks. So a second process that closes the
     database does not delete the log, and a later SIGKILL loses no acknowledged row."""
     path = tmp_path / "atoll.db"

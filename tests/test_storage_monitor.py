@@ -31,7 +31,7 @@ def take(clock: Clock, monitor: DiskMonitor, seconds: float, what: str = "commit
         clock.now_s += seconds
 
 
-def test_a_lone_hiccup_is_no_slow_disk() -> None:
+def test_one_slow_operation_does_not_make_a_disk_slow() -> None:
     """Goal: one slow operation does not make a disk slow, several do. The monitor reports the slowest one."""
     clock, monitor = measured()
     take(clock, monitor, 1.5)
@@ -43,7 +43,7 @@ def test_a_lone_hiccup_is_no_slow_disk() -> None:
     assert monitor.slow() == ("fsync", pytest.approx(1.3))
 
 
-def test_how_long_a_sync_takes_is_the_median_of_the_last() -> None:
+def test_the_sync_time_is_the_median_of_the_latest_syncs() -> None:
     """Goal: `sync_s` is the median of the latest syncs and commits, so that one slow sync does not show."""
     clock, monitor = measured()
     take(clock, monitor, 3.0, "write")
@@ -56,7 +56,7 @@ def test_how_long_a_sync_takes_is_the_median_of_the_last() -> None:
     assert monitor.sync_s() == pytest.approx(0.004)
 
 
-def test_an_operation_that_hangs_is_seen_while_it_does() -> None:
+def test_a_hanging_operation_counts_as_slow_before_it_ends() -> None:
     """Goal: an operation counts as slow while it is still running."""
     clock, monitor = measured()
     with monitor.timed("fsync"):
@@ -67,7 +67,7 @@ def test_an_operation_that_hangs_is_seen_while_it_does() -> None:
     assert monitor.slow() == ("fsync", pytest.approx(30.0))
 
 
-def test_a_disk_that_ends_nothing_does_not_answer() -> None:
+def test_a_disk_is_silent_if_none_of_its_running_operations_ends_in_time() -> None:
     """Goal: a disk is silent if operations are running and none has ended for SILENT_S. The time counts from the last one
     that ended."""
     clock, monitor = measured()
@@ -83,7 +83,7 @@ def test_a_disk_that_ends_nothing_does_not_answer() -> None:
     assert monitor.silent() == 0.0
 
 
-def test_it_is_slow_until_no_slow_operation_is_left_in_the_window() -> None:
+def test_a_disk_stays_slow_until_no_slow_operation_is_left_in_the_window() -> None:
     """Goal: a slow disk stays slow until WINDOW_S have passed without a slow operation, although one such operation would
     not make it slow (hysteresis)."""
     clock, monitor = measured()
@@ -111,7 +111,7 @@ def test_operations_that_run_at_once_count_once() -> None:
     assert monitor.slow() is None
 
 
-def test_what_is_kept_is_bounded() -> None:
+def test_the_list_of_slow_operations_is_bounded_and_includes_failed_ones() -> None:
     """Goal: the monitor keeps at most KEPT slow operations, and failed ones count, too."""
     clock, monitor = measured()
     for _ in range(3 * monitor_module.KEPT):
@@ -122,8 +122,8 @@ def test_what_is_kept_is_bounded() -> None:
     assert monitor.slow() is not None
 
 
-def test_only_a_refusal_means_read_only() -> None:
-    """Goal: only EROFS makes a disk read-only, not a full disk or an I/O error. The next successful write ends it."""
+def test_erofs_makes_a_disk_read_only_but_enospc_and_eio_do_not() -> None:
+    """Goal: EROFS makes a disk read-only; a full disk or an I/O error does not. The next successful write ends it."""
     _, monitor = measured()
     for number in (errno.ENOSPC, errno.EIO):
         assert not monitor.refused(OSError(number, os.strerror(number)))
@@ -134,7 +134,9 @@ def test_only_a_refusal_means_read_only() -> None:
     assert monitor.read_only == ""
 
 
-def test_trying_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_test_write_sets_or_clears_read_only_and_a_failed_sync_is_fatal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: `try_out` finds out whether a disk accepts writes. A full disk leaves the former result, and a failed sync is
     reported as fatal."""
     monitor = DiskMonitor()
@@ -167,7 +169,7 @@ def test_trying_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(told) == 1 and "fdatasync" in told[0]
 
 
-def test_trying_out_a_directory_of_segments(tmp_path: Path) -> None:
+def test_a_segment_directory_is_writable_only_if_its_open_segments_are(tmp_path: Path) -> None:
     """Goal: a directory of segments counts as writable only if its open segments are writable, too."""
     monitor = DiskMonitor(place="segments/")
     monitor.refused(OSError(errno.EROFS, "before"))

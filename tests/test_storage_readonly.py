@@ -55,7 +55,7 @@ async def commit(rows: SqliteRows, key: bytes, value: bytes = b"v" * 1000) -> At
         return await done  # type: ignore[no-any-return]
 
 
-def test_rows_on_a_disk_that_refuses_writes(tmp_path: Path) -> None:
+def test_commits_raise_read_only_and_reads_succeed_until_the_disk_is_writable(tmp_path: Path) -> None:
     """Goal: on a read-only disk commits raise ReadOnly and change nothing, and reads succeed. The first successful commit
     ends that state. The next start finds exactly the committed rows."""
     directory, monitor = tmp_path / "rows", DiskMonitor()
@@ -91,7 +91,7 @@ class LateMonitor(DiskMonitor):
         return super().refuses(path)
 
 
-def test_the_last_refusal_of_a_disk_that_takes_writes_again(tmp_path: Path) -> None:
+def test_a_commit_refused_just_before_the_disk_recovers_is_not_fatal(tmp_path: Path) -> None:
     """Goal: a commit that is refused just before the disk becomes writable raises ReadOnly, too, and does not end the
     process."""
     directory, monitor = tmp_path / "rows", LateMonitor()
@@ -110,8 +110,9 @@ def test_the_last_refusal_of_a_disk_that_takes_writes_again(tmp_path: Path) -> N
     run(directory / "atoll.db", monitor, body)
 
 
-def test_a_checkpoint_waits_for_the_disk(tmp_path: Path) -> None:
-    """Goal: a checkpoint that fails on a read-only disk is done later, and no row is lost."""
+def test_a_refused_checkpoint_marks_the_disk_read_only_and_is_not_fatal(tmp_path: Path) -> None:
+    """Goal: a checkpoint that fails on a read-only disk sets `read_only` and does not end the process. Once the disk is
+    writable, commits succeed."""
     directory, monitor = tmp_path / "rows", DiskMonitor()
     directory.mkdir()
 
@@ -146,7 +147,7 @@ def open_files(path: Path, monitor: DiskMonitor) -> ChunkFiles:
     return files
 
 
-def test_chunks_on_a_disk_that_refuses_writes(tmp_path: Path) -> None:
+def test_appends_raise_read_only_and_punching_resumes_once_the_disk_is_writable(tmp_path: Path) -> None:
     """Goal: on a read-only disk appends raise ReadOnly at once, and chunks can be read. Sealing and punching are done once
     the disk is writable."""
     directory, monitor = tmp_path / "segments", DiskMonitor()
@@ -188,7 +189,7 @@ def settled(files: ChunkFiles) -> bool:
     return files.stats["dying_count"] == 0
 
 
-def test_a_close_does_not_wait_for_the_disk(tmp_path: Path) -> None:
+def test_chunk_files_can_be_closed_while_the_disk_refuses_writes(tmp_path: Path) -> None:
     """Goal: chunk files can be closed while their disk refuses writes."""
     directory, monitor = tmp_path / "segments", DiskMonitor()
     files = open_files(directory, monitor)
@@ -209,7 +210,7 @@ def test_a_close_does_not_wait_for_the_disk(tmp_path: Path) -> None:
 # --- starts
 
 
-def test_a_start_on_a_read_only_file_system(tmp_path: Path) -> None:
+def test_a_start_on_a_read_only_file_system_is_refused_with_advice(tmp_path: Path) -> None:
     """Goal: a start on a read-only file system is refused with advice, and succeeds once it is mounted writable."""
     try:
         with small_disk(tmp_path, 256 * MIB) as mounted:
@@ -223,7 +224,7 @@ def test_a_start_on_a_read_only_file_system(tmp_path: Path) -> None:
         pytest.skip(f"cannot make a small disk here: {why}")
 
 
-def test_a_stop_on_a_read_only_disk(tmp_path: Path) -> None:
+def test_closing_a_data_directory_on_a_read_only_disk_raises_nothing(tmp_path: Path) -> None:
     """Goal: closing a data directory on a read-only disk raises nothing, although no file can be removed."""
     directory = DataDir.open(tmp_path / "data")
     refuse_or_skip(tmp_path / "data")

@@ -432,7 +432,7 @@ def test_punches_wait_for_a_batch_and_for_the_seal() -> None:
     assert punch.ranges == ((first[0].offset, 2 * record_bytes(12_000)),)
 
 
-def test_a_quiet_peer_gives_space_back() -> None:
+def test_a_mostly_deleted_open_segment_is_sealed_early() -> None:
     """The open segment is sealed early if most of it was deleted."""
     machine = Segments(LIMITS)
     machine.space(1 << 30)
@@ -444,7 +444,7 @@ def test_a_quiet_peer_gives_space_back() -> None:
     assert seal.segment == extents[0].segment
 
 
-def test_the_open_segment_can_be_sealed_for_little() -> None:
+def test_seal_open_lets_a_small_deletion_in_the_open_segment_be_punched() -> None:
     """`seal_open` seals the open segment for a small deletion. Its deleted extents can then be punched, and the next chunk
     goes into another segment."""
     machine = Segments(LIMITS)
@@ -502,7 +502,9 @@ def test_below_the_floor_chunks_are_refused_and_nothing_is_preallocated() -> Non
         (0, 900, 0),
     ],
 )
-def test_segment_sizes(held: int, free: int, mib: int) -> None:
+def test_segment_size_grows_with_stored_data_and_shrinks_when_space_is_scarce(
+    held: int, free: int, mib: int
+) -> None:
     """Segments are larger the more the peer holds, smaller the less space is free, and never use the floor."""
     floor = 1024 if free >= 900 and mib in (0, 8) else 100
     limits = Limits(floor=floor << 20)

@@ -37,7 +37,7 @@ WRITES = st.one_of(
 
 @given(groups=st.lists(st.lists(st.lists(WRITES, max_size=6), max_size=5), max_size=5))
 @settings(deadline=None, max_examples=60)
-def test_groups_equal_writes_one_by_one(
+def test_a_group_commit_gives_the_same_rows_as_single_writes(
     tmp_path_factory: pytest.TempPathFactory, groups: list[list[list[Any]]]
 ) -> None:
     """Writing a group at once gives the same rows as each write by itself."""
@@ -59,7 +59,7 @@ def test_groups_equal_writes_one_by_one(
     writer.close()
 
 
-def test_many_rows_of_one_batch(tmp_path: Path) -> None:
+def test_a_batch_larger_than_one_sql_statement_is_applied_completely(tmp_path: Path) -> None:
     """Batches with more rows than one SQL statement takes are written and deleted completely."""
 
     async def body(rows: SqliteRows) -> None:
@@ -72,7 +72,7 @@ def test_many_rows_of_one_batch(tmp_path: Path) -> None:
     run(tmp_path, body)
 
 
-def test_what_is_queued_shares_a_commit(tmp_path: Path) -> None:
+def test_batches_queued_together_share_transactions(tmp_path: Path) -> None:
     """Hundreds of batches that are queued together share a few transactions, each with one sequence number."""
 
     async def body(rows: SqliteRows) -> None:
@@ -84,7 +84,7 @@ def test_what_is_queued_shares_a_commit(tmp_path: Path) -> None:
     run(tmp_path, body)
 
 
-def test_the_log_stays_bounded_and_can_be_lost_after_a_close(tmp_path: Path) -> None:
+def test_the_wal_stays_bounded_and_is_gone_after_a_close(tmp_path: Path) -> None:
     """Checkpoints keep the log small under steady writes. After a close the database needs no log."""
     options = SqliteOptions(wal_soft_bytes=1 << 20, wal_rest_bytes=128 << 10, wal_hard_bytes=4 << 20)
 
@@ -106,7 +106,7 @@ def log_began(directory: Path) -> int:
     return int.from_bytes((directory / "atoll.db-wal").read_bytes()[12:16], "big")
 
 
-def test_the_log_never_begins_anew_beside_a_checkpoint(tmp_path: Path) -> None:
+def test_the_wal_never_restarts_during_a_checkpoint(tmp_path: Path) -> None:
     """Goal: SQLite before 3.51.3 may lose commits if the log restarts during a checkpoint. So while the checkpointer is
     still running, commits are appended to the log. It restarts after the writer has copied the rest. Copied pages are synced
     in the checkpointer's thread, not between commits."""
@@ -143,7 +143,7 @@ def test_the_log_never_begins_anew_beside_a_checkpoint(tmp_path: Path) -> None:
     assert threads[0] == "rows-checkpoint"
 
 
-def test_no_checkpoint_begins_with_all_of_the_log_copied(tmp_path: Path) -> None:
+def test_no_checkpoint_begins_if_the_whole_wal_is_already_copied(tmp_path: Path) -> None:
     """Goal: no checkpoint begins when the whole log is copied already, as the next commit would restart the log beside it.
     Here a checkpoint also copies what is committed after its start, so no further one follows."""
     options = SqliteOptions(wal_soft_bytes=64 << 10, wal_rest_bytes=64 << 10)
@@ -202,7 +202,7 @@ def test_a_read_only_disk_leaves_the_writer_idle(tmp_path: Path) -> None:
     assert len(looks) <= 1
 
 
-def test_pressure_is_visible_and_the_queue_bounded(tmp_path: Path) -> None:
+def test_a_long_queue_reports_congestion_and_a_full_one_fails_commits_in_order(tmp_path: Path) -> None:
     """P8, ROW-8: above the soft limit of the queue `congested` is true. Above the hard one commits fail, in order, and so do
     later ones that may build on them."""
     options = SqliteOptions(queue_soft_batches=5, queue_hard_batches=10)
@@ -263,7 +263,7 @@ def test_a_failing_callback_stops_no_other(tmp_path: Path) -> None:
     run(tmp_path, body)
 
 
-def test_threads_commit_and_read(tmp_path: Path) -> None:
+def test_rows_are_readable_once_a_commit_from_any_thread_returns(tmp_path: Path) -> None:
     """When a commit from any thread returns, its rows can be read."""
 
     async def body(rows: SqliteRows) -> None:
@@ -279,7 +279,7 @@ def test_threads_commit_and_read(tmp_path: Path) -> None:
     run(tmp_path, body)
 
 
-def test_a_full_disk_fails_what_is_queued_and_then_goes_on(tmp_path: Path) -> None:
+def test_a_commit_on_a_full_disk_is_rolled_back_and_a_deletion_still_succeeds(tmp_path: Path) -> None:
     """On a full disk a commit is rolled back and raises Full. Small commits then succeed again."""
 
     async def body(rows: SqliteRows) -> None:
@@ -298,7 +298,7 @@ def test_a_full_disk_fails_what_is_queued_and_then_goes_on(tmp_path: Path) -> No
     run(tmp_path, body)
 
 
-def test_ballast_is_given_up_before_anyone_hears_full(tmp_path: Path) -> None:
+def test_a_commit_succeeds_if_releasing_the_ballast_makes_room(tmp_path: Path) -> None:
     """If releasing the ballast makes room, the commit is repeated and succeeds."""
 
     async def body(rows: SqliteRows) -> None:
@@ -318,7 +318,7 @@ def test_ballast_is_given_up_before_anyone_hears_full(tmp_path: Path) -> None:
     run(tmp_path, body, space=Held())
 
 
-def test_a_really_full_file_system(tmp_path: Path) -> None:
+def test_on_a_full_tmpfs_a_commit_raises_full_and_changes_nothing(tmp_path: Path) -> None:
     """On a small full tmpfs a commit raises Full and changes nothing. Once there is room a commit succeeds."""
     filler = tmp_path / "small" / "filler"
 
@@ -345,7 +345,7 @@ async def check_sequence(rows: SqliteRows) -> None:
     assert rows.sequence >= 2 and rows.get("rows", b"old") is None
 
 
-def test_any_other_error_ends_the_process(tmp_path: Path) -> None:
+def test_an_io_error_in_a_commit_ends_the_process(tmp_path: Path) -> None:
     """ROW-7: an I/O error in a commit is logged and ends the process with EXIT_IO_ERROR. The commit is not answered."""
     program = f"""
 import asyncio, resource, signal
@@ -384,7 +384,7 @@ def test_a_dead_writer_is_fatal(tmp_path: Path) -> None:
     assert len(reasons) == 1 and "writer" in reasons[0]
 
 
-def test_files_that_are_no_database(tmp_path: Path) -> None:
+def test_damaged_foreign_and_unknown_format_databases_are_refused(tmp_path: Path) -> None:
     """A damaged file and another program's database raise Corrupt, so that the peer can rejoin. An unknown format and a
     missing directory raise StartupError."""
     loop = asyncio.new_event_loop()
@@ -413,7 +413,7 @@ def test_files_that_are_no_database(tmp_path: Path) -> None:
     loop.close()
 
 
-def test_a_log_cut_anywhere_keeps_format_and_rows_in_step(tmp_path: Path) -> None:
+def test_a_wal_truncated_anywhere_keeps_format_and_rows_consistent(tmp_path: Path) -> None:
     """ROW-9: wherever the log is cut off, the database has either both the new format and the rows that need it, or
     neither."""
     files: list[bytes] = []
@@ -471,7 +471,7 @@ def test_a_damaged_page_is_corrupt_when_read(tmp_path: Path) -> None:
     run(tmp_path, body, damaged=told.append)
 
 
-def test_a_commit_that_meets_a_damaged_page_is_told(tmp_path: Path) -> None:
+def test_a_commit_that_meets_a_damaged_page_reports_it_and_later_commits_fail(tmp_path: Path) -> None:
     """Goal: a commit that finds a damaged page reports it to `damaged` and does not end the process. Later commits raise
     Unavailable."""
     damage_a_page(tmp_path)
@@ -518,7 +518,9 @@ def test_values_of_another_type_are_corrupt(tmp_path: Path) -> None:
     run(tmp_path, body)
 
 
-def test_a_reader_that_cannot_open_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_reader_that_cannot_be_opened_raises_unavailable_or_corrupt_by_cause(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: if a reader cannot be opened for want of descriptors or memory it raises Unavailable, and for an I/O error
     Corrupt."""
 
@@ -556,7 +558,7 @@ def test_nothing_is_read_after_a_close(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["aside"]
 
 
-def test_a_busy_writer_gathers_and_a_lone_client_never_waits(
+def test_the_writer_waits_for_more_commits_only_after_a_large_group(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a large group the writer waits once for more commits, which join the next group. After small groups it does not
