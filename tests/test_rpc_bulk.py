@@ -23,7 +23,7 @@ from tests.waiting import until
 CHUNK = 4 << 20
 
 
-def test_chunks_of_every_size_there_and_back(run: Run) -> None:
+def test_payloads_up_to_a_chunk_arrive_unchanged_in_both_directions(run: Run) -> None:
     """Goal: payloads of 1 byte to a whole chunk arrive unchanged over one reused connection."""
 
     async def main() -> None:
@@ -47,7 +47,9 @@ def test_chunks_of_every_size_there_and_back(run: Run) -> None:
     run(main())
 
 
-def test_a_name_with_several_addresses(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_of_several_addresses_of_a_name_the_first_that_answers_is_used(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: if a host name has several addresses, the first one that answers is used, for transfers as for calls. Often the
     first is an IPv6 address on which the peer does not listen."""
 
@@ -68,7 +70,7 @@ def test_a_name_with_several_addresses(run: Run, monkeypatch: pytest.MonkeyPatch
     run(main())
 
 
-def test_many_at_once_share_few_connections(run: Run) -> None:
+def test_concurrent_transfers_share_a_bounded_number_of_connections(run: Run) -> None:
     """Goal (BULK-2): more transfers than threads and buffers all succeed, over at most `per_member` connections."""
 
     async def main() -> None:
@@ -125,7 +127,7 @@ def test_the_deadline_ends_a_transfer(run: Run) -> None:
     run(main())
 
 
-def test_a_peer_that_accepts_and_says_nothing(run: Run) -> None:
+def test_a_transfer_to_a_peer_that_accepts_but_never_answers_times_out(run: Run) -> None:
     """Goal (BULK-1): a connection that hangs fails at its deadline, and the transfer's memory is not used afterwards."""
 
     async def main() -> None:
@@ -166,7 +168,7 @@ def test_a_cancelled_dial_fails_no_other_transfer(run: Run, monkeypatch: pytest.
     run(main())
 
 
-def test_a_cancelled_transfer_is_not_counted_as_late(run: Run) -> None:
+def test_a_cancelled_transfer_is_not_counted_as_timed_out(run: Run) -> None:
     """Goal: a running transfer that its caller cancels counts as failed, but not as timed out."""
 
     async def main() -> None:
@@ -270,7 +272,7 @@ async def looked(peer: Peer, times: int, unless: asyncio.Future[Any] | None = No
         await until(lambda last_s=last_s: peer.bulk._checked > last_s or (unless and unless.done()), 90.0)  # type: ignore[misc]
 
 
-def test_a_peer_that_goes_away(run: Run) -> None:
+def test_a_broken_connection_fails_its_transfer_and_is_not_reused(run: Run) -> None:
     """Goal: a transfer whose connection breaks fails at once, and broken idle connections are not used again."""
 
     async def main() -> None:
@@ -294,7 +296,9 @@ def test_a_peer_that_goes_away(run: Run) -> None:
     run(main())
 
 
-def test_refusals_and_bounds(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_wrong_key_a_full_server_and_a_full_queue_fail_a_transfer(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a wrong key and a full server raise an error with a code. Beyond a number of waiting transfers, further ones
     fail at once."""
     monkeypatch.setattr(bulkserver_module, "MAX_CONNECTIONS", 1)
@@ -317,7 +321,7 @@ def test_refusals_and_bounds(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     run(main())
 
 
-def test_pushing_at_each_other_with_few_buffers(run: Run) -> None:
+def test_peers_that_send_to_each_other_with_one_buffer_each_do_not_deadlock(run: Run) -> None:
     """Goal: peers that all send to each other, with one replica buffer each, do not deadlock."""
 
     async def main() -> None:
@@ -338,7 +342,7 @@ def test_pushing_at_each_other_with_few_buffers(run: Run) -> None:
     run(main())
 
 
-def test_closing_in_the_middle(run: Run) -> None:
+def test_closing_fails_each_pending_transfer_once_and_ends_the_threads(run: Run) -> None:
     """Goal: closing ends each running and waiting transfer with one error, and ends all threads."""
 
     async def main() -> None:

@@ -16,7 +16,7 @@ from tests.rpc_world import KEY, Peer, Run, member, peers
 from tests.waiting import until
 
 
-def test_echo_both_ways_over_one_link(run: Run) -> None:
+def test_calls_in_both_directions_share_one_link(run: Run) -> None:
     """Goal: the first call opens a connection, and both sides use it for their calls."""
 
     async def main() -> None:
@@ -31,7 +31,7 @@ def test_echo_both_ways_over_one_link(run: Run) -> None:
     run(main())
 
 
-def test_who_answers_at_an_address(run: Run) -> None:
+def test_answers_distinguishes_a_present_an_absent_and_a_silent_member(run: Run) -> None:
     """Goal: `answers` returns True if the member is there, False if another one or none is, and None if the address is
     silent."""
 
@@ -49,7 +49,7 @@ def test_who_answers_at_an_address(run: Run) -> None:
     run(main())
 
 
-def test_a_turn_is_one_write(run: Run) -> None:
+def test_messages_of_one_event_loop_turn_are_sent_in_one_write(run: Run) -> None:
     """Goal: all messages of one turn of the event loop are sent in one write, and so are the replies."""
 
     async def main() -> None:
@@ -65,7 +65,7 @@ def test_a_turn_is_one_write(run: Run) -> None:
     run(main())
 
 
-def test_large_messages_and_large_turns(run: Run) -> None:
+def test_large_batches_arrive_and_an_oversized_message_raises_invalid(run: Run) -> None:
     """Goal: messages of one turn that exceed a frame are split over several. A message above the limit raises Invalid and
     leaves the link usable."""
 
@@ -105,7 +105,7 @@ def test_handler_errors_reach_the_caller(run: Run, caplog: pytest.LogCaptureFixt
     assert "a bug in the handler" in caplog.text
 
 
-def test_deadline_and_late_reply(run: Run) -> None:
+def test_a_call_fails_at_its_deadline_and_a_late_reply_is_ignored(run: Run) -> None:
     """Goal: a call without an answer fails at its deadline, and a late answer is ignored."""
 
     async def main() -> None:
@@ -122,8 +122,9 @@ def test_deadline_and_late_reply(run: Run) -> None:
     run(main())
 
 
-def test_a_late_loop_accuses_nobody(run: Run) -> None:
-    """Goal: after a pause of this process, replies that have arrived are read before deadlines are checked."""
+def test_the_first_deadline_check_after_a_pause_times_out_no_call(run: Run) -> None:
+    """Goal: after a pause of this process the first check of deadlines fails no call, so that replies that have arrived
+    can be read first. A later check fails the call."""
 
     async def main() -> None:
         a, b = Peer(1), Peer(2)
@@ -142,7 +143,7 @@ def test_a_late_loop_accuses_nobody(run: Run) -> None:
     run(main())
 
 
-def test_deadlines_pass_in_a_loop_that_stays_late(run: Run) -> None:
+def test_calls_still_time_out_if_every_deadline_check_is_late(run: Run) -> None:
     """Goal: a call fails within a few turns after its deadline, even if every check of deadlines comes late."""
 
     async def main() -> None:
@@ -161,7 +162,9 @@ def test_deadlines_pass_in_a_loop_that_stays_late(run: Run) -> None:
     run(main())
 
 
-def test_requests_owed_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_requests_beyond_the_limit_of_unanswered_ones_are_refused(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal (LINK-5): a peer with too many unanswered requests gets an error for further ones. The earlier ones are
     answered."""
     monkeypatch.setattr(link_module, "MAX_OWED", 3)
@@ -180,7 +183,7 @@ def test_requests_owed_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) ->
     run(main())
 
 
-def test_backoff_fails_at_once_then_redials(run: Run) -> None:
+def test_calls_fail_at_once_during_backoff_until_gossip_reports_the_peer(run: Run) -> None:
     """Goal (DIAL-2): after a failed connection, calls fail at once with its reason during the back-off. News of the peer by
     gossip ends the back-off."""
 
@@ -204,7 +207,9 @@ def test_backoff_fails_at_once_then_redials(run: Run) -> None:
     run(main())
 
 
-def test_a_dial_that_fails_oddly_is_told(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unexpected_exception_in_a_dial_fails_the_waiting_calls_at_once(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: an unexpected exception while connecting fails the waiting calls at once, and a later call connects again."""
 
     async def main() -> None:
@@ -249,7 +254,7 @@ def test_too_many_calls_fail_at_once(run: Run, monkeypatch: pytest.MonkeyPatch) 
     run(main())
 
 
-def test_call_address_as_a_stranger_and_as_a_member(run: Run) -> None:
+def test_call_address_works_for_joining_peers_and_members_but_not_to_itself(run: Run) -> None:
     """Goal: `call_address` works for a joining peer without an id and for a member. A call to the peer itself is refused."""
 
     async def main() -> None:
@@ -307,7 +312,7 @@ def test_refusals_name_their_reason(run: Run) -> None:
     run(main())
 
 
-def test_closing_fails_what_waits(run: Run) -> None:
+def test_closing_fails_pending_and_later_calls(run: Run) -> None:
     """Goal: closing fails all waiting and later calls. Closing twice does no harm."""
 
     async def main() -> None:

@@ -48,7 +48,7 @@ def test_messages_survive_any_slicing(messages: list[Any], cuts: list[int]) -> N
 
 @given(st.binary(max_size=300))
 @settings(deadline=None, max_examples=300)
-def test_garbage_is_a_protocol_error(garbage: bytes) -> None:
+def test_random_bytes_raise_nothing_but_protocol_error(garbage: bytes) -> None:
     """Goal: bytes that were not sealed with the key yield no message. Unpacking any bytes succeeds or raises
     ProtocolError."""
     try:
@@ -67,7 +67,7 @@ def test_garbage_is_a_protocol_error(garbage: bytes) -> None:
 
 @given(VALUES)
 @settings(deadline=None, max_examples=100)
-def test_values_come_back(value: Any) -> None:
+def test_values_unpack_to_what_was_packed(value: Any) -> None:
     """Goal: every value that msgpack can hold arrives unchanged."""
     assert frames.unpack(frames.pack(value)) == value
 
@@ -89,13 +89,13 @@ def test_values_come_back(value: Any) -> None:
         msgpack.packb(msgpack.ExtType(5, b"xx")),
     ],
 )
-def test_hostile_messages(hostile: bytes) -> None:
+def test_malformed_messages_raise_protocol_error(hostile: bytes) -> None:
     """Goal: malformed messages are refused, among them those that claim more elements than their bytes can hold."""
     with pytest.raises(ProtocolError):
         frames.split(hostile)
 
 
-def test_a_frame_that_claims_too_much_is_refused_at_its_length() -> None:
+def test_an_impossible_frame_length_is_refused_before_the_body_arrives() -> None:
     """Goal: a frame of an impossible length is refused as soon as its length has arrived, so that at most one allowed frame
     is buffered."""
     for n in (0, TAG_BYTES - 1, frames.MAX_FRAME_BYTES + 1, 2**32 - 1):
@@ -119,7 +119,7 @@ def test_batches_keep_order_and_bounds(sizes: list[int]) -> None:
         assert sum(map(len, batch)) <= frames.FRAME_TARGET_BYTES or len(batch) == 1
 
 
-def test_many_small_messages_in_one_frame() -> None:
+def test_messages_beyond_the_item_limit_go_into_the_next_frame() -> None:
     """Goal: a frame can hold any number of messages up to MAX_ITEMS - 1. Further ones go into the next frame."""
     for n in (1, 15, 16, 300, frames.MAX_ITEMS - 1):
         assert frames.split(frames.join([b"\x07"] * n)) == [7] * n

@@ -82,7 +82,7 @@ def meet(
 
 
 @pytest.mark.parametrize("kind", ["calls", "bulk", "gossip"])
-def test_two_members_meet(kind: str) -> None:
+def test_both_ends_of_a_handshake_agree_on_kind_hellos_and_keys(kind: str) -> None:
     """Goal: both ends agree on kind, hellos and keys, and read no byte beyond the handshake."""
     dialler, listener = meet(kind=kind, wanted=B.member_id)
     assert dialler.session and listener.session
@@ -105,8 +105,9 @@ def test_two_members_meet(kind: str) -> None:
         (replace(A, ring=(4).to_bytes(8, "big") + b"next"), B),
     ],
 )
-def test_the_unknown_is_no_reason_to_refuse(a: Hello, b: Hello) -> None:
-    """Goal: empty fields in a hello, as of a joining peer that knows no cluster yet, do not lead to a refusal."""
+def test_empty_fields_and_other_levels_or_epochs_in_a_hello_are_accepted(a: Hello, b: Hello) -> None:
+    """Goal: empty fields in a hello, as of a joining peer that knows no cluster yet, do not lead to a refusal. Nor does a
+    higher wire level or a later epoch."""
     dialler, listener = meet(a, b)
     assert dialler.session and listener.session
 
@@ -146,7 +147,7 @@ def test_an_outdated_peer_is_refused_by_either_side() -> None:
     assert dialler.error and dialler.error.code == "WrongMember"
 
 
-def test_the_listener_may_know_further_reasons() -> None:
+def test_a_refusal_by_the_listeners_own_check_reaches_the_dialler() -> None:
     """Goal: a refusal by the listener's own check reaches the dialling end with its class and code."""
     dialler, _ = meet(refuse=lambda kind, hello: Refused(f"no {kind} for {hello.member_id}", code="Removed"))
     assert dialler.error and dialler.error.code == "Removed"
@@ -161,7 +162,7 @@ def test_a_wrong_key_is_refused_on_both_sides() -> None:
     assert isinstance(listener.error, WrongKeyError)
 
 
-def test_the_dialler_judges_too() -> None:
+def test_the_dialler_refuses_a_listener_of_another_cluster() -> None:
     """Goal: the dialling end refuses a listener of another cluster, even if that listener accepts it."""
     handshake = Handshake(initiator=False, key=KEY, prologue=PROLOGUE)
     dialler = End(dial(KEY, A, "calls", "", "b:1"))
@@ -174,7 +175,7 @@ def test_the_dialler_judges_too() -> None:
     assert isinstance(dialler.error, Refused) and dialler.error.code == "WrongCluster"
 
 
-def test_judge_is_about_both() -> None:
+def test_matching_hellos_are_accepted_with_and_without_a_wanted_member() -> None:
     """Goal: matching hellos are accepted, with and without a wanted member."""
     assert refusal_of(A, B, "") is None
     assert refusal_of(A, B, B.member_id) is None
@@ -182,7 +183,7 @@ def test_judge_is_about_both() -> None:
 
 @given(st.binary(max_size=400))
 @settings(deadline=None, max_examples=200)
-def test_garbage_on_the_port(garbage: bytes) -> None:
+def test_random_bytes_never_lead_to_a_session(garbage: bytes) -> None:
     """Goal: random bytes never lead to a session, on either side. Each side waits for more or fails with ProtocolError or
     Refused."""
     for end in (End(answer(KEY, lambda: B, nobody, "a:2")), End(dial(KEY, A, "calls", "", "b:1"))):
@@ -196,7 +197,7 @@ def test_garbage_on_the_port(garbage: bytes) -> None:
     else b""
 )))  # fmt: skip
 @settings(deadline=None, max_examples=150)
-def test_a_malformed_hello_inside_a_good_handshake(hello: bytes) -> None:
+def test_a_malformed_hello_after_a_valid_handshake_raises_protocol_error(hello: bytes) -> None:
     """Goal: a malformed hello after a valid handshake raises ProtocolError on either side."""
     handshake = Handshake(initiator=True, key=KEY, prologue=PROLOGUE)
     listener = End(answer(KEY, lambda: B, nobody, "a:2"))

@@ -76,7 +76,9 @@ def test_a_retired_link_carries_no_new_call(run: Run) -> None:
     run(main())
 
 
-def test_a_reply_that_never_comes_keeps_no_link_for_ever(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_replaced_link_closes_at_its_time_limit_despite_a_missing_reply(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a replaced link closes after RETIRED_MOST_S, even if an answer is missing."""
     monkeypatch.setattr(link_module, "RETIRED_MOST_S", 0.05)
 
@@ -93,7 +95,9 @@ def test_a_reply_that_never_comes_keeps_no_link_for_ever(run: Run, monkeypatch: 
     run(main())
 
 
-def test_a_peer_that_demands_and_reads_nothing_is_cut_off(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_peer_that_does_not_read_its_replies_is_disconnected(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal (LINK-5): if a peer sends requests and does not read the replies, its link is cut at the hard limit."""
     monkeypatch.setattr(link_module, "HARD_LIMIT_BYTES", 1 << 20)
 
@@ -139,7 +143,7 @@ def test_losing_the_connection_fails_all_calls(run: Run) -> None:
     run(main())
 
 
-def test_outdated_peers_are_left_when_the_least_level_rises(run: Run) -> None:
+def test_outdated_peers_are_disconnected_when_the_minimum_wire_level_rises(run: Run) -> None:
     """Goal: when the least wire level rises, links to outdated peers are cut and new ones refused from either side. Other
     links stay."""
 
@@ -163,7 +167,7 @@ def test_outdated_peers_are_left_when_the_least_level_rises(run: Run) -> None:
     run(main())
 
 
-def test_a_peer_that_reads_nothing(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_calls_fail_at_once_while_the_write_buffer_is_full(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (LINK-5): while the write buffer of a link is full, further calls fail at once."""
     monkeypatch.setattr(link_module, "HIGH_WATER_BYTES", 64 << 10)
     monkeypatch.setattr(link_module, "LOW_WATER_BYTES", 16 << 10)
@@ -190,7 +194,7 @@ def test_a_peer_that_reads_nothing(run: Run, monkeypatch: pytest.MonkeyPatch) ->
     run(main())
 
 
-def test_a_new_boot_replaces_the_old_process(run: Run) -> None:
+def test_a_connection_from_a_new_boot_fails_the_calls_to_the_old_process(run: Run) -> None:
     """Goal (DIAL-3): when a peer connects with a new boot, calls to its former process fail."""
 
     async def main() -> None:

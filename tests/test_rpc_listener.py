@@ -46,7 +46,7 @@ async def open_as(peer: Peer, kind: str, to: Peer) -> tuple[socket.socket, Sessi
     return await connect(to.address, key=KEY, hello=lambda: peer.hello, kind=kind, wanted="", timeout_s=5)
 
 
-def test_strangers_are_told_nothing(run: Run) -> None:
+def test_connections_with_a_wrong_protocol_or_key_are_closed_and_counted(run: Run) -> None:
     """Goal: connections with random bytes or another protocol are closed and counted. The peer goes on serving others."""
 
     async def main() -> None:
@@ -62,7 +62,9 @@ def test_strangers_are_told_nothing(run: Run) -> None:
     run(main())
 
 
-def test_silence_is_timed_out(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unfinished_handshake_is_disconnected_at_its_deadline(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a stranger that sends nothing, or half a message, is disconnected after STRANGER_TIMEOUT_S."""
     monkeypatch.setattr(listener_module, "STRANGER_TIMEOUT_S", 0.1)
 
@@ -76,7 +78,9 @@ def test_silence_is_timed_out(run: Run, monkeypatch: pytest.MonkeyPatch) -> None
     run(main())
 
 
-def test_strangers_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unauthenticated_connections_beyond_the_limit_are_dropped(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: beyond MAX_STRANGERS further strangers are disconnected at once. Known peers do not count."""
     monkeypatch.setattr(listener_module, "MAX_STRANGERS", 3)
 
@@ -96,7 +100,9 @@ def test_strangers_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> Non
     run(main())
 
 
-def test_strangers_that_come_at_once_are_bounded(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_limit_on_unauthenticated_connections_holds_for_a_burst(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: MAX_STRANGERS also holds for connections that are accepted in one turn of the event loop."""
     monkeypatch.setattr(listener_module, "MAX_STRANGERS", 3)
 
@@ -130,9 +136,9 @@ def test_a_port_in_use_names_the_remedy(run: Run) -> None:
     run(main())
 
 
-def test_dialling_what_is_no_peer_port(run: Run) -> None:
-    """Goal: calls to another protocol's port, a closed port, an unknown name or a silent port each raise an error that names
-    the address."""
+def test_dialling_an_address_without_a_peer_raises_an_error_with_the_cause(run: Run) -> None:
+    """Goal: calls to another protocol's port, a closed port, an unknown name or a silent port each raise an error that
+    names the cause."""
 
     async def main() -> None:
         async def http(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -156,7 +162,7 @@ def test_dialling_what_is_no_peer_port(run: Run) -> None:
     run(main())
 
 
-def test_ipv6_addresses(run: Run) -> None:
+def test_peers_connect_over_ipv6_and_show_such_addresses_in_brackets(run: Run) -> None:
     """Goal: peers can use IPv6 addresses, which are shown in brackets."""
     assert (address_text("::1", 7402), address_text("h", 1)) == ("[::1]:7402", "h:1")
     if not socket.has_ipv6:
@@ -211,7 +217,9 @@ MESSAGES = st.lists(
 
 @given(st.lists(st.tuples(st.binary(max_size=100) | MESSAGES, st.booleans()), min_size=1, max_size=5))
 @settings(deadline=None, max_examples=40)
-def test_a_hostile_member_harms_nobody(frames_sent: list[tuple[bytes, bool]]) -> None:
+def test_malformed_frames_from_a_member_do_not_stop_service_to_others(
+    frames_sent: list[tuple[bytes, bool]],
+) -> None:
     """Goal: whatever a peer with the cluster key sends, on any kind of connection, the receiver goes on serving others."""
 
     async def main() -> None:
@@ -227,7 +235,9 @@ def test_a_hostile_member_harms_nobody(frames_sent: list[tuple[bytes, bool]]) ->
     uvloop.run(main())
 
 
-def test_exchanges(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_exchange_is_answered_up_to_the_size_limit_and_refused_beyond(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: an exchange returns the answer to a request of any size up to the limit. A larger one raises Invalid."""
     monkeypatch.setattr(exchange_module, "MAX_EXCHANGE_BYTES", 1 << 20)
 
@@ -250,7 +260,9 @@ def test_exchanges(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     run(main())
 
 
-def test_exchanges_that_fail(run: Run, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_exchange_raises_unavailable_if_its_handler_hangs_or_fails(
+    run: Run, caplog: pytest.LogCaptureFixture
+) -> None:
     """Goal: an exchange raises Unavailable if its handler hangs until the deadline or fails."""
 
     async def main() -> None:
@@ -278,7 +290,7 @@ def test_exchanges_that_fail(run: Run, caplog: pytest.LogCaptureFixture) -> None
     assert "a bug in the gossip handler" in caplog.text
 
 
-def test_kinds_that_are_not_served(run: Run) -> None:
+def test_a_connection_of_a_kind_that_is_not_served_is_refused(run: Run) -> None:
     """Goal: a connection of a kind that the peer does not serve is refused with a code."""
 
     async def main() -> None:

@@ -37,7 +37,7 @@ def established() -> tuple[tuple[Cipher, Cipher], tuple[Cipher, Cipher]]:
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=range(len(VECTORS)))
-def test_vectors(vector: dict[str, Any]) -> None:
+def test_handshake_and_transport_match_independent_test_vectors(vector: dict[str, Any]) -> None:
     """Goal: every byte of handshake and transport is that of an independent implementation."""
     key, prologue = bytes.fromhex(vector["psk"]), bytes.fromhex(vector["prologue"])
     i, r = (
@@ -138,7 +138,7 @@ def test_nonces_run_out_before_they_repeat() -> None:
         cipher.seal(b"one too many")
 
 
-def test_payloads_sealed_and_opened_into_buffers() -> None:
+def test_seal_into_and_open_into_agree_with_seal_and_open() -> None:
     """Goal: `seal_into` and `open_into` have the same results as `seal` and `open`."""
     for size in (0, 1, 15, 16, 100_000):
         plain = bytes(i & 255 for i in range(size))
@@ -156,7 +156,7 @@ def test_payloads_sealed_and_opened_into_buffers() -> None:
         receive.open_into(memoryview(bytes(3)), memoryview(bytearray(3)))
 
 
-def test_a_key_has_32_bytes() -> None:
+def test_a_key_of_the_wrong_length_raises_value_error() -> None:
     """Goal: a key of another length raises ValueError, as the caller is wrong, and not ProtocolError, which blames the
     other side."""
     with pytest.raises(ValueError, match="32 bytes"):

@@ -30,7 +30,7 @@ async def told(a: Peer, b: Peer, request_id: str, size: int = 100) -> list[str]:
     return list(b.for_requests)
 
 
-def test_calls_and_transfers_carry_it(run: Run) -> None:
+def test_calls_and_transfers_carry_the_id_of_their_request(run: Run) -> None:
     """Goal: calls and transfers carry the id of the request that caused them. A peer's own messages have none, also on a
     connection that a request opened."""
 
@@ -46,7 +46,7 @@ def test_calls_and_transfers_carry_it(run: Run) -> None:
     run(main())
 
 
-def test_what_comes_of_a_reply_belongs_to_it(run: Run) -> None:
+def test_a_callback_runs_with_the_request_id_of_its_call(run: Run) -> None:
     """Goal: a call's callback runs with the call's request id, also after an error or a timeout."""
 
     async def main() -> None:
@@ -71,8 +71,8 @@ def test_what_comes_of_a_reply_belongs_to_it(run: Run) -> None:
     run(main())
 
 
-def test_a_failed_dial_belongs_to_it() -> None:
-    """Goal: this holds also for calls and transfers that could not be sent."""
+def test_a_callback_has_its_request_id_even_if_nothing_could_be_sent() -> None:
+    """Goal: the callback of a call or transfer that could not be sent runs with the request id, too."""
 
     async def main() -> None:
         a = Peer(1)
@@ -89,7 +89,9 @@ def test_a_failed_dial_belongs_to_it() -> None:
     asyncio.run(main())
 
 
-def test_an_old_peer_gets_what_it_reads(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_peer_with_a_lower_wire_level_is_sent_no_request_id(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a peer with a lower wire level gets the same bytes as before there were request ids, and its own messages are
     understood."""
     packed: list[bytes] = []
@@ -119,7 +121,7 @@ def test_an_old_peer_gets_what_it_reads(run: Run, monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.parametrize("nonsense", [7, None, "x" * (MOST + 1), "two\nlines", [1]])
-def test_an_impossible_id_is_none(nonsense: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_malformed_request_id_is_ignored(nonsense: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: a message with a malformed request id is answered as if it had none."""
 
     async def main() -> None:
@@ -133,7 +135,7 @@ def test_an_impossible_id_is_none(nonsense: Any, monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize(
     "message", [[frames.REPLY, 0, [0], "id"], [frames.REQUEST, 0, ["echo", 1], "id", 2], [frames.REQUEST, 0]]
 )
-def test_other_messages_have_no_id(message: list[Any]) -> None:
+def test_a_message_with_the_wrong_number_of_fields_is_malformed(message: list[Any]) -> None:
     """Goal: only a request may have an additional field, and only one. Other messages with more or fewer fields are
     malformed."""
 
