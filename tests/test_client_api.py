@@ -49,7 +49,7 @@ def object_requests(cluster: FakeCluster, method: str) -> int:
     return sum(m == method and "/objects/" in path for m, path in cluster.seen)
 
 
-def test_buckets(kind: Any, cluster: FakeCluster) -> None:
+def test_buckets_are_created_once_listed_and_deleted_only_when_empty(kind: Any, cluster: FakeCluster) -> None:
     """Goal: buckets can be created once, listed and described, and deleted only when they are empty."""
     with open_client(kind, cluster) as client:
         assert client.create_bucket("photos", shards=8) is True
@@ -84,7 +84,9 @@ def test_keys_survive_byte_for_byte(kind: Any, cluster: FakeCluster, key: str) -
 
 
 @pytest.mark.parametrize("released", [False, True])
-def test_many_are_deleted_at_once(kind: Any, cluster: FakeCluster, released: bool) -> None:
+def test_delete_many_sends_batches_and_returns_a_result_for_each_key(
+    kind: Any, cluster: FakeCluster, released: bool
+) -> None:
     """Goal: `delete_many` sends up to 1,000 keys in a request and returns a result for each. It repeats keys that got a
     temporary error, and sends single requests to peers of earlier versions."""
     cluster.released = released
@@ -103,7 +105,7 @@ def test_many_are_deleted_at_once(kind: Any, cluster: FakeCluster, released: boo
             client.delete_many("nobody", ["k"])
 
 
-def test_every_kind_of_body(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_put_accepts_bytes_paths_files_and_iterators(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
     """Goal: bytes, views, paths, files, lists and iterators are accepted as bodies, with progress and metadata."""
     file = tmp_path / "f"
     file.write_bytes(BIG)
@@ -126,7 +128,7 @@ def test_every_kind_of_body(kind: Any, cluster: FakeCluster, tmp_path: Path) -> 
         assert empty.size == 0 and client.get("box", "empty").read() == b""
 
 
-def test_an_async_iterator_is_a_body(cluster: FakeCluster) -> None:
+def test_async_put_accepts_an_async_iterator_and_raises_its_error(cluster: FakeCluster) -> None:
     """Goal: AsyncClient accepts an asynchronous iterator as a body, and raises the iterator's own error."""
 
     async def blocks(fail: bool) -> Any:
@@ -142,7 +144,7 @@ def test_an_async_iterator_is_a_body(cluster: FakeCluster) -> None:
     assert list(cluster.buckets["box"]) == ["k"]
 
 
-def test_a_body_that_fails_leaves_nothing(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_a_put_whose_body_raises_stores_nothing(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
     """Goal: an error of the caller's iterator is raised to the caller, and nothing is stored."""
 
     def blocks() -> Iterator[bytes]:
@@ -158,7 +160,9 @@ def test_a_body_that_fails_leaves_nothing(kind: Any, cluster: FakeCluster, tmp_p
     assert list(cluster.buckets["box"]) == ["after"]
 
 
-def test_ranges_and_saving(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_spans_work_like_slices_and_a_corrupt_download_saves_no_file(
+    kind: Any, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: `span` works like a slice. `save` verifies a whole object, and leaves no file if that fails."""
     with open_client(kind, cluster) as client:
         client.put("box", "k", BIG)
@@ -187,7 +191,7 @@ def test_ranges_and_saving(kind: Any, cluster: FakeCluster, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("links", [True, False])
-def test_save_over_nothing(
+def test_save_without_overwrite_keeps_an_existing_file(
     kind: Any, cluster: FakeCluster, tmp_path: Any, monkeypatch: Any, links: bool
 ) -> None:
     """Goal: with `overwrite=False` an existing file stays as it is and FileExistsError is raised, also on file systems
@@ -213,7 +217,9 @@ def test_save_over_nothing(
         assert (tmp_path / "mine").read_bytes() == BIG
 
 
-def test_save_into_what_is_there(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_save_follows_links_keeps_the_mode_and_writes_into_pipes(
+    kind: Any, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: `save` follows a link, keeps a file's mode, and writes into a pipe."""
     (tmp_path / "script").write_text("old")
     (tmp_path / "script").chmod(0o750)
@@ -233,7 +239,7 @@ def test_save_into_what_is_there(kind: Any, cluster: FakeCluster, tmp_path: Path
     assert (tmp_path / "script").stat().st_mode & 0o777 == 0o750
 
 
-def test_conditions(kind: Any, cluster: FakeCluster) -> None:
+def test_a_failed_condition_raises_conflict_and_changes_nothing(kind: Any, cluster: FakeCluster) -> None:
     """Goal: a request whose condition fails raises Conflict and changes nothing."""
     with open_client(kind, cluster) as client:
         first = client.put("box", "k", b"1", if_none_match="*")
@@ -255,7 +261,7 @@ def test_conditions(kind: Any, cluster: FakeCluster) -> None:
         client.delete("box", "k")
 
 
-def test_listing(kind: Any, cluster: FakeCluster) -> None:
+def test_a_listing_returns_every_key_once_across_pages(kind: Any, cluster: FakeCluster) -> None:
     """Goal: a listing has every key once, over all pages, with and without a delimiter."""
     keys = sorted([f"d{i % 7}/{i}" for i in range(40)] + ["x", "d3", "ü"], key=str.encode)
     cluster.page_limit = 4
@@ -282,7 +288,7 @@ def test_listing(kind: Any, cluster: FakeCluster) -> None:
         assert missing.value.code == "NoSuchBucket"
 
 
-def test_cluster_views(kind: Any, cluster: FakeCluster) -> None:
+def test_cluster_views_are_returned_and_health_needs_no_credentials(kind: Any, cluster: FakeCluster) -> None:
     """Goal: the clients return all views of the cluster. `health` needs no credentials."""
     with open_client(kind, cluster) as client:
         assert client.cluster().tolerates == 1
@@ -301,7 +307,9 @@ def test_cluster_views(kind: Any, cluster: FakeCluster) -> None:
 
 
 @pytest.mark.parametrize("operator", [True, False])
-def test_goes_on_when_a_peer_is_dead(kind: Any, cluster: FakeCluster, operator: bool) -> None:
+def test_a_client_with_one_address_fails_over_to_the_peers_it_learned(
+    kind: Any, cluster: FakeCluster, operator: bool
+) -> None:
     """Goal: a client that knows one address learns the others, and goes on while any peer lives. This holds for operators
     and other users."""
     cluster.for_operator = operator
@@ -317,7 +325,7 @@ def test_goes_on_when_a_peer_is_dead(kind: Any, cluster: FakeCluster, operator: 
             client.stat("box", "k")
 
 
-def test_requests_are_spread(kind: Any, cluster: FakeCluster) -> None:
+def test_requests_are_spread_evenly_unless_the_client_is_pinned(kind: Any, cluster: FakeCluster) -> None:
     """Goal: requests are spread evenly over all peers. A pinned client uses only its own."""
     with open_client(kind, cluster) as client:
         for number in range(30):
@@ -353,7 +361,7 @@ def test_big_objects_go_to_an_owner(kind: Any) -> None:
         assert sum("/lookup" in path for _, path in cluster.seen) == before
 
 
-def test_a_download_survives_its_peers(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_a_broken_download_resumes_at_another_peer(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
     """Goal: a download that breaks off continues at another peer from the same byte, and the whole is verified."""
     moved: list[int] = []
     with open_client(kind, cluster) as client:
@@ -391,7 +399,7 @@ def test_a_save_that_cannot_begin_closes_the_download(
             download.read()
 
 
-def test_lost_answers(kind: Any, cluster: FakeCluster) -> None:
+def test_after_a_lost_answer_only_unconditional_writes_are_retried(kind: Any, cluster: FakeCluster) -> None:
     """Goal: after a lost answer, an unconditional put is repeated. A conditional one is not, and raises UnknownOutcome."""
     with open_client(kind, cluster) as client:
         for peer in cluster.peers:
@@ -415,7 +423,7 @@ def test_lost_answers(kind: Any, cluster: FakeCluster) -> None:
         assert object_requests(cluster, "DELETE") == before + 1
 
 
-def test_a_bucket_removed_by_a_lost_attempt_is_removed(kind: Any, cluster: FakeCluster) -> None:
+def test_a_bucket_deletion_succeeds_if_its_retry_finds_no_bucket(kind: Any, cluster: FakeCluster) -> None:
     """Goal: if the answer to a bucket's deletion is lost and the repetition gets 404, the deletion succeeded."""
     with open_client(kind, cluster, urls=cluster.urls[0], pin=True) as client:
         cluster.peers[0].plan("lose-answer")
@@ -431,7 +439,7 @@ class Pipe(io.BytesIO):
         return False
 
 
-def test_a_one_shot_body(kind: Any, cluster: FakeCluster) -> None:
+def test_a_read_once_body_is_resent_only_if_it_is_small(kind: Any, cluster: FakeCluster) -> None:
     """Goal: a small body that can be read only once is buffered and can be repeated. A large one is not repeated once part
     of it was sent."""
     much = [bytes([i]) * 1_000_000 for i in range(6)]
@@ -457,7 +465,9 @@ def test_a_one_shot_body(kind: Any, cluster: FakeCluster) -> None:
         assert client.put("box", "large", iter(much)).size == 6_000_000
 
 
-def test_busy_peers_are_waited_for_but_not_for_ever(kind: Any, cluster: FakeCluster) -> None:
+def test_a_503_is_retried_and_raises_unavailable_if_all_peers_stay_busy(
+    kind: Any, cluster: FakeCluster
+) -> None:
     """Goal: after a 503 a request is repeated at other peers. If all stay busy, Unavailable is raised."""
     with open_client(kind, cluster) as client:
         cluster.peers[0].plan("503", "503")
@@ -472,7 +482,7 @@ def test_busy_peers_are_waited_for_but_not_for_ever(kind: Any, cluster: FakeClus
         assert busy.value.code == "SlowDown" and not isinstance(busy.value, UnknownOutcome)
 
 
-def test_an_early_refusal_is_heard(kind: Any, cluster: FakeCluster) -> None:
+def test_a_refusal_before_the_body_is_read_is_raised(kind: Any, cluster: FakeCluster) -> None:
     """Goal: if a peer refuses a put before it has read the body, the client raises that refusal."""
     with open_client(kind, cluster) as client:
         for peer in cluster.peers:
@@ -484,7 +494,7 @@ def test_an_early_refusal_is_heard(kind: Any, cluster: FakeCluster) -> None:
         assert client.put("box", "k", BIG).size == len(BIG)
 
 
-def test_answers_of_a_proxy(kind: Any, cluster: FakeCluster) -> None:
+def test_a_413_from_a_proxy_is_final_and_502_to_504_are_retried(kind: Any, cluster: FakeCluster) -> None:
     """Goal: errors of a proxy are recognised. Its limit on bodies is final and named. Its 502 to 504 are repeated, but leave
     the outcome of a conditional put unknown."""
     with open_client(kind, cluster, urls=cluster.urls[0], pin=True, patience_s=30.0) as client:
@@ -509,7 +519,7 @@ def test_answers_of_a_proxy(kind: Any, cluster: FakeCluster) -> None:
             client.stat("box", "k")
 
 
-def test_a_client_may_define_a_method_itself() -> None:
+def test_a_shared_operation_does_not_replace_a_method_of_the_client_class() -> None:
     """An operation does not replace the method of the same name in the client's class."""
 
     class Own(BucketOperations, BlockingClient):
@@ -520,8 +530,8 @@ def test_a_client_may_define_a_method_itself() -> None:
     assert Own.bucket() == "own"
 
 
-def test_wrong_use(kind: Any, cluster: FakeCluster) -> None:
-    """Goal: invalid arguments raise Invalid before anything is sent."""
+def test_invalid_arguments_raise_invalid_before_a_put_is_sent(kind: Any, cluster: FakeCluster) -> None:
+    """Goal: invalid arguments raise Invalid, and no put reaches a peer."""
     with open_client(kind, cluster) as client:
         for attempt in (
             lambda: client.put("box", "", b""),

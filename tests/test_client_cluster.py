@@ -13,7 +13,9 @@ from tests.client_adapter import open_client
 from tests.cluster_world import ClusterWorld
 
 
-def test_copies_and_moves(kind: Any, cluster: ClusterWorld, bucket: str) -> None:
+def test_a_copy_keeps_unreplaced_properties_and_a_move_removes_the_source(
+    kind: Any, cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a copy has all properties of its source, except those that the call replaces. A move removes the source."""
     body = bytes(200_000)
     with open_client(kind, cluster) as client:
@@ -42,7 +44,9 @@ def test_copies_and_moves(kind: Any, cluster: ClusterWorld, bucket: str) -> None
             client.copy(bucket, "a", bucket, "d")
 
 
-def test_parts(kind: Any, cluster: ClusterWorld, bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_multipart_put_resumes_and_keeps_headers_and_tags(
+    kind: Any, cluster: ClusterWorld, bucket: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: an interrupted upload in parts is continued. The object has the bytes, headers, metadata and tags of the put,
     and is verified when it is read."""
     monkeypatch.setattr(parts, "SIZES", ((3, 300_000), (5, 1_000_000)))
@@ -76,7 +80,9 @@ def test_parts(kind: Any, cluster: ClusterWorld, bucket: str, monkeypatch: pytes
         assert client.get(bucket, "k", span=(299_999, 900_001)).read() == body[299_999:900_001]
 
 
-def test_versions_and_tags(kind: Any, cluster: ClusterWorld, bucket: str) -> None:
+def test_old_versions_are_read_tagged_copied_and_deleted_by_id(
+    kind: Any, cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: with versioning, old versions can be read, tagged, copied and deleted by their ids."""
     with open_client(kind, cluster) as client:
         assert client.bucket(bucket).versioning == "off"

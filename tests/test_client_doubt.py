@@ -51,7 +51,9 @@ def test_a_refused_retry_leaves_the_outcome_unknown(client: Client, cluster: Fak
     assert isinstance(raised.value.__cause__, Denied) and "k" in cluster.buckets["box"]
 
 
-def test_a_move_is_not_refused_because_of_itself(client: Client, cluster: FakeCluster) -> None:
+def test_a_move_whose_retry_finds_no_source_has_an_unknown_outcome(
+    client: Client, cluster: FakeCluster
+) -> None:
     """Goal: a move whose retry finds no source does not raise NotFound, because the first attempt has moved it."""
     client.put("box", "from", b"x")
     cluster.peers[0].plan("lose-answer")
@@ -60,7 +62,9 @@ def test_a_move_is_not_refused_because_of_itself(client: Client, cluster: FakeCl
     assert list(cluster.buckets["box"]) == ["to"]
 
 
-def test_a_refusal_stays_one_without_doubt(client: Client, cluster: FakeCluster) -> None:
+def test_a_refusal_is_raised_unchanged_if_no_earlier_attempt_may_have_written(
+    client: Client, cluster: FakeCluster
+) -> None:
     """Goal: a refusal is raised as it is after a 503, which changed nothing, and after the lost answer to a read."""
     cluster.peers[0].plan("503", "early-403")
     with pytest.raises(Denied):
@@ -70,7 +74,9 @@ def test_a_refusal_stays_one_without_doubt(client: Client, cluster: FakeCluster)
         client.stat("box", "k")
 
 
-def test_a_file_that_shrinks_before_the_retry(client: Client, cluster: FakeCluster) -> None:
+def test_a_file_that_shrinks_before_the_retry_leaves_the_outcome_unknown(
+    client: Client, cluster: FakeCluster
+) -> None:
     """Goal: if the body cannot be read for the retry, the error does not claim that nothing was stored."""
     file = io.BytesIO(b"abc")
 
@@ -85,7 +91,9 @@ def test_a_file_that_shrinks_before_the_retry(client: Client, cluster: FakeClust
     assert cluster.buckets["box"]["k"].data == b"abc"
 
 
-def test_an_error_in_a_successful_answer_is_certain(client: Client, cluster: FakeCluster) -> None:
+def test_dropped_tags_are_reported_as_such_after_a_successful_retry(
+    client: Client, cluster: FakeCluster
+) -> None:
     """Goal: if the retry stores the object, but an older peer drops its tags, that is the error."""
     cluster.released = True
     cluster.peers[0].plan("lose-answer")
@@ -94,7 +102,7 @@ def test_an_error_in_a_successful_answer_is_certain(client: Client, cluster: Fak
     assert raised.value.status == 501
 
 
-def test_one_of_many_deletions_after_a_lost_answer(
+def test_a_key_refused_in_a_retry_of_delete_many_has_an_unknown_outcome(
     client: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: if the retry of a deletion of many objects is refused for one, the outcome for that one is unknown."""
@@ -106,7 +114,7 @@ def test_one_of_many_deletions_after_a_lost_answer(
     assert [type(one.error) for one in client.delete_many("box", ["k"])] == [UnknownOutcome]
 
 
-def test_one_of_many_deletions_stays_in_doubt() -> None:
+def test_only_a_success_resolves_the_unknown_outcome_of_a_key_in_delete_many() -> None:
     """Goal: after UnknownOutcome for one object, only a success makes its outcome known. Others are not affected."""
     page = Deletions("box", ["a", "b", "c"])
     doubt, busy, full = UnknownOutcome("maybe"), Unavailable("busy"), Full("no room")
@@ -115,13 +123,13 @@ def test_one_of_many_deletions_stays_in_doubt() -> None:
     assert [type(one.error) for one in page.results] == [UnknownOutcome, type(None), Full]
 
 
-def test_a_plan_is_never_in_doubt() -> None:
+def test_the_plan_of_a_ring_change_is_retried_like_a_read() -> None:
     """Goal: the plan of a change of the ring changes nothing, so it is repeated like a read."""
     assert ClusterOperations.set_replicas.make(None, 3, plan=True).request.repeat is Repeat.FREELY
     assert ClusterOperations.set_replicas.make(None, 3).request.repeat is Repeat.SAME_RESULT
 
 
-def test_a_session_ended_by_a_lost_attempt_is_ended() -> None:
+def test_a_sign_out_whose_retry_is_denied_succeeds_unless_it_is_for_all_sessions() -> None:
     """Goal: if the retry of a sign-out is denied, this session has ended. Whether the user's others have is unknown."""
 
     def retry_is_denied(*, everywhere: bool) -> None:

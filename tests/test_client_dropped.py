@@ -55,7 +55,9 @@ def leave(download: Any) -> None:
 
 
 @pytest.mark.parametrize("end", [drop, drop_in_a_circle, break_off, leave])
-def test_a_download_that_is_not_read(cluster: FakeCluster, end: Callable[[Any], None]) -> None:
+def test_an_abandoned_download_closes_its_connection(
+    cluster: FakeCluster, end: Callable[[Any], None]
+) -> None:
     """Goal: when a program drops a download in any way, its connection is closed, and the client no longer counts it as a
     running request."""
     with Client(cluster.urls, access_key=ACCESS_KEY, secret_key=SECRET_KEY) as client:
@@ -85,7 +87,7 @@ async def async_leave(download: Any) -> None:
 
 
 @pytest.mark.parametrize("end", [async_drop, async_break_off, async_leave])
-def test_an_asynchronous_download_that_is_not_read(cluster: FakeCluster, end: Any) -> None:
+def test_an_abandoned_async_download_closes_its_connection(cluster: FakeCluster, end: Any) -> None:
     """Goal: when a program drops a download of AsyncClient in any way, its connection is closed, and the client no longer
     counts it as a running request."""
 
@@ -101,7 +103,7 @@ def test_an_asynchronous_download_that_is_not_read(cluster: FakeCluster, end: An
     asyncio.run(run())
 
 
-def test_events_that_are_no_longer_followed() -> None:
+def test_an_abandoned_event_stream_closes_its_connection() -> None:
     """Goal: when a program stops iterating over events, the peer's stream ends."""
 
     async def run() -> None:

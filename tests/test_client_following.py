@@ -60,14 +60,14 @@ def connected(url: str, before: str | None = None, why: str | None = None) -> Ev
     return Event(CONNECTED, {"url": url, "before": before, "why": why})
 
 
-def test_goes_on_at_a_peer_it_was_told_of() -> None:
+def test_a_follower_fails_over_to_a_learned_peer_and_reports_why() -> None:
     """Goal: a client that knows one address goes on at a peer that it learned of, and reports the move and its reason."""
     later = Event("requests", {"all": 1})
     world = World(a=[CLUSTER, Silent("it sent nothing for 1.6 s")], b=[later])
     assert world.heard(4, A) == [connected(A), CLUSTER, connected(B, A, "it sent nothing for 1.6 s"), later]
 
 
-def test_a_pinned_one_stays() -> None:
+def test_a_pinned_follower_retries_only_its_own_peer() -> None:
     """Goal: a pinned client asks only its own peer. While that does not answer, it reports this and tries again after a
     pause."""
     world = World(a=[CLUSTER, Silent("broke")])
@@ -76,7 +76,7 @@ def test_a_pinned_one_stays() -> None:
     assert world.asked == [A, A, A] and world.pauses == 1
 
 
-def test_the_living_are_asked_first() -> None:
+def test_a_follower_tries_live_peers_before_dead_ones() -> None:
     """Goal: when its peer is lost, a client asks the peers known to be alive before those known to be dead."""
     nodes = [{"id": "b", "api_url": B, "state": "dead"}, {"id": "c", "api_url": C, "state": "alive"}]
     world = World(a=[Event("cluster", {"nodes": nodes}), Silent("broke")], c=[Event("requests", {})])
@@ -84,7 +84,7 @@ def test_the_living_are_asked_first() -> None:
     assert world.asked == [A, C]
 
 
-def test_a_refusal_ends_it() -> None:
+def test_denied_is_raised_only_if_no_peer_accepts_the_credentials() -> None:
     """Goal: if every peer refuses the credentials, Denied is raised. A refusal by one peer alone is not final."""
     with pytest.raises(Denied):
         World(a=[Denied("no")]).heard(9, A, B)
@@ -92,7 +92,7 @@ def test_a_refusal_ends_it() -> None:
     assert world.heard(2, A, B) == [connected(B), CLUSTER]
 
 
-def test_credentials_meant_for_tls_stay_in_it() -> None:
+def test_an_https_follower_never_moves_to_a_plain_http_address() -> None:
     """Goal: a client that uses https never follows a plain http address that a peer names."""
     world = World()
     world.told["https://h0:7401"] = [CLUSTER, Silent("broke")]
@@ -100,7 +100,7 @@ def test_credentials_meant_for_tls_stay_in_it() -> None:
     assert heard[-1].kind == UNREACHABLE and not {A, B} & set(world.asked)
 
 
-def test_an_event_without_usable_addresses_leaves_the_endpoints() -> None:
+def test_endpoints_are_kept_if_an_event_names_no_usable_address() -> None:
     """Goal: a client with many https endpoints keeps them if the peers name only plain http addresses."""
     urls = [f"https://h{number}:7401" for number in range(9)]
     world = World()
@@ -108,7 +108,7 @@ def test_an_event_without_usable_addresses_leaves_the_endpoints() -> None:
     assert world.heard(3, *urls)[-1] == connected(urls[1], urls[0], "broke")
 
 
-def test_streams_that_break_at_once_are_not_hammered() -> None:
+def test_a_follower_pauses_if_all_streams_break_at_once() -> None:
     """Goal: if all peers break off their streams at once, the client pauses before it asks them again."""
     broken = [CLUSTER, Silent("broke")] * 20
     world = World(a=list(broken), b=list(broken))
@@ -117,7 +117,7 @@ def test_streams_that_break_at_once_are_not_hammered() -> None:
 
 
 @given(st.data())
-def test_events_survive_any_cutting(data: st.DataObject) -> None:
+def test_the_parser_finds_the_same_events_however_the_stream_is_split(data: st.DataObject) -> None:
     """Goal: the parser finds the same events however the stream is cut into pieces, and skips comments."""
     told: list[tuple[str, Any]] = [
         ("cluster", {"a": [1, "ü"]}),
@@ -137,7 +137,7 @@ def test_events_survive_any_cutting(data: st.DataObject) -> None:
     assert found == [Event(kind, what) for kind, what in told]
 
 
-def test_what_is_no_event_stream() -> None:
+def test_malformed_streams_and_invalid_event_types_are_refused() -> None:
     """Goal: an answer that is not a stream of events raises Corrupt, and is not buffered without end. Invalid event types
     are refused before a request is sent."""
     with pytest.raises(Corrupt):

@@ -73,7 +73,7 @@ def test_requests_import_nothing(client: str, tmp_path: Path) -> None:
     assert (done.returncode, done.stdout.split()) == (0, []), done.stderr[-3000:]
 
 
-def test_a_connection_that_was_being_closed() -> None:
+def test_a_forked_process_closes_idle_connections_even_if_one_was_being_closed() -> None:
     """Goal: a forked process closes its copies of all idle connections, also if another thread was just closing one."""
     connections = Connections(None)
     closing, kept = http.client.HTTPConnection("localhost"), http.client.HTTPConnection("localhost")

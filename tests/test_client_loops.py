@@ -17,7 +17,7 @@ def cluster() -> Iterator[FakeCluster]:
         yield running
 
 
-def test_one_loop_after_another(cluster: FakeCluster) -> None:
+def test_an_async_client_works_on_successive_event_loops(cluster: FakeCluster) -> None:
     """Goal: a client works in each new `asyncio.run`, also after one that cancelled a request. Each leaves no connection
     open."""
     client = AsyncClient(cluster.urls, access_key=ACCESS_KEY, secret_key=SECRET_KEY)
@@ -46,7 +46,7 @@ def test_one_loop_after_another(cluster: FakeCluster) -> None:
         asyncio.run(use(b"late"))
 
 
-def test_two_loops_at_a_time(cluster: FakeCluster) -> None:
+def test_use_from_a_second_open_event_loop_raises_runtime_error(cluster: FakeCluster) -> None:
     """Goal: a second loop at the same time gets a RuntimeError that says what to do, and the first one goes on."""
     client = AsyncClient(cluster.urls, access_key=ACCESS_KEY, secret_key=SECRET_KEY)
     with asyncio.Runner() as first:

@@ -27,7 +27,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pieces, "MEMORY_BYTES", 4)
 
 
-def test_the_largest_object() -> None:
+def test_an_object_of_5_tib_fits_the_part_limits_of_s3() -> None:
     """Goal: 10,000 parts are enough for 5 TiB, and no part is larger than S3 allows."""
     all_cuts = list(cuts_of(5 * 2**40))
     assert len(all_cuts) <= 10_000 and max(cut.size for cut in all_cuts) <= 5 * 2**30
@@ -66,7 +66,7 @@ def test_files_and_streams_are_cut_alike(size: int, tmp_path: Path) -> None:
 
 
 @given(st.lists(st.binary(max_size=9), max_size=5))
-def test_the_etag_of_the_whole(bodies: list[bytes]) -> None:
+def test_the_multipart_etag_is_the_md5_of_the_part_digests_and_their_count(bodies: list[bytes]) -> None:
     """Goal: the ETag of an upload in parts is computed as S3's clients do, and differs in form from that of plain chunks."""
     etags = [etag_of(body) for body in bodies]
     digests = b"".join(bytes.fromhex(etag[:32]) for etag in etags)
@@ -75,7 +75,7 @@ def test_the_etag_of_the_whole(bodies: list[bytes]) -> None:
     assert chunks_in(whole) is None or not bodies
 
 
-def test_a_file_that_ends_early(tmp_path: Path) -> None:
+def test_a_file_that_shrinks_after_its_size_was_read_raises_invalid(tmp_path: Path) -> None:
     """Goal: a file that became shorter after its size was read raises Invalid with the missing bytes."""
     (tmp_path / "f").write_bytes(b"12345")
     source = source_of(tmp_path / "f")

@@ -51,7 +51,7 @@ class Watched:
         return self.pulse.check()
 
 
-def test_a_silent_peer_is_found_out_in_a_second() -> None:
+def test_requests_to_a_silent_peer_are_given_up_within_a_second() -> None:
     """Goal: if a peer is silent and a probe gets no answer, all its requests are given up within a second, and later ones go
     to other peers."""
     watched = Watched()
@@ -71,7 +71,7 @@ def test_a_silent_peer_is_found_out_in_a_second() -> None:
     assert late in watched.given_up, "a peer known to be silent gets no second probe before it is left"
 
 
-def test_no_peer_is_silent_after_a_fork() -> None:
+def test_a_forked_process_forgets_which_peers_were_silent() -> None:
     """Goal: a forked process, which does not continue its parent's probes, uses a peer again that was silent."""
     watched = Watched()
     watched.miss(URLS[0])
@@ -81,7 +81,7 @@ def test_no_peer_is_silent_after_a_fork() -> None:
     assert {watched.book.pick() for _ in URLS} == set(URLS)
 
 
-def test_a_busy_peer_is_no_silent_one() -> None:
+def test_a_peer_that_sends_bytes_or_answers_its_probe_keeps_its_requests() -> None:
     """Goal: a peer that sends anything is not probed. One that answers its probe keeps its requests."""
     watched = Watched()
     slow, other = watched.begin(URLS[0]), watched.begin(URLS[0])
@@ -98,7 +98,7 @@ def test_a_busy_peer_is_no_silent_one() -> None:
     assert watched.after(100.0) == [] and watched.pulse.idle
 
 
-def test_what_rests_does_not_wait() -> None:
+def test_a_request_paused_by_the_program_causes_no_probe() -> None:
     """Goal: a download that the program does not read, or an upload without data to send, does not make its peer count as
     silent."""
     watched = Watched()
@@ -109,7 +109,7 @@ def test_what_rests_does_not_wait() -> None:
     assert watched.after(SILENT_S) == [URLS[0]]
 
 
-def test_nothing_is_given_up_where_nobody_is_better() -> None:
+def test_requests_are_not_given_up_while_no_other_peer_answers() -> None:
     """Goal: requests are not given up if there is one peer alone, or if all peers are silent."""
     alone = Watched(URLS[:1])
     alone.begin(URLS[0])
@@ -148,7 +148,7 @@ def test_what_cannot_be_repeated_is_not_given_up() -> None:
             attempts.failed(AttemptError(Fate.LOST, TimeoutError()))
 
 
-def test_a_silent_peer_that_answers_again() -> None:
+def test_a_silent_peer_is_probed_with_backoff_and_used_again_once_it_answers() -> None:
     """Goal: while there are requests, a silent peer is probed at growing intervals. It is used again as soon as it
     answers."""
     watched = Watched()
@@ -170,7 +170,7 @@ def test_a_silent_peer_that_answers_again() -> None:
     assert URLS[0] in {watched.book.pick() for _ in range(3)}
 
 
-def test_an_answer_that_comes_after_all_ends_the_silence() -> None:
+def test_a_late_answer_makes_a_silent_peer_usable_without_a_probe() -> None:
     """Goal: if a silent peer answers a request that was not given up, it is used again without a probe."""
     watched = Watched()
     kept = watched.begin(URLS[0], may=False)
@@ -200,7 +200,7 @@ def in_time(act: Any) -> Any:
     return done[0]
 
 
-def test_puts_and_gets_leave_a_frozen_peer(kind: Any, cluster: FakeCluster) -> None:
+def test_puts_and_gets_fail_over_from_frozen_peers(kind: Any, cluster: FakeCluster) -> None:
     """Goal: if two of three peers freeze, running and new requests succeed at the third."""
     with open_client(kind, cluster, patience_s=20.0) as client:
         client.put("box", "k", BIG)
@@ -227,7 +227,7 @@ def test_a_write_carries_one_id_wherever_it_is_sent(kind: Any, cluster: FakeClus
     assert len(ids) == 6 and len(set(ids[:4])) == 1 and len(set(ids)) == 3
 
 
-def test_a_download_leaves_a_peer_that_freezes_within_it(kind: Any, cluster: FakeCluster) -> None:
+def test_a_download_resumes_elsewhere_if_its_peer_freezes_mid_body(kind: Any, cluster: FakeCluster) -> None:
     """Goal: if a peer freezes during a download, the rest comes from another peer."""
     with open_client(kind, cluster, patience_s=20.0) as client:
         client.put("box", "k", BIG)
@@ -237,7 +237,7 @@ def test_a_download_leaves_a_peer_that_freezes_within_it(kind: Any, cluster: Fak
             assert in_time(lambda: client.get("box", "k").read()) == BIG
 
 
-def test_a_condition_is_not_sent_twice(kind: Any, cluster: FakeCluster) -> None:
+def test_a_conditional_put_to_a_frozen_peer_is_not_sent_twice(kind: Any, cluster: FakeCluster) -> None:
     """Goal: a conditional put to a frozen peer is sent once, and raises UnknownOutcome when that peer dies."""
     with open_client(kind, cluster, patience_s=20.0) as client:
         client.stat("box", client.put("box", "k", b"1").key)
@@ -258,7 +258,7 @@ def test_a_condition_is_not_sent_twice(kind: Any, cluster: FakeCluster) -> None:
         assert sum(method == "PUT" and "once" in path for method, path in cluster.seen) == 1
 
 
-def test_a_probe_does_not_wait_behind_what_it_is_about(
+def test_a_probe_is_sent_although_all_connections_are_busy(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: the asynchronous client can send a probe although requests occupy all its connections."""
@@ -293,7 +293,7 @@ def test_a_peer_that_left_the_cluster_is_probed_no_more() -> None:
     assert list(watched.pulse._peers) == [URLS[1]]
 
 
-def test_a_wait_that_ended_is_not_broken_off() -> None:
+def test_a_failed_attempt_is_no_longer_watched_for_silence() -> None:
     """Goal: when an attempt fails, the pulse stops watching it, so that it cannot break off something that no longer
     exists."""
 
@@ -309,10 +309,10 @@ def test_a_wait_that_ended_is_not_broken_off() -> None:
     asyncio.run(scenario())
 
 
-def test_a_client_that_is_dropped_leaves_no_thread(
+def test_the_watcher_thread_ends_when_the_client_is_idle(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: the thread that looks for silent peers ends when there are no requests, and starts again with the next one."""
+    """Goal: the thread that looks for silent peers ends when there are no requests, also after a later request."""
     monkeypatch.setattr("peer.client.watching.IDLE_S", 0.05)
     client = open_client(Client, cluster)
     for _ in range(2):

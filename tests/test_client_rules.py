@@ -92,7 +92,7 @@ def run_to_the_end(clock: Clock, attempts: Attempts, failure: AttemptError, cost
 
 @pytest.mark.parametrize("fate", list(Fate))
 @pytest.mark.parametrize("cost_s", [0.0, 0.7, 40.0])
-def test_trouble_always_ends(fate: Fate, cost_s: float) -> None:
+def test_a_request_ends_in_bounded_time_however_its_attempts_fail(fate: Fate, cost_s: float) -> None:
     """Goal: a request ends in bounded time however its attempts fail, and the client can still choose a peer afterwards."""
     clock = Clock()
     book, attempts = attempts_at(clock, Repeat.SAME_RESULT)
@@ -118,7 +118,9 @@ def test_every_peer_is_tried_before_any_pause() -> None:
 @pytest.mark.parametrize(
     ("cost_s", "least_s", "most_s"), [(0.05, 4.5, 5.2), (3.3, 3.3, 3.3), (4.8, 4.8, 4.8)]
 )
-def test_the_time_a_peer_tried_itself_counts(cost_s: float, least_s: float, most_s: float) -> None:
+def test_the_wait_for_a_late_503_counts_towards_the_retry_budget(
+    cost_s: float, least_s: float, most_s: float
+) -> None:
     """Goal: if the only living peer finds no majority, the request ends within about 5 s, whether its 503 comes at once or
     late."""
     clock = Clock()
@@ -136,9 +138,9 @@ def test_the_time_a_peer_tried_itself_counts(cost_s: float, least_s: float, most
     assert least_s <= clock.now <= most_s
 
 
-def test_peers_that_others_hold_for_dead_are_left_out() -> None:
-    """Goal: peers that the cluster considers dead or suspect are not tried. The request ends with the answer of the living
-    one."""
+def test_dead_and_suspect_peers_are_skipped_unless_all_are() -> None:
+    """Goal: peers that the cluster considers dead or suspect are not tried. The request ends with the answer of the
+    living one. If all count as dead, all are candidates again."""
     clock = Clock()
     book, attempts = attempts_at(clock, Repeat.SAME_RESULT, patience_s=PATIENCE_S)
     book.learn([node(URLS[0], "suspect"), node(URLS[1]), node(URLS[2], "dead")])
@@ -150,7 +152,7 @@ def test_peers_that_others_hold_for_dead_are_left_out() -> None:
     assert book.promising() == set(URLS), "a client never locks itself out"
 
 
-def test_a_long_body_is_not_patience() -> None:
+def test_the_time_to_send_a_body_does_not_use_up_the_retry_budget() -> None:
     """Goal: the time to send a long body does not count towards `patience_s`, so the upload is repeated after a 503."""
     clock = Clock()
     _, attempts = attempts_at(clock, Repeat.SAME_RESULT, patience_s=20.0)
@@ -160,7 +162,7 @@ def test_a_long_body_is_not_patience() -> None:
     assert attempts.pick() != first
 
 
-def test_a_program_with_too_many_open_files_is_told_so() -> None:
+def test_the_error_for_too_many_open_files_names_ulimit() -> None:
     """Goal: if the program has too many open files to connect, the error says so and not that peers are down."""
     clock = Clock()
     _, attempts = attempts_at(clock, Repeat.FREELY)
@@ -168,7 +170,7 @@ def test_a_program_with_too_many_open_files_is_told_so() -> None:
     assert "ulimit -n" in str(run_to_the_end(clock, attempts, failure, 0.0))
 
 
-def test_who_cost_much_time_is_left_alone_for_longer() -> None:
+def test_a_peer_that_timed_out_after_a_long_wait_is_avoided_for_longer() -> None:
     """Goal: the longer a request waited for a silent peer, the longer that peer is avoided."""
     clock = Clock()
     book, attempts = attempts_at(clock, Repeat.FREELY)
@@ -184,7 +186,7 @@ def test_who_cost_much_time_is_left_alone_for_longer() -> None:
     assert book.pick() == silent
 
 
-def test_a_condition_is_never_judged_twice() -> None:
+def test_a_conditional_request_is_not_retried_after_an_unknown_outcome() -> None:
     """Goal: a conditional request is repeated after a refused connection or a 503, but never after a lost answer."""
     _, attempts = attempts_at(Clock(), Repeat.NEVER)
     attempts.pick()
@@ -200,7 +202,7 @@ def test_a_condition_is_never_judged_twice() -> None:
         attempts.failed(AttemptError(Fate.ANSWERED, UnknownOutcome("it may still happen")))
 
 
-def test_progress_renews_patience_but_not_for_ever() -> None:
+def test_progress_renews_the_retry_budget_a_bounded_number_of_times() -> None:
     """Goal: attempts that moved bytes let a request go on for longer than `patience_s`, but not without end."""
     clock = Clock()
     _, attempts = attempts_at(clock, Repeat.FREELY)
@@ -218,7 +220,9 @@ def test_progress_renews_patience_but_not_for_ever() -> None:
     st.lists(st.tuples(st.integers(0, 2), st.sampled_from([True, False, None])), max_size=40),
     st.integers(0, 99),
 )
-def test_spreading(history: list[tuple[int, bool | None]], seed: int) -> None:
+def test_healthy_peers_are_used_in_turn_whatever_failed_before(
+    history: list[tuple[int, bool | None]], seed: int
+) -> None:
     """Goal: healthy idle peers are used in turn, whatever failed before."""
     clock = Clock()
     book = PeerBook(URLS, pinned=False, clock=clock, rng=Random(seed))
@@ -233,7 +237,7 @@ def test_spreading(history: list[tuple[int, bool | None]], seed: int) -> None:
     assert sorted(turns) == sorted(URLS * 3)
 
 
-def test_owners_and_the_least_busy_come_first() -> None:
+def test_preferred_peers_are_picked_first_while_they_are_healthy() -> None:
     """Goal: the preferred peers are used in turn while they are healthy, then the others."""
     clock = Clock()
     book = PeerBook(URLS, pinned=False, clock=clock, rng=Random(3))
@@ -246,7 +250,7 @@ def test_owners_and_the_least_busy_come_first() -> None:
     assert book.pick() in URLS[:2]
 
 
-def test_learning() -> None:
+def test_learned_addresses_are_bounded_and_respect_https_and_pinning() -> None:
     """Goal: a client's list of addresses follows the cluster and is bounded. It never changes from https to http, nor if the
     client is pinned."""
     clock = Clock()
@@ -264,7 +268,7 @@ def test_learning() -> None:
     assert pinned.urls() == ["http://h0:1"]
 
 
-def test_when_to_ask_for_the_cluster() -> None:
+def test_addresses_are_fetched_with_the_second_request_and_again_after_30_s() -> None:
     """Goal: a client asks for the cluster's addresses with its second request or its first transfer, and again after 30
     s."""
     clock = Clock()
@@ -281,7 +285,7 @@ def test_when_to_ask_for_the_cluster() -> None:
     assert core.should_learn(transfer=False)
 
 
-def test_endpoints() -> None:
+def test_endpoints_are_normalised_and_invalid_ones_refused() -> None:
     """Goal: addresses are normalised, and invalid ones are refused."""
     for text, url in {
         "http://H:7401/": "http://h:7401",
@@ -305,7 +309,7 @@ def test_endpoints() -> None:
 
 @settings(deadline=None, max_examples=150)
 @given(st.text(min_size=1, max_size=300, alphabet=st.characters(exclude_categories=["Cs"])))
-def test_a_quoted_key_is_one_decoding_away(key: str) -> None:
+def test_a_quoted_key_decodes_to_the_key_and_has_no_dot_or_empty_segments(key: str) -> None:
     """Goal: decoding a quoted key once gives the key, and no proxy can normalise parts of it away."""
     if len(key.encode()) > 1024:
         with pytest.raises(Invalid):
@@ -317,7 +321,7 @@ def test_a_quoted_key_is_one_decoding_away(key: str) -> None:
     assert not any(part in ("", ".", "..") for part in quoted.split("/"))
 
 
-def test_errors_are_told_apart() -> None:
+def test_each_status_and_code_maps_to_its_exception() -> None:
     """Goal: every status and code becomes its exception, also without a body or from a proxy."""
 
     def told(status: int, code: str, retry: bool) -> AtollError:
@@ -365,7 +369,7 @@ def test_errors_are_told_apart() -> None:
         {"message": "the upload: unknown field 'metadata'; known here: parts"},
     ],
 )
-def test_arguments_that_an_older_peer_does_not_know(answer: dict[str, object]) -> None:
+def test_an_argument_unknown_to_the_peer_is_recognised_by_field_or_message(answer: dict[str, object]) -> None:
     """Goal: the client recognises that a peer does not know an argument: by a field of the answer, and at peers of
     earlier versions, which lack that field, by the message."""
     body = json.dumps({"error": {"code": "InvalidArgument", "retry": False, **answer}}).encode()
@@ -417,7 +421,7 @@ def test_a_download_in_pieces_equals_the_object(
         assert got == wanted
 
 
-def test_foreign_etags_are_not_held_against_an_object() -> None:
+def test_an_md5_etag_is_verified_and_an_s3_multipart_etag_is_not() -> None:
     """Goal: an ETag that is an MD5 is verified. One of S3's multipart form is not mistaken for Atoll's."""
     for etag, size, verified in [("d41d8cd98f00b204e9800998ecf8427e", 0, True), ("0" * 32 + "-7", 10, False)]:
         incoming = Incoming("box", "k", span=None, if_match=None, if_none_match=None, chunk_bytes=1000)
@@ -429,7 +433,9 @@ def test_foreign_etags_are_not_held_against_an_object() -> None:
 
 
 @pytest.mark.parametrize("client", [Client, AsyncClient])
-def test_operations_describe_themselves(client: type[Client] | type[AsyncClient]) -> None:
+def test_operations_have_signatures_and_docstrings_on_both_clients(
+    client: type[Client] | type[AsyncClient],
+) -> None:
     """Goal: for programs and for help(), an operation that is written once for both clients looks like a method of each:
     with its arguments, the type of its result and its description."""
     found = inspect.signature(client.users)
@@ -440,7 +446,7 @@ def test_operations_describe_themselves(client: type[Client] | type[AsyncClient]
     assert inspect.iscoroutinefunction(client.users) == (client is AsyncClient)
 
 
-def test_records_tolerate_other_versions() -> None:
+def test_records_ignore_unknown_fields_and_default_missing_ones() -> None:
     """Goal: records ignore unknown fields and use defaults for missing ones."""
     page = Page.from_json("box", {"objects": [{"key": "b", "size": 1, "new": 1}], "prefixes": ["a/"]})
     assert [name_of(entry) for entry in page.entries()] == ["a/", "b"] and page.next is None
@@ -450,8 +456,9 @@ def test_records_tolerate_other_versions() -> None:
     assert ClusterInfo.from_json({}).verdict == "unavailable"
 
 
-def test_profiles_are_read(tmp_path: Path) -> None:
-    """Goal: a profile is found by name or as the default. Errors in the file name the file."""
+def test_the_only_profile_is_the_default_and_errors_name_the_config_file(tmp_path: Path) -> None:
+    """Goal: without a name the only profile is loaded. An unknown name raises NotFound, and errors in the file name the
+    file."""
     path = tmp_path / "config.toml"
     with pytest.raises(NotFound, match="there is none yet"):
         load_profile(path=path)
@@ -473,7 +480,7 @@ def test_profiles_are_read(tmp_path: Path) -> None:
             load_profiles(path)
 
 
-def test_a_device_has_no_end_to_seek_to(tmp_path: Path) -> None:
+def test_a_device_is_read_as_a_stream_of_unknown_size(tmp_path: Path) -> None:
     """Goal: only regular files have a known size. Devices are read until they end."""
     (tmp_path / "f").write_bytes(b"abc")
     with open(tmp_path / "f", "rb") as file, open(os.devnull, "rb") as device:
@@ -485,7 +492,7 @@ def test_a_device_has_no_end_to_seek_to(tmp_path: Path) -> None:
         assert len(next(source_of(endless).blocks())) > 0
 
 
-def test_the_answer_to_an_upload_may_take_long() -> None:
+def test_an_unconditional_put_has_a_longer_timeout_than_a_conditional_one() -> None:
     """Goal: a client waits long enough for the answer to a put that its peer still copies to slow owners. A conditional put
     has the ordinary timeout."""
 
@@ -497,7 +504,7 @@ def test_the_answer_to_an_upload_may_take_long() -> None:
 
 
 @pytest.mark.parametrize("first", [1, KEPT_BYTES + 1])
-def test_an_iterable_may_be_readable_only_once(first: int) -> None:
+def test_a_read_once_iterable_is_repeated_from_its_start_or_not_at_all(first: int) -> None:
     """Goal: an iterable that hides a stream is repeated from its beginning, or not at all. A list is always repeated."""
     blocks = [bytes(first), b"rest"]
 
@@ -564,7 +571,7 @@ def test_an_answer_without_a_length_is_not_an_empty_object() -> None:
 
 
 @pytest.mark.parametrize("buffering", [0, -1])
-def test_a_pipe_without_data_has_not_ended(buffering: int) -> None:
+def test_an_empty_non_blocking_pipe_raises_instead_of_ending_the_body(buffering: int) -> None:
     """Goal: a non-blocking pipe that has no data yet fails the put, instead of ending its body early."""
     out, into = os.pipe()
     os.set_blocking(out, False)

@@ -75,7 +75,9 @@ def test_tasks_share_connections(under_way: list[int], cluster: FakeCluster) -> 
     assert len(cluster.buckets["box"]) == REQUESTS and max(under_way) == MOST
 
 
-def test_downloads_that_nobody_reads(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unread_downloads_do_not_block_other_requests_for_ever(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: unread downloads do not block other requests for ever. A blocking client exceeds its bound, and an asynchronous
     one raises an error that says to close them."""
     monkeypatch.setattr("peer.client.pulse.STUCK_S", 0.1)
@@ -97,7 +99,7 @@ def test_downloads_that_nobody_reads(cluster: FakeCluster, monkeypatch: pytest.M
     asyncio.run(run())
 
 
-def test_closing_wakes_who_waits(cluster: FakeCluster) -> None:
+def test_closing_the_client_fails_requests_that_wait_for_a_connection(cluster: FakeCluster) -> None:
     """Goal: when a client is closed, requests that wait for a connection raise RuntimeError."""
     client = Client(cluster.urls, access_key=ACCESS_KEY, secret_key=SECRET_KEY)
     client.put("box", "k", BIG)
@@ -120,7 +122,7 @@ def test_closing_wakes_who_waits(cluster: FakeCluster) -> None:
         download.close()
 
 
-def test_closing_is_no_trouble(cluster: FakeCluster) -> None:
+def test_a_request_ended_by_closing_is_not_reported_as_a_peer_failure(cluster: FakeCluster) -> None:
     """Goal: a request that ends because its client was closed is not reported as a peer's failure, nor repeated."""
     told: list[str] = []
     client = Client(cluster.urls, access_key=ACCESS_KEY, secret_key=SECRET_KEY)

@@ -34,7 +34,7 @@ def ca_file(tmp_path: Path) -> Path:
     return file
 
 
-def test_breaking_off_shows_no_ciphertext(tmp_path: Path, ca_file: Path) -> None:
+def test_reading_from_an_aborted_connection_returns_no_ciphertext(tmp_path: Path, ca_file: Path) -> None:
     """Goal: if a connection is broken off while another thread reads from it, that thread gets decrypted bytes or an end,
     and never ciphertext that would pass for an object's bytes."""
     shown = Certificates(Files(tmp_path / "cert.pem", tmp_path / "key.pem"))
@@ -64,9 +64,11 @@ def test_breaking_off_shows_no_ciphertext(tmp_path: Path, ca_file: Path) -> None
     thread.join(30)
 
 
-def test_whom_to_trust(ca_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Goal: ATOLL_CA_FILE overrides the profile's certificates, and those override the machine's. A file without
-    certificates is an error that names it."""
+def test_the_ca_file_comes_from_profile_or_environment_and_must_hold_a_certificate(
+    ca_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a client trusts its profile's `ca_file`, or the file in ATOLL_CA_FILE if the profile names none. A file that
+    is missing or has no certificates is an error that names it."""
     monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path))
     monkeypatch.delenv("ATOLL_CA_FILE", raising=False)
     (tmp_path / "config.toml").write_text(
@@ -90,7 +92,7 @@ def test_whom_to_trust(ca_file: Path, tmp_path: Path, monkeypatch: pytest.Monkey
     [(18, "--ca-file"), (19, "ATOLL_CA_FILE"), (20, "atoll profile add"), (62, "other names"), (64, "other names"),
      (10, "has expired"), (9, "clock"), (23, "revoked")],
 )  # fmt: skip
-def test_every_refusal_says_what_helps(code: int, says: str) -> None:
+def test_the_error_for_a_refused_certificate_gives_reason_or_remedy(code: int, says: str) -> None:
     """Goal: the error for a refused certificate says why it was refused and what to do."""
     problem = ssl.SSLCertVerificationError()
     problem.verify_code, problem.verify_message = code, "certificate revoked"
@@ -128,7 +130,7 @@ def showing(folder: Path, body: bytes) -> Iterator[str]:
             thread.join(30)
 
 
-def test_a_fingerprint_vouches_for_one_certificate(tmp_path: Path) -> None:
+def test_only_the_certificate_with_the_given_fingerprint_is_kept(tmp_path: Path) -> None:
     """Goal: only the certificate with the known fingerprint is kept, although a man in the middle appends another one.
 
     Base64 ends at its padding, so Python reads the first certificate of several as if it were alone.
@@ -146,7 +148,7 @@ def test_a_fingerprint_vouches_for_one_certificate(tmp_path: Path) -> None:
     assert refused.value.code == UNTRUSTED
 
 
-def test_a_ca_file_with_only_a_byte_order_mark(tmp_path: Path) -> None:
+def test_a_ca_file_with_only_a_byte_order_mark_is_refused(tmp_path: Path) -> None:
     """Goal: an empty CA file with a byte order mark is refused like any other file without a certificate."""
     (tmp_path / "ca.pem").write_bytes("".encode("utf-8-sig"))
     with pytest.raises(Invalid, match="cannot be used: no certificate in it"):

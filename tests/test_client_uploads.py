@@ -45,7 +45,9 @@ def sent(cluster: FakeCluster, key: str = "") -> list[int]:
     return sorted(found)
 
 
-def test_every_kind_of_body(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_files_bytes_and_streams_are_stored_in_the_same_parts(
+    kind: Any, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: files, bytes and streams are stored in the same parts, with their metadata. Short ones are sent in one
     request."""
     file = tmp_path / "f"
@@ -74,7 +76,9 @@ def test_every_kind_of_body(kind: Any, cluster: FakeCluster, tmp_path: Path) -> 
         assert not sent(cluster) and not client.uploads("box")
 
 
-def test_peers_that_die(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_an_upload_survives_lost_answers_refusals_and_a_dead_peer(
+    kind: Any, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: an upload succeeds despite lost answers, refusals and a dead peer."""
     cluster.peers[0].plan("", "lose-answer", "503")
     cluster.peers[1].plan("", "drop", "lose-answer")
@@ -85,7 +89,9 @@ def test_peers_that_die(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None
     assert cluster.buckets["box"]["k"].data == cluster.buckets["box"]["k2"].data == BODY
 
 
-def test_an_interrupted_upload_goes_on(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_a_repeated_put_sends_only_the_missing_and_damaged_parts(
+    kind: Any, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: a repeated put continues the unfinished upload with the same metadata: it compares the stored parts, and sends
     only missing and damaged ones. A put of other content or metadata begins anew."""
     for peer in cluster.peers:
@@ -127,7 +133,9 @@ def interrupted(kind: Any, cluster: FakeCluster, data: Any, after: int, **option
     sent(cluster)
 
 
-def test_a_file_that_changed_since(kind: Any, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_unchanged_parts_are_reused_although_the_file_changed(
+    kind: Any, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: the parts of an interrupted upload are reused although the file was touched, became longer, or has another
     beginning. The object gets the metadata of the last put."""
     file = tmp_path / "f"
@@ -142,7 +150,7 @@ def test_a_file_that_changed_since(kind: Any, cluster: FakeCluster, tmp_path: Pa
         assert held.data == body and held.meta["x-atoll-meta-mtime"] == "2"
 
 
-def test_what_is_of_no_use_is_told(kind: Any, cluster: FakeCluster) -> None:
+def test_a_leftover_upload_of_other_content_is_reported(kind: Any, cluster: FakeCluster) -> None:
     """Goal: if an unfinished upload of other content remains, the client reports its size and how to remove it."""
     interrupted(kind, cluster, BODY, 2)
     told: list[str] = []
@@ -155,7 +163,9 @@ def test_what_is_of_no_use_is_told(kind: Any, cluster: FakeCluster) -> None:
         ]
 
 
-def test_an_upload_without_parts(kind: Any, cluster: FakeCluster) -> None:
+def test_an_upload_without_parts_is_removed_unless_it_may_belong_to_a_stream(
+    kind: Any, cluster: FakeCluster
+) -> None:
     """Goal: an unfinished upload without parts is removed when a file's put is repeated. It is kept if it may belong to a
     stream, which could not be read again."""
     interrupted(kind, cluster, BODY, 0, metadata={"mtime": "1"})
@@ -170,7 +180,9 @@ def test_an_upload_without_parts(kind: Any, cluster: FakeCluster) -> None:
         assert len(client.uploads("box")) == 1
 
 
-def test_two_files_in_one_upload(kind: Any, cluster: FakeCluster) -> None:
+def test_a_part_replaced_by_another_client_does_not_get_into_the_object(
+    kind: Any, cluster: FakeCluster
+) -> None:
     """Goal: if another client replaces a part of the same upload, the object still gets this client's bytes."""
     interrupted(kind, cluster, BODY, 2)
     (upload,) = cluster.uploads.values()
@@ -184,7 +196,7 @@ def test_two_files_in_one_upload(kind: Any, cluster: FakeCluster) -> None:
     assert cluster.buckets["box"]["k"].data == BODY
 
 
-def test_an_upload_that_is_aborted_meanwhile(kind: Any, cluster: FakeCluster) -> None:
+def test_a_put_starts_anew_if_another_client_aborts_its_upload(kind: Any, cluster: FakeCluster) -> None:
     """Goal: if another client aborts the upload between two parts, all parts are sent to a new one."""
     interrupted(kind, cluster, BODY, 2)
     moved: list[int] = []
@@ -199,7 +211,9 @@ def test_an_upload_that_is_aborted_meanwhile(kind: Any, cluster: FakeCluster) ->
     assert cluster.buckets["box"]["k"].data == BODY and sum(moved) == len(BODY)
 
 
-def test_the_only_peer_dies(kind: Any, cluster: FakeCluster) -> None:
+def test_losing_the_only_peer_mid_upload_raises_unavailable_not_unknown_outcome(
+    kind: Any, cluster: FakeCluster
+) -> None:
     """Goal: if the only peer dies during an upload, the client raises Unavailable and not UnknownOutcome, as an incomplete
     upload has changed nothing."""
     told: list[str] = []
@@ -222,7 +236,9 @@ def test_the_only_peer_dies(kind: Any, cluster: FakeCluster) -> None:
     assert any("the parts sent so far are kept" in line for line in told)
 
 
-def test_conditions_are_looked_at_first(kind: Any, cluster: FakeCluster) -> None:
+def test_no_part_is_sent_if_the_condition_fails_or_the_bucket_is_missing(
+    kind: Any, cluster: FakeCluster
+) -> None:
     """Goal: if the condition already fails or the bucket is missing, no part is sent."""
     with open_client(kind, cluster) as client:
         client.put("box", "k", b"x")
@@ -237,8 +253,8 @@ def test_conditions_are_looked_at_first(kind: Any, cluster: FakeCluster) -> None
         client.put("box", "new", BODY, parts=2, if_match=stored.etag)
 
 
-def test_peers_of_an_earlier_version(kind: Any, cluster: FakeCluster) -> None:
-    """Goal: a peer of an earlier version, which has no uploads in parts, gets the body in one request."""
+def test_a_put_succeeds_on_older_peers_without_multipart_uploads(kind: Any, cluster: FakeCluster) -> None:
+    """Goal: a put in parts stores the whole body also at peers of an earlier version, which have no uploads in parts."""
     cluster.released = True
     with open_client(kind, cluster) as client:
         client.put("box", "k", BODY, parts=2)
