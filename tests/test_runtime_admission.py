@@ -51,7 +51,7 @@ def ids(epoch: Epoch) -> list[str]:
     return [one.id for one in epoch.members]
 
 
-def test_who_answers_is_not_replaced() -> None:
+def test_a_returning_peer_replaces_its_former_id_only_if_that_is_dead() -> None:
     """Goal: if the former id still answers, at the ring's address or at gossip's, the request is refused for good. If it is
     silent but alive by gossip, the request can be retried later. If it is dead, the new id takes its place, weight and zone
     in one change."""
@@ -80,7 +80,7 @@ def test_who_answers_is_not_replaced() -> None:
     simulate(scenario)
 
 
-def test_a_change_that_waits_for_the_forgetful_one_is_made_anew() -> None:
+def test_a_ring_change_waiting_for_a_peer_that_lost_its_database_is_redone() -> None:
     """Goal: a peer loses its database while a change of the ring waits for it. The change is made again with its new id."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -158,7 +158,7 @@ def test_a_dead_peer_is_replaced_in_one_change() -> None:
     simulate(scenario)
 
 
-def test_a_change_that_waits_for_a_dead_peer_goes_on_with_the_one_that_replaces_it() -> None:
+def test_a_ring_change_waiting_for_a_dead_peer_continues_with_its_replacement() -> None:
     """Goal: one of three members dies while a fourth joins. If another machine replaces the dead one, one change does
     both."""
 

@@ -29,7 +29,7 @@ def _names(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("peer.rpc.resolver.lookup", unknown)
 
 
-def test_an_address_that_is_gone_gives_way() -> None:
+def test_an_address_that_the_machine_lost_is_replaced_by_its_present_one() -> None:
     """Goal: if the machine no longer has its advertised address, the peer advertises the one from which it reaches the
     others. The stored configuration keeps the operator's choice."""
     found = asyncio.run(with_present_address(config(GONE), {OWN: GONE}, OTHERS))
@@ -51,13 +51,15 @@ def test_an_address_that_is_gone_gives_way() -> None:
         ("", "127.0.0.1", {OWN: ""}),
     ],
 )  # fmt: skip
-def test_all_others_stay(advertise: str, host: str, before: Any) -> None:
-    """Goal: an advertised address is replaced only if it is known to have been the machine's own."""
+def test_an_address_is_kept_unless_the_machine_had_it_and_lost_it(
+    advertise: str, host: str, before: Any
+) -> None:
+    """Goal: an advertised address stays, unless it is known to have been the machine's own and is gone now."""
     told = config(advertise, host)
     assert asyncio.run(with_present_address(told, before, OTHERS)) is told
 
 
-def test_without_a_way_to_the_others_nothing_changes(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_address_is_kept_if_there_is_no_route_to_another_peer(caplog: pytest.LogCaptureFixture) -> None:
     """Goal: if no other peer can be reached, the advertised address stays, and is still noted as the machine's own."""
     told = config(GONE)
     assert asyncio.run(with_present_address(told, {OWN: GONE}, OTHERS[:2])) is told
@@ -66,7 +68,9 @@ def test_without_a_way_to_the_others_nothing_changes(caplog: pytest.LogCaptureFi
 
 
 @pytest.mark.parametrize("there", [[True, False, True, False, False], [True, True, False, False]])
-def test_a_running_peer_notices(monkeypatch: pytest.MonkeyPatch, there: list[bool]) -> None:
+def test_a_running_peer_moves_after_its_address_is_missing_twice_in_a_row(
+    monkeypatch: pytest.MonkeyPatch, there: list[bool]
+) -> None:
     """Goal: an address counts as gone only if it is missing in two checks in a row, as it can be missing for a moment while
     a lease is renewed."""
     looks = iter(there)
@@ -77,7 +81,7 @@ def test_a_running_peer_notices(monkeypatch: pytest.MonkeyPatch, there: list[boo
     assert next(looks, None) is None
 
 
-def test_what_the_operator_said_counts_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_peer_restarts_when_the_configured_address_is_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: when the machine has the configured address again, the peer restarts to advertise it."""
     found = asyncio.run(with_present_address(config(GONE), {OWN: GONE}, OTHERS))
     monkeypatch.setattr(advertise, "LOOK_EVERY_S", 0.0)
@@ -86,7 +90,7 @@ def test_what_the_operator_said_counts_again(monkeypatch: pytest.MonkeyPatch) ->
         asyncio.run(watch(found, lambda: OTHERS))
 
 
-def test_what_is_noted() -> None:
+def test_only_an_address_of_the_machine_is_recorded_as_its_own() -> None:
     """Goal: only an address of the machine itself is noted as its own."""
     assert [is_own(host) for host in ("127.0.0.1", GONE, "localhost", "")] == [True, False, False, False]
     assert own_address_entry(config("127.0.0.1"), None) == {OWN: "127.0.0.1"}

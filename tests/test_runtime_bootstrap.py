@@ -71,7 +71,9 @@ def disks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Disks:
     return Disks(tmp_path, monkeypatch)
 
 
-def test_founded_once(disks: Disks, capsys: pytest.CaptureFixture[str]) -> None:
+def test_init_founds_a_cluster_once_and_later_runs_do_nothing(
+    disks: Disks, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Goal: the first run founds a cluster and copies the keys without printing them. Later runs do nothing."""
     assert disks.init().startswith("founded a cluster in ")
     assert disks.key(disks.secrets) == KEY and (disks.secrets / "root.json").exists()
@@ -82,7 +84,7 @@ def test_founded_once(disks: Disks, capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize("lost", [(0,), (0, 1, 2)], ids=["the founder's", "all"])
-def test_lost_disks_found_nothing(disks: Disks, lost: tuple[int, ...]) -> None:
+def test_init_founds_no_second_cluster_after_disks_are_lost(disks: Disks, lost: tuple[int, ...]) -> None:
     """Goal: if the founder's disk or those of all peers are lost, the marker beside the keys keeps `init` from founding a
     second cluster."""
     disks.init()
@@ -91,7 +93,7 @@ def test_lost_disks_found_nothing(disks: Disks, lost: tuple[int, ...]) -> None:
     assert disks.init().startswith("nothing to do") and disks.founded == 1
 
 
-def test_lost_keys_are_handed_over_again(disks: Disks) -> None:
+def test_init_restores_a_lost_cluster_key_from_a_peer_directory(disks: Disks) -> None:
     """Goal: if the directory of the keys is lost, the cluster key is copied from any peer. If the founder's disk is lost,
     too, the message says that the root key is missing."""
     disks.init()
@@ -107,14 +109,14 @@ def test_lost_keys_are_handed_over_again(disks: Disks) -> None:
     assert disks.founded == 1
 
 
-def test_a_peer_that_has_only_tried_to_join_counts(disks: Disks) -> None:
+def test_init_founds_nothing_if_another_peer_directory_has_a_cluster_key(disks: Disks) -> None:
     """Goal: a cluster key in another peer's directory shows that a cluster exists, also if that peer was never admitted."""
     (disks.peers[1] / "cluster.key").write_text(KEY)
     disks.init()
     assert disks.founded == 0 and disks.key(disks.secrets) == KEY
 
 
-def test_a_job_that_was_cut_short(disks: Disks) -> None:
+def test_an_interrupted_init_is_finished_with_the_same_key(disks: Disks) -> None:
     """Goal: a founding that was interrupted after it made the key is finished with that key. One that was interrupted before
     the keys were copied copies them."""
     (disks.peers[0] / "cluster.key").write_text(OTHER_KEY)
@@ -125,7 +127,7 @@ def test_a_job_that_was_cut_short(disks: Disks) -> None:
     assert disks.founded == 1 and disks.key(disks.secrets) == OTHER_KEY
 
 
-def test_a_disk_that_is_not_there(disks: Disks) -> None:
+def test_init_founds_nothing_if_a_peer_directory_is_missing(disks: Disks) -> None:
     """Goal: if a peer's directory is missing, nothing is founded, as its disk may only not be mounted."""
     disks.peers[2].rmdir()
     with pytest.raises(StartupError, match="peer-3 does not exist; mount it"):
@@ -133,7 +135,7 @@ def test_a_disk_that_is_not_there(disks: Disks) -> None:
     assert disks.founded == 0
 
 
-def test_disks_of_different_clusters(disks: Disks) -> None:
+def test_init_refuses_directories_of_different_clusters(disks: Disks) -> None:
     """Goal: if the directories belong to different clusters, `init` changes nothing and raises StartupError."""
     disks.join(1)
     disks.join(2, OTHER_KEY)
@@ -145,7 +147,7 @@ def test_disks_of_different_clusters(disks: Disks) -> None:
     assert disks.founded == 0 and not disks.key(disks.secrets)
 
 
-def test_two_jobs_at_once(disks: Disks, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_second_concurrent_init_is_refused(disks: Disks, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: of two runs at once one founds the cluster and the other is refused."""
 
     def meanwhile(config: PeerConfig) -> None:
@@ -199,7 +201,7 @@ class Alike(ClusterWorld):
         return [sys.executable, "-m", "tools.cli", "peer", *self.options(self.place(index)), *seeds, *key]
 
 
-def test_a_cluster_made_that_way(tmp_path: Path) -> None:
+def test_after_init_peers_form_one_cluster_that_survives_losing_the_founders_disk(tmp_path: Path) -> None:
     """Goal: after `init`, peers with equal options form one cluster. If the founder's disk is lost, `init` does nothing, and
     the peer returns with `--replace`, without loss of data. `atoll health --ready` and `--alive` report each state of a
     peer."""
@@ -234,7 +236,7 @@ def test_a_cluster_made_that_way(tmp_path: Path) -> None:
     assert atoll("health", "--ready").returncode == 2
 
 
-def test_asked_without_tls_it_is_alive_all_the_same(tmp_path: Path) -> None:
+def test_the_liveness_check_over_plain_http_succeeds_for_a_tls_peer(tmp_path: Path) -> None:
     """Goal: `atoll health --alive` over plain HTTP succeeds for a peer that speaks TLS, as the image's health check does not
     know whether it does."""
     with ClusterWorld(tmp_path, peers=1, replicas=1, tls="auto") as world:

@@ -41,14 +41,14 @@ def service() -> BulkService:
 @pytest.mark.parametrize(
     "header", [["get", TAG, b"n" * 32], ["put", TAG, b"n" * 32, b"a", b"b"], ["get", 0, b"n"], []]
 )
-def test_only_members_are_served(service: BulkService, sender: str, header: list[Any]) -> None:
+def test_a_sender_that_is_no_member_is_denied(service: BulkService, sender: str, header: list[Any]) -> None:
     """Goal: a sender that has the cluster key but is no member can neither read nor store chunks."""
     buffer: Any = "a buffer"
     reply, payload, _ = service.handle(sender, header, buffer, 10)
     assert reply[:2] == (FAILED, "AccessDenied") and payload is None
 
 
-def test_members_are_served(service: BulkService) -> None:
+def test_members_and_senders_with_a_newer_epoch_are_served(service: BulkService) -> None:
     """Goal: members are served, and so is an unknown sender with a newer epoch, which may just have joined."""
     for sender, tag in ((member(2).id, TAG), ("f" * 16, TAG + 1)):
         assert service.handle(sender, ["get", tag, b"n" * 32], None, 0)[0] == (MISSING,)
@@ -116,7 +116,7 @@ async def owner_in(directory: Path) -> AsyncIterator[Owner]:
 DATA = b"chunk" * 100_000
 
 
-def test_a_chunk_that_arrives_is_durable_and_can_be_read(tmp_path: Path) -> None:
+def test_a_received_chunk_is_verified_stored_once_and_readable(tmp_path: Path) -> None:
     """Goal: after OK a chunk can be read. A second copy is not kept, and bytes that do not match their name are refused."""
 
     async def story() -> None:
@@ -168,7 +168,7 @@ def _moves_on(owner: Owner) -> None:
     ],
     ids=["newer", "older", "newer, not learnt", "changes meanwhile", "unconfirmed"],
 )
-def test_a_chunk_counts_only_in_the_epoch_of_its_sender(
+def test_a_chunk_is_stored_only_by_a_confirmed_owner_in_the_epoch_of_its_sender(
     tmp_path: Path, before: Callable[[Owner], None], tag: int, answer: tuple[Any, ...]
 ) -> None:
     """Goal (MSG-1, MSG-2): an owner learns a newer epoch before it stores a chunk. It refuses a chunk of another epoch, or

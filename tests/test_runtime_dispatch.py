@@ -170,7 +170,7 @@ def serve_all(peer: Peer) -> None:
     )
 
 
-def test_a_gate_that_is_none_is_refused() -> None:
+def test_an_accept_with_a_malformed_gate_value_is_refused() -> None:
     """Goal: an accept with malformed bytes for a gate is refused, and the gate's register stays usable."""
 
     async def scenario(world: World, a: Peer) -> None:
@@ -204,7 +204,7 @@ def test_no_message_makes_a_handler_fail(sent: list[list[Any]]) -> None:
 
 
 @pytest.mark.parametrize("own", [False, True], ids=["another peer", "this peer"])
-def test_a_handler_that_fails_is_this_peers_failure(own: bool) -> None:
+def test_an_exception_in_a_handler_is_reported_as_an_internal_error(own: bool) -> None:
     """Goal: a TypeError in a handler is reported as an internal error of this peer, not as a malformed message."""
 
     async def scenario(world: World, a: Peer) -> None:

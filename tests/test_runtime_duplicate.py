@@ -49,7 +49,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(duplicate, "PAUSE_S", 0.0)
 
 
-def test_the_original_answers() -> None:
+def test_a_start_is_refused_if_the_member_answers_at_another_address() -> None:
     """Goal: the start is refused if the member answers at its last address, or where other peers saw it, even if they
     consider it dead."""
     with pytest.raises(StartupError, match=r"is alive at 10\.0\.0\.2:7402"):
@@ -58,28 +58,30 @@ def test_the_original_answers() -> None:
         search({ELSEWHERE: True}, [(ELSEWHERE, DEAD)])
 
 
-def test_nobody_is_there_any_more() -> None:
-    """Goal: if the member's last address answers as not being the member, the start succeeds at once, although other peers
-    still consider it alive."""
+def test_a_start_proceeds_if_the_member_is_gone_from_its_last_address() -> None:
+    """Goal: if the member is definitely not at its last address, the start succeeds at once, although other peers still
+    consider it alive."""
     search({}, [(BEFORE, ALIVE)], [(BEFORE, ALIVE)])
 
 
-def test_a_silent_address() -> None:
-    """Goal: if the last address is silent, the start waits until another peer considers the member dead, or goes on if none
-    answers."""
+def test_with_a_silent_last_address_a_start_proceeds_once_no_majority_sees_it_alive() -> None:
+    """Goal: if the last address is silent, the start goes on once no majority of the answering peers sees the member
+    alive there, and also if no peer answers."""
     silent: dict[Address, bool | None] = {BEFORE: None}
     search(silent, [None], [None])
     search(silent, [(BEFORE, ALIVE)], [(BEFORE, DEAD)])
     search(silent, [(BEFORE, ALIVE)] * 3 + [(BEFORE, DEAD)], [(BEFORE, ALIVE)] * 3 + [(BEFORE, DEAD)])
 
 
-def test_alive_as_the_others_say(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_start_is_refused_if_most_peers_see_the_member_alive_at_a_silent_address(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Goal: if the last address is silent and most other peers go on seeing the member alive there, the start is refused."""
     monkeypatch.setattr(duplicate, "SURE_S", 0.0)
     with pytest.raises(StartupError, match="according to the other peers"):
         search({BEFORE: None}, [(BEFORE, ALIVE)] * 9, [(BEFORE, ALIVE)] * 9, [None] * 9)
 
 
-def test_its_own_address_is_silent() -> None:
+def test_a_peer_that_cannot_reach_its_own_address_starts_there_again() -> None:
     """Goal: a peer behind a NAT, which cannot call its own address, starts again there without waiting."""
     search({HERE: None}, [(HERE, ALIVE)], [(HERE, ALIVE)])

@@ -70,7 +70,7 @@ async def took(work: Any) -> tuple[float, Exception | None]:
     return loop.time() - begun_s, error
 
 
-def test_dark_members_cost_a_start_one_call_and_not_one_each() -> None:
+def test_silent_members_delay_a_start_by_one_timeout_in_total() -> None:
     """Goal: all other members are asked at once, so that 20 silent ones of 23 delay a start by one timeout. No call is left
     running."""
 
@@ -83,7 +83,7 @@ def test_dark_members_cost_a_start_one_call_and_not_one_each() -> None:
     simulate(scenario, 0, founded=False)
 
 
-def test_one_that_knows_is_enough() -> None:
+def test_one_answer_with_a_newer_or_foreign_ring_fails_the_membership_check() -> None:
     """Goal: if one of many members knows a newer ring without this peer, the check raises LeftOut. If all that answer refuse
     it because of another ring, it raises StartupError."""
 
@@ -99,9 +99,9 @@ def test_one_that_knows_is_enough() -> None:
     simulate(scenario, 0, founded=False)
 
 
-def test_one_that_was_asked_to_leave_knows_that_it_was() -> None:
-    """Goal: a peer that was asked to leave, and was removed while it was away, does not rejoin by itself, except after an
-    override."""
+def test_the_removal_of_a_leaving_peer_counts_as_requested_except_after_an_override() -> None:
+    """Goal: if a peer that was asked to leave was removed while it was away, LeftOut has `asked` set, so that the peer
+    does not rejoin by itself. After an override `asked` is not set."""
 
     async def scenario(world: World) -> None:
         me = RING.member(ME)
@@ -116,7 +116,9 @@ def test_one_that_was_asked_to_leave_knows_that_it_was() -> None:
     simulate(scenario, 0, founded=False)
 
 
-def test_silent_seeds_do_not_stretch_a_join(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_silent_seeds_do_not_extend_a_join_beyond_its_deadline(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: many silent seeds do not extend a join beyond JOIN_FOR_S. The order of the seeds changes between rounds, so that
     one that answers is not always asked last."""
 
@@ -137,7 +139,7 @@ def test_silent_seeds_do_not_stretch_a_join(tmp_path: Path, monkeypatch: pytest.
     simulate(scenario, 0, founded=False)
 
 
-def test_a_refusal_names_an_ipv6_seed_as_it_is_given(tmp_path: Path) -> None:
+def test_a_refusal_writes_an_ipv6_seed_in_brackets(tmp_path: Path) -> None:
     """Goal: messages write an IPv6 address in brackets, so that its port can be told from it."""
 
     async def scenario(world: World) -> None:
@@ -150,7 +152,7 @@ def test_a_refusal_names_an_ipv6_seed_as_it_is_given(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("found", "size"), [(False, MAX_CHUNK_BYTES), (True, 1 << 16)])
-def test_buffers_before_the_first_epoch(
+def test_only_a_founder_sizes_its_buffers_by_the_configured_chunk_size(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, found: bool, size: int
 ) -> None:
     """Goal: only a founder sizes its buffers by --chunk-size. Those of a joining peer hold the chunks of any cluster."""

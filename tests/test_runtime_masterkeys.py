@@ -38,7 +38,9 @@ def test_a_given_source_replaces_the_remembered_one() -> None:
     assert merged({"tls": "auto"}, file) == {"tls": "auto", **file}
 
 
-def test_each_source_is_read_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_come_from_file_command_or_environment_and_renew_finds_new_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: master keys come from a file, a command's output or an environment variable. `renew` finds an added key without
     a restart."""
     file, data = tmp_path / "master", tmp_path / "data"

@@ -49,7 +49,7 @@ def listener(tmp_path: Path) -> Iterator[Listener]:
     found.close()
 
 
-def test_ready_when_nothing_is_waited_for(listener: Listener) -> None:
+def test_ready_is_sent_once_and_a_status_only_when_it_changes(listener: Listener) -> None:
     """Goal: READY is sent once, as soon as the peer waits for nothing. A status is sent only when it changes."""
     waits = ["waiting for the other peers"]
     supervisor = Supervisor({"NOTIFY_SOCKET": str(listener.path)})
@@ -74,7 +74,7 @@ def test_ready_when_nothing_is_waited_for(listener: Listener) -> None:
     assert listener.hear()[-1] == {"STATUS": "coming back under a new id"}
 
 
-def test_stopping(listener: Listener) -> None:
+def test_a_peer_that_stops_before_it_is_ready_never_sends_ready(listener: Listener) -> None:
     """Goal: a peer that stops before it was ready never sends READY, and its last status says that it is stopping."""
     supervisor = Supervisor({"NOTIFY_SOCKET": str(listener.path)})
     supervisor.set_peer(list, "serving")
@@ -83,7 +83,7 @@ def test_stopping(listener: Listener) -> None:
     assert listener.hear() == [{"STOPPING": "1", "STATUS": "stopping: requests in flight get 10 s"}]
 
 
-def test_a_supervisor_with_too_much_to_read(listener: Listener) -> None:
+def test_a_message_that_meets_a_full_queue_is_sent_again(listener: Listener) -> None:
     """Goal: a message that finds the supervisor's queue full is sent again later."""
     supervisor = Supervisor({"NOTIFY_SOCKET": str(listener.path), "WATCHDOG_USEC": "1000000"}, pid=1)
     sent = 0
@@ -99,7 +99,7 @@ def test_a_supervisor_with_too_much_to_read(listener: Listener) -> None:
     assert listener.values("READY") == ["1"] and listener.values("STATUS") == ["serving"]
 
 
-def test_watchdog(listener: Listener) -> None:
+def test_watchdog_messages_are_sent_repeatedly_if_watchdog_pid_matches(listener: Listener) -> None:
     """Goal: the watchdog gets several messages within its interval, from the event loop, also before a peer is running. If
     WATCHDOG_PID names another process, none is sent."""
     environment = {"NOTIFY_SOCKET": str(listener.path), "WATCHDOG_USEC": "40000", "WATCHDOG_PID": "7"}
@@ -116,7 +116,7 @@ def test_watchdog(listener: Listener) -> None:
     assert not listener.values("READY")
 
 
-def test_nobody_listens(tmp_path: Path) -> None:
+def test_a_missing_supervisor_raises_no_error(tmp_path: Path) -> None:
     """Goal: without a supervisor, or if its socket is gone, nothing is raised."""
     asyncio.run(asyncio.wait_for(Supervisor({}).follow(), DEADLINE_S))
     for address in (str(tmp_path / "nowhere"), "not a path", "vsock:2:1"):
@@ -125,7 +125,7 @@ def test_nobody_listens(tmp_path: Path) -> None:
         gone.stopping(1.0)
 
 
-def test_an_abstract_socket() -> None:
+def test_an_address_with_a_leading_at_sign_is_an_abstract_socket() -> None:
     """Goal: an address that begins with @ is a socket in the abstract namespace."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as there:
         there.bind(f"\0atoll-test-{os.getpid()}")
@@ -134,7 +134,7 @@ def test_an_abstract_socket() -> None:
         assert there.recv(100) == b"STATUS=starting"
 
 
-def test_a_real_peer(tmp_path: Path) -> None:
+def test_a_real_peer_sends_ready_watchdog_and_stopping_in_order(tmp_path: Path) -> None:
     """Goal: a real peer sends READY once it serves, then watchdog messages, and STOPPING at its end. After a restart without
     a majority it sends READY only when the majority is back."""
     listener = Listener(tmp_path / "notify")

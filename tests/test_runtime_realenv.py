@@ -16,7 +16,9 @@ from peer.storage.records import Extent
 from peer.storage.segments import Limits
 
 
-def test_one_failing_completion_stops_no_other(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_append_callback_that_raises_does_not_stop_the_others(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     """Goal: if the callback of one append raises, that is logged, and the others of the same sync still get their
     results."""
 
@@ -49,7 +51,7 @@ def test_one_failing_completion_stops_no_other(tmp_path: Path, caplog: pytest.Lo
     assert "completion failed" in caplog.text
 
 
-def test_a_result_that_nobody_waits_for() -> None:
+def test_a_result_for_a_cancelled_future_is_dropped() -> None:
     """Goal: a result that comes after the waiting task was cancelled is dropped; a second result is still a fault."""
 
     async def story() -> None:

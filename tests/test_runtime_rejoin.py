@@ -69,7 +69,9 @@ def settled(directory: DataDir, scratch: Path) -> None:
     assert {path.name for path in there} == {directory.rows_path.name, directory.lost_path.name}
 
 
-def test_rows_on_a_disk_of_their_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_database_exchange_stays_on_the_disk_that_holds_the_rows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: if `rows` is a mount point or a link to another disk, it stays, and the databases are exchanged within it."""
     disk = tmp_path / "disk"
     (disk / "lost+found").mkdir(parents=True)
@@ -115,7 +117,9 @@ class Steps:
 
 
 @pytest.mark.parametrize("earlier", [False, True])
-def test_a_crash_at_any_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, earlier: bool) -> None:
+def test_the_database_exchange_can_be_finished_after_a_crash_at_any_step(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, earlier: bool
+) -> None:
     """Goal: after a crash at any step of the exchange, the next start finds the former database, the new one, or none, and a
     repeated exchange succeeds. `earlier`: a database put aside in an earlier loss is kept."""
     finished = False
@@ -147,7 +151,9 @@ def test_a_crash_at_any_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ea
     assert finished and last > 5
 
 
-def test_it_is_what_the_ring_made_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_removed_peer_returns_with_the_zone_and_weight_it_had_in_the_ring(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a peer that was removed while it was away asks to return with the zone and capacity that it had in the ring,
     which its directory has kept."""
     directory = DataDir.open(tmp_path / "data")
@@ -171,7 +177,7 @@ def test_it_is_what_the_ring_made_it(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 @pytest.mark.parametrize("first_ended", [False, True])
 @pytest.mark.parametrize("overrides", [(True, False), (True, True), (False, True), (False, False)])
-def test_a_database_from_before_an_override_outlives_other_returns(
+def test_a_database_from_before_an_override_is_kept_through_later_rejoins(
     tmp_path: Path, overrides: tuple[bool, bool], first_ended: bool
 ) -> None:
     """REJOIN-2: a peer returns twice. Each database that it had before an override is still there afterwards."""
@@ -191,7 +197,7 @@ def test_a_database_from_before_an_override_outlives_other_returns(
     assert any(overrides) or not kept
 
 
-def test_a_damaged_return_file_does_not_end_the_notes(tmp_path: Path) -> None:
+def test_the_cluster_file_follows_the_ring_despite_a_damaged_return_file(tmp_path: Path) -> None:
     """Goal: DIR/cluster.json follows the ring although DIR/return.json cannot be read."""
 
     async def scenario(directory: DataDir) -> None:

@@ -71,7 +71,9 @@ async def lives(world: Fates, tmp_path: Path, stop: asyncio.Event) -> None:
         directory.close()
 
 
-def test_it_comes_back_as_often_as_it_has_to(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_process_rejoins_after_each_loss_and_ends_when_it_is_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: one process rejoins after each eviction, loss of its database or override. When the operator has removed the
     peer, the process ends."""
     monkeypatch.setattr(run, "RETURNS_EVERY_S", 0.0)
@@ -87,7 +89,9 @@ def test_it_comes_back_as_often_as_it_has_to(tmp_path: Path, monkeypatch: pytest
     asyncio.run(scenario())
 
 
-def test_the_same_peer_goes_on_at_another_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_changed_address_restarts_the_peer_without_a_rejoin(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: if the machine's address changes, the peer restarts under its id, without rejoining."""
 
     async def scenario() -> None:
@@ -98,7 +102,9 @@ def test_the_same_peer_goes_on_at_another_address(tmp_path: Path, monkeypatch: p
     asyncio.run(scenario())
 
 
-def test_what_is_no_return_ends_the_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_that_a_rejoin_cannot_solve_ends_the_process(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: an error that rejoining cannot solve ends the process."""
 
     async def scenario() -> None:
@@ -110,7 +116,7 @@ def test_what_is_no_return_ends_the_process(tmp_path: Path, monkeypatch: pytest.
     asyncio.run(scenario())
 
 
-def test_returns_do_not_chase_each_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_second_rejoin_soon_after_the_first_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: if the database is lost at every start, the second return waits, so that the ring does not change all the time.
     A signal ends the wait."""
 
@@ -132,7 +138,9 @@ def test_returns_do_not_chase_each_other(tmp_path: Path, monkeypatch: pytest.Mon
     asyncio.run(scenario())
 
 
-def test_a_signal_ends_a_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_signal_stops_a_peer_that_is_still_starting(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a signal ends a peer whose start is still waiting, and the peer is stopped in order."""
 
     async def scenario() -> None:

@@ -56,7 +56,7 @@ class AcceptsChanges:
             return self._aead.decrypt(nonce, bytes((sealed[0] ^ 1, *sealed[1:])), associated)
 
 
-def test_what_is_installed_works() -> None:
+def test_the_installed_packages_pass_the_self_test() -> None:
     """Goal: every trial succeeds with the installed packages."""
     asyncio.run(try_packages())
 
@@ -80,7 +80,7 @@ def test_what_is_installed_works() -> None:
         ("aiohttp", "peer.http.protocol.Connection", "eof_received", lambda connection: None),
     ],
 )
-def test_what_does_not_work_is_named(
+def test_a_failing_package_is_named_with_its_version_and_a_remedy(
     package: str, where: str, name: str, instead: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: a package that raises, or gives another result, ends the start with its name, its version and what to do."""
@@ -94,7 +94,7 @@ def test_what_does_not_work_is_named(
     assert ("requirements.txt" in str(told.value)) == (package != "SQLite")
 
 
-def test_a_peer_refuses_to_start(tmp_path: Path) -> None:
+def test_a_failed_self_test_ends_the_start_before_data_is_written(tmp_path: Path) -> None:
     """Goal: if a trial fails, `atoll peer` ends with a message that names the package, no traceback, and no data written."""
     program = (
         "import sys; from peer.runtime import selftest; from tools.cli import main;"
@@ -111,7 +111,7 @@ def test_a_peer_refuses_to_start(tmp_path: Path) -> None:
     assert not data.exists()
 
 
-def test_locked_versions_are_allowed() -> None:
+def test_locked_package_versions_satisfy_pyproject_and_have_hashes() -> None:
     """Goal: `make test` runs with versions that pyproject.toml allows, each of which is named with its hashes."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     for name, wanted in (

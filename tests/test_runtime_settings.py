@@ -21,7 +21,7 @@ from peer.runtime.settings import PEER_FILE, PeerConfig, remembered
         ("smtp_password_file", Path("/password\r")),
     ],
 )
-def test_what_a_restart_would_refuse_is_refused_at_once(tmp_path: Path, name: str, value: Any) -> None:
+def test_unprintable_options_are_refused_at_the_first_start(tmp_path: Path, name: str, value: Any) -> None:
     """Goal: no peer starts with an option for which its restart would call peer.json damaged."""
     with pytest.raises(Invalid, match=f"--{name.replace('_', '-')} .*printable"):
         PeerConfig(data=tmp_path, **{name: value})
