@@ -34,13 +34,13 @@ def short(told: dict[str, Any]) -> tuple[str, ...]:
     return (told["title"], *(one["answer"] for one in told["answers"]))
 
 
-def test_all_is_well() -> None:
+def test_a_healthy_cluster_is_all_well_with_nothing_to_do() -> None:
     told = answers_of(cluster())
     assert short(told) == ("All is well", "Yes", "No", "Yes, one", "Now")
     assert (told["told"], told["todo"], told["remedies"]) == (WHOLE, None, [])
 
 
-def test_a_peer_is_down() -> None:
+def test_with_one_peer_down_the_answers_name_the_peer_to_start() -> None:
     """Goal: with one peer down the answers say what this means for users and which peer to start."""
     told = answers_of(cluster(node(1), node(2, "dead"), node(3), codes=(("peer_down", "peer-2"),)))
     assert short(told) == ("Working, with one peer down", "Yes", "No", "Not now", "Not yet")
@@ -61,7 +61,9 @@ def test_a_peer_is_down() -> None:
         ((node(1, "alive", "slow"), node(2, "alive", "slow"), node(3)), "Yes"),
     ],
 )
-def test_full_disks_keep_people_from_writing(nodes: tuple[dict[str, Any], ...], work: str) -> None:
+def test_the_answer_is_only_read_if_a_majority_of_owners_takes_no_writes(
+    nodes: tuple[dict[str, Any], ...], work: str
+) -> None:
     """Goal: if two of three owners accept no writes, the answer is that users can only read."""
     told = answers_of(cluster(*nodes, codes=(("disk_full", "peer-1"),)))
     assert told["answers"][0]["answer"] == work
@@ -77,13 +79,15 @@ def test_full_disks_keep_people_from_writing(nodes: tuple[dict[str, Any], ...], 
         ((node(1), node(2, "alive", "full") | {"ring": "drained"}), "Yes"),
     ],
 )
-def test_with_fewer_owners_than_replicas(nodes: tuple[dict[str, Any], ...], work: str) -> None:
+def test_with_one_or_two_owners_one_full_disk_stops_writes(
+    nodes: tuple[dict[str, Any], ...], work: str
+) -> None:
     """Goal: a majority of one or two owners is all of them, so one full disk stops writes. A drained peer is no owner."""
     told = answers_of(cluster(*nodes, codes=(("too_few_peers", ""),)))
     assert told["answers"][0]["answer"] == work
 
 
-def test_a_full_disk_is_as_good_as_a_failed_peer_for_writes() -> None:
+def test_a_full_disk_counts_as_a_failed_peer_for_writes() -> None:
     """Goal: if one of three disks is full, the answer is that after another failure users could only read."""
     full, others = node(1, "alive", "full"), (node(2), node(3), node(4), node(5))
     warned = [{"code": "disk_full", "message": "peer-1 is full", "node": "peer-1"}]
@@ -96,7 +100,7 @@ def test_a_full_disk_is_as_good_as_a_failed_peer_for_writes() -> None:
     assert five[2]["answer"] == "Yes, one"
 
 
-def test_what_to_do_is_said_in_short() -> None:
+def test_the_answers_leave_out_the_address_of_a_dead_peer() -> None:
     """Goal: the short answer leaves out the address at which a missing peer is called."""
     reason = {
         "code": "peer_down",
@@ -110,7 +114,7 @@ def test_what_to_do_is_said_in_short() -> None:
         assert told["todo"]["why"] == "peer-2 is dead (9 s)" and "10.0.0.2" not in str(told)
 
 
-def test_no_majority() -> None:
+def test_without_a_majority_not_all_can_work_and_that_remedy_comes_first() -> None:
     gone = (node(1), node(2, "dead"), node(3, "dead"))
     partitions = {"total": 4096, "unavailable": 4096}
     codes = (("peer_down", "peer-2"), ("peer_down", "peer-3"), ("no_quorum", ""))
@@ -138,7 +142,7 @@ def test_each_full_disk_costs_one_tolerated_failure(full: int, answer: str) -> N
     assert answers_of(cluster(*nodes, replicas=5, tolerates=2))["answers"][2]["answer"] == answer
 
 
-def test_what_moves_or_lacks() -> None:
+def test_catching_up_and_too_few_peers_have_their_own_answers() -> None:
     lacking = {"whole": False, "lacking": 14_210, "objects": 48_900, "left_s": 900.0, "message": "x"}
     told = answers_of(cluster(codes=(("catching_up", "peer-2"),), redundancy=lacking))
     assert short(told) == ("Working, while copies are being made", "Yes", "No", "Not now", "In 15 min")
@@ -148,7 +152,7 @@ def test_what_moves_or_lacks() -> None:
     assert short(few) == ("Working, with too few peers", "Yes", "No", "No", "Not yet")
 
 
-def test_remedies() -> None:
+def test_each_remedy_is_a_complete_sentence_for_any_number_of_peers() -> None:
     """Goal: each remedy is a complete sentence for no, one or several peers. A condition that heals by itself has none."""
     assert names(["a", "b", "c", "d", "e", "f"]) == "a, b, c and 3 others"
     assert remedy("catching_up", ["a"]) == ""

@@ -115,7 +115,7 @@ class World:
         return [(sample["peers"], sample["requests"]) for sample in self.told(one)["samples"]]
 
 
-def test_any_peer_tells_the_whole_hour() -> None:
+def test_a_peer_that_keeps_no_samples_returns_the_whole_hour() -> None:
     """Goal: a peer that keeps no samples returns those of the keepers, for one hour."""
     world = World(KEEPERS + 2)
     for _ in range(KEPT + 5):
@@ -125,7 +125,7 @@ def test_any_peer_tells_the_whole_hour() -> None:
     assert not world.views[world.ids[-1]]._hour.samples
 
 
-def test_a_death_takes_nothing_of_the_past_with_it() -> None:
+def test_past_samples_survive_the_death_and_restart_of_a_peer() -> None:
     """Goal: samples keep the requests of a peer that has died since. A restarted keeper gets its missing samples from the
     others."""
     world = World(3)
@@ -155,7 +155,7 @@ def test_older_and_silent_peers_are_named() -> None:
     ]
 
 
-def test_following() -> None:
+def test_a_follower_gets_each_sample_once_after_it_has_settled() -> None:
     """Goal: each sample is reported once, after it has settled, also by a peer that keeps none."""
     world = World(KEEPERS + 1)
     view = world.views[world.ids[-1]]
@@ -172,7 +172,7 @@ def test_following() -> None:
     assert news() == told
 
 
-def test_a_sample() -> None:
+def test_a_sample_has_the_rates_errors_and_latencies_of_all_peers() -> None:
     """Goal: a sample has rates by each peer's own clock, errors, and latencies over all peers, so that one slow peer of two
     shows in the 99th percentile."""
     hour, one, other = Hour(), Peer(), Peer()
@@ -190,7 +190,7 @@ def test_a_sample() -> None:
     assert sample.put_p50_ms is sample.put_p99_ms is None
 
 
-def test_quantiles() -> None:
+def test_quantiles_are_interpolated_within_histogram_buckets() -> None:
     """Goal: quantiles are interpolated as in Prometheus. In the last bucket they are its lower bound, and without data
     None."""
     bounds = (1.0, 2.0, 4.0)
@@ -201,14 +201,14 @@ def test_quantiles() -> None:
 
 
 @pytest.mark.parametrize("nonsense", [7, [7], [[1, 2]], [["x"] * 10], [[1, 1, None, 0, 0, 0, 0, 0, 0, 0]]])
-def test_nonsense_hides_nothing(nonsense: Any) -> None:
+def test_malformed_samples_are_skipped_and_extra_fields_ignored(nonsense: Any) -> None:
     """Goal: malformed samples of one peer are skipped. Fields of later versions are ignored."""
     good = Sample(5, 3, 1.5, 0, 1, 0.5, 1.0, None, 2, 3)
     assert list(samples_in(nonsense)) == []
     assert list(samples_in([*(nonsense if isinstance(nonsense, list) else ()), [*good, "new"]])) == [good]
 
 
-def test_only_objects_are_timed() -> None:
+def test_durations_cover_only_gets_and_puts_summed_over_all_ports() -> None:
     """Goal: durations are reported for gets and puts only, summed over all ports."""
     peer, other = Peer(), Peer()
     peer.work(2, 0.0004)

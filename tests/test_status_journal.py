@@ -69,7 +69,7 @@ def member(state: str, boot: int = 1) -> Any:
     return SimpleNamespace(id="b" * 16, label="peer-2", host="h", peer_port=2, state=state, boot=boot)
 
 
-def test_members() -> None:
+def test_each_change_of_a_member_state_is_recorded_once() -> None:
     """Goal: each change of a member's state is recorded once. The first sight of a living member is not."""
     journal = Journal(Clock(), 1)
     reporter = Reporter(journal)
@@ -80,7 +80,7 @@ def test_members() -> None:
     assert {entry.about for entry in journal.since((0, 0), 10)} == {("peer-2",)}
 
 
-def test_rings() -> None:
+def test_a_ring_change_is_recorded_with_its_purpose_and_its_completion() -> None:
     """Goal: the journal says what a change of the ring does, and when it is complete."""
     journal = Journal(Clock(), 1)
     reporter = Reporter(journal)
@@ -161,7 +161,7 @@ LOOKS: dict[str, tuple[list[dict[str, Any]], list[str]]] = {
 
 
 @pytest.mark.parametrize("what", LOOKS)
-def test_looks(what: str) -> None:
+def test_each_change_of_a_peer_condition_is_recorded_once(what: str) -> None:
     """Goal: each change in a peer's condition is recorded once, and so is its end, however often the peer is checked."""
     journal = Journal(Clock(), 1)
     reporter = Reporter(journal)
@@ -171,7 +171,7 @@ def test_looks(what: str) -> None:
     assert codes(journal) == expected
 
 
-def test_disks() -> None:
+def test_disk_faults_and_their_end_are_recorded_with_the_reason() -> None:
     """Goal: a failing disk and its recovery are recorded, with the known reason."""
     journal = Journal(Clock(), 1)
     reporter = Reporter(journal)
@@ -263,7 +263,7 @@ class World:
         }
 
 
-def test_merged_by_time() -> None:
+def test_a_listing_merges_journals_by_time_and_names_missing_peers() -> None:
     """Goal: a listing has the newest entries of all peers, oldest first, and names the peers whose entries are missing, with
     the reason."""
     world = World(5)
@@ -282,7 +282,7 @@ def test_merged_by_time() -> None:
 @pytest.mark.parametrize(
     "nonsense", [7, [[1, 2]], [[1, 2, "now", "info", "ring", "x", "y"]], [None], [[1, 2, 3, *"abcd", 5]]]
 )
-def test_one_peers_nonsense_does_not_hide_the_others(nonsense: Any) -> None:
+def test_a_malformed_answer_of_one_peer_does_not_hide_the_entries_of_others(nonsense: Any) -> None:
     """Goal: a malformed answer is reported for its peer, and the entries of all others are listed."""
     world = World(3)
     for number in range(6):
@@ -293,7 +293,7 @@ def test_one_peers_nonsense_does_not_hide_the_others(nonsense: Any) -> None:
     assert failed == {"peer-2": "its answer is malformed"}
 
 
-def test_many_journals_are_not_sent_whole() -> None:
+def test_listing_the_newest_entries_does_not_fetch_whole_journals() -> None:
     """Goal: to list the newest 1,000 entries of 100 peers, far fewer than all 100,000 are sent, also if one peer wrote all
     of the newest."""
     world = World(100)
@@ -308,7 +308,7 @@ def test_many_journals_are_not_sent_whole() -> None:
     assert sum(count for _, count in world.sent) < 5 * KEPT
 
 
-def test_following() -> None:
+def test_a_follower_gets_each_new_entry_once_despite_restarts_and_silence() -> None:
     """Goal: a follower first gets the newest entries, then each new one once, also after peers restart or were silent. Peers
     without new entries are not asked."""
     world = World(3)
@@ -333,7 +333,7 @@ def test_following() -> None:
     assert len(world.news()) == FIRST
 
 
-def test_an_entry_as_it_is_told() -> None:
+def test_a_listed_entry_has_id_time_node_level_kind_code_and_message() -> None:
     world = World(1)
     world.note(0, "drain")
     (entry,) = asyncio.run(world.view.listed(10))["events"]
@@ -348,7 +348,7 @@ def test_an_entry_as_it_is_told() -> None:
 # --- the verdict
 
 
-def test_the_first_living_member_writes_the_verdict_down() -> None:
+def test_only_the_first_living_member_records_verdict_and_clock_skew() -> None:
     """Goal: only the first living member records changes of the verdict and of clock skew. A peer that takes over begins
     with the present verdict."""
     ids = ["a" * 16, "b" * 16]

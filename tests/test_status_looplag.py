@@ -32,7 +32,7 @@ class Bench:
         return told
 
 
-def test_beats_in_time_are_nothing() -> None:
+def test_a_lag_below_the_threshold_is_not_reported() -> None:
     """Goal: a loop that is less than LATE_S late is not reported."""
     bench = Bench()
     bench.run(60)
@@ -42,7 +42,7 @@ def test_beats_in_time_are_nothing() -> None:
     assert not bench.seen and bench.lag.info() is None
 
 
-def test_a_blocked_loop(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_blocked_loop_is_logged_once_and_reported_for_a_while(caplog: pytest.LogCaptureFixture) -> None:
     """Goal: while the loop is blocked the thread logs once where. Afterwards the duration is reported for TOLD_FOR_S."""
     bench = Bench()
     bench.run(5)
@@ -62,7 +62,7 @@ def test_a_blocked_loop(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.parametrize("thread_first", [True, False])
-def test_a_stopped_process(thread_first: bool) -> None:
+def test_a_standstill_of_loop_and_watcher_counts_as_a_stopped_process(thread_first: bool) -> None:
     """Goal: if the watching thread did not run either, the standstill counts as a stopped process, whichever of the two runs
     first."""
     bench = Bench()
@@ -77,7 +77,7 @@ def test_a_stopped_process(thread_first: bool) -> None:
     assert [one.stopped for one in bench.seen] == [True, False]
 
 
-def test_a_real_loop_that_blocks(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_log_names_the_function_that_blocks_a_real_loop(caplog: pytest.LogCaptureFixture) -> None:
     """Goal: with a real loop, the log names the function that blocks it."""
     ended = asyncio.Event()
     lag = LoopLag(lambda _: ended.set())

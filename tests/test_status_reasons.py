@@ -38,7 +38,7 @@ def test_a_target_that_refuses_for_long_is_a_warning() -> None:
     assert not reasons.warnings_of([("a", told(1900, 5), ())])
 
 
-def test_one_is_told_as_one() -> None:
+def test_counts_have_the_right_plural_and_thousands_separators() -> None:
     """Goal: counted nouns have the right singular and plural, and large numbers have separators."""
     assert [reasons.counted(number, "chunk") for number in (0, 1, 2000)] == [
         "0 chunks",
@@ -47,7 +47,7 @@ def test_one_is_told_as_one() -> None:
     ]
 
 
-def test_other_places_of_faults_are_counted() -> None:
+def test_a_warning_about_internal_errors_counts_their_other_locations() -> None:
     place = {"count": 1, "since_us": 0, "error": "KeyError", "at": "a.py:1"}
     for places, words in ((2, "at 1 other place;"), (3, "at 2 other places;")):
         (found,) = reasons.warnings_of([("peer-1", {"failing": [place] * places}, ())])

@@ -44,7 +44,7 @@ def worker(name: str, **facts: Any) -> dict[str, Any]:
     return {"name": name, "state": "busy", "rate": 0.0, "left_s": None} | facts
 
 
-def test_all_is_well() -> None:
+def test_a_healthy_cluster_reports_that_every_object_has_its_copies() -> None:
     """Goal: a healthy cluster, also an empty one, gets the sentence that every object has its copies."""
     assert judged(THREE, infos(THREE)) == {
         "whole": True,
@@ -57,7 +57,7 @@ def test_all_is_well() -> None:
 
 
 @pytest.mark.parametrize(("epoch", "share"), [(THREE, 1.0), (FIVE, 0.6)])
-def test_a_dead_peer(epoch: Epoch, share: float) -> None:
+def test_the_objects_of_a_dead_peer_lack_a_copy_without_a_time_estimate(epoch: Epoch, share: float) -> None:
     """Goal: exactly the objects of a dead peer lack a copy, without an estimate of the time."""
     told = judged(epoch, infos(epoch, 2), dead=(2,))
     assert told["lacking"] == pytest.approx(share * OBJECTS, rel=0.02)
@@ -68,13 +68,13 @@ def test_a_dead_peer(epoch: Epoch, share: float) -> None:
     )
 
 
-def test_a_dead_peer_that_owns_nothing() -> None:
+def test_no_copy_is_lacking_if_a_drained_peer_is_dead() -> None:
     """Goal: if a drained peer is dead no object lacks a copy."""
     final = completed(joint_of(FIVE, drained(FIVE, member(2).id)))
     assert judged(final, infos(final, 2), dead=(2,))["whole"]
 
 
-def test_before_anybody_has_counted() -> None:
+def test_the_message_has_no_number_before_objects_are_counted() -> None:
     """Goal: before the objects are counted the sentence has no number."""
     told = infos(THREE, 2)
     for one in told.values():
@@ -84,7 +84,7 @@ def test_before_anybody_has_counted() -> None:
     )
 
 
-def test_the_dead_are_being_replaced() -> None:
+def test_missing_copies_decrease_while_a_dead_member_is_removed() -> None:
     """Goal: while a dead member is being removed, the number of objects that lack a copy falls as owners merge, and there is
     an estimate of the time left."""
     joint = joint_of(FIVE, removed(FIVE, member(2).id))
@@ -96,7 +96,7 @@ def test_the_dead_are_being_replaced() -> None:
     assert unbegun["lacking"] == pytest.approx(0.6 * OBJECTS, rel=0.02), "nobody has begun to merge"
 
 
-def test_a_joiner_not_heard_of_yet() -> None:
+def test_a_joining_member_unknown_to_gossip_does_not_count_as_dead() -> None:
     """Goal: a joining member that gossip does not know yet counts as a new owner to copy to, not as a dead one: the old
     owners have all copies."""
     joint = joint_of(FIVE, joined(FIVE, member(6)))
@@ -105,7 +105,7 @@ def test_a_joiner_not_heard_of_yet() -> None:
     assert judged(joint, infos(joint, 2, 6), dead=(2, 6))["message"].endswith("until p2 is back or removed.")
 
 
-def test_objects_on_their_way() -> None:
+def test_objects_still_to_be_copied_to_new_owners_are_reported() -> None:
     """Goal: while objects are being copied to new owners, during a change of the ring or after it, the sentence says so."""
     joint = joint_of(FIVE, drained(FIVE, member(2).id))
     assert not judged(joint, infos(joint))["whole"]
@@ -115,7 +115,7 @@ def test_objects_on_their_way() -> None:
     )
 
 
-def test_what_an_owner_missed() -> None:
+def test_hints_count_as_missing_copies_only_for_a_living_owner() -> None:
     """Goal: hints for a living owner count as missing copies, with the time left at the owner's rate. Hints for a dead one
     do not count in addition."""
     hints = {member(2).id: 1204, member(3).id: 0}
@@ -128,7 +128,7 @@ def test_what_an_owner_missed() -> None:
     assert dead["lacking"] == OBJECTS
 
 
-def test_who_lacks_something_and_does_not_move() -> None:
+def test_stalled_healing_is_reported_with_its_cause_instead_of_a_time() -> None:
     """Goal: if healing is paused, or the owner's disk is read-only or full, the sentence names that instead of a time."""
     told = infos(THREE, hints={member(2).id: 5})
     told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0, state="paused")]
@@ -143,7 +143,7 @@ def test_who_lacks_something_and_does_not_move() -> None:
     assert judged(THREE, told)["message"] == "About 5 of 20,480 objects lack a copy; the disk of p2 is full."
 
 
-def test_one_that_was_away_or_does_not_answer() -> None:
+def test_full_redundancy_is_not_claimed_while_a_peer_is_behind_or_silent() -> None:
     """Goal: if a peer was away or does not answer, the sentence does not claim that all copies exist."""
     told = judged(THREE, infos(THREE), behind=(3,))
     assert (told["whole"], told["message"]) == (
@@ -155,7 +155,7 @@ def test_one_that_was_away_or_does_not_answer() -> None:
     assert (told["whole"], told["left_s"]) == (False, None)
 
 
-def test_damage() -> None:
+def test_damaged_chunks_and_dropped_hints_have_their_own_messages() -> None:
     """Goal: damaged chunks and dropped hints each have their own sentence."""
     assert judged(THREE, infos(THREE, damaged=1), unhealed=True)["message"] == (
         "1 chunk lacks a good copy; it is fetched from the others."
@@ -164,7 +164,7 @@ def test_damage() -> None:
     assert dropped["message"] == "Some objects may lack a copy; all peers compare what they hold."
 
 
-def test_too_few_peers() -> None:
+def test_with_fewer_peers_than_replicas_the_message_asks_for_more() -> None:
     """Goal: with fewer peers than replicas the sentence says that more peers are needed."""
     two = ring_of(member(1), member(2))
     told = judged(two, infos(two))

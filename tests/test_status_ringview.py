@@ -52,7 +52,7 @@ def gained(member: str) -> set[int]:
     return {p for p in range(now.partitions) if member in now.owners(p) and member not in before.owners(p)}
 
 
-def test_at_rest() -> None:
+def test_without_a_ring_change_only_the_present_owners_are_shown() -> None:
     """Goal: without a change the answer has only the owners of the present table."""
     told = RingView().to_map(snapshot(FINAL, infos(FINAL)))
     assert "before" not in told and "pending" not in told
@@ -60,7 +60,7 @@ def test_at_rest() -> None:
     assert [tuple(ids[o] for o in owners) for owners in told["owners"]] == list(FINAL.table.all_owners)
 
 
-def test_a_change() -> None:
+def test_during_a_ring_change_both_tables_and_the_pending_partitions_are_shown() -> None:
     """Goal: during a change the answer has both tables. A partition is pending while any new owner reports it as pending."""
     view = RingView()
     third, fourth = PEERS[2], PEERS[3]
@@ -80,7 +80,7 @@ def test_a_change() -> None:
     assert pending_in(view.to_map(snapshot(JOINT, infos(JOINT)))) == set()
 
 
-def test_who_does_not_say_has_all_of_it_before_it() -> None:
+def test_all_gained_partitions_are_pending_for_an_owner_that_does_not_report() -> None:
     """Goal: if a new owner is dead, silent, of an older version or not in the new epoch yet, all partitions that it gains
     are pending."""
     third = PEERS[2]
@@ -98,7 +98,7 @@ def test_who_does_not_say_has_all_of_it_before_it() -> None:
     assert pending_in(view.to_map(snapshot(JOINT, known | {third.id: older}))) == set()
 
 
-def test_chunks_on_their_way_after_the_change() -> None:
+def test_a_partition_stays_pending_after_the_change_while_chunks_are_copied() -> None:
     """Goal: after the change a partition stays pending while its chunks are being copied."""
     ring = completed(JOINT)
     told = RingView().to_map(snapshot(ring, infos(ring, **{PEERS[2].name: bytes(bitmap({7}, POWER))})))

@@ -50,7 +50,7 @@ async def look_until(seen: Seen, flags: set[str]) -> None:
             await asyncio.sleep(0.01)
 
 
-def test_flags_are_told_when_they_change(seen: Seen) -> None:
+def test_flags_are_reported_only_when_they_change(seen: Seen) -> None:
     """Goal: flags are reported only when one of them changes."""
     for full in (False, True, True, False):
         seen.vitals.flag([(FULL, full)])
@@ -59,7 +59,9 @@ def test_flags_are_told_when_they_change(seen: Seen) -> None:
     assert seen.writes == 1, "when it was not full any more"
 
 
-def test_a_read_only_disk_is_tried_until_it_is_well(seen: Seen, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_read_only_flag_is_cleared_by_a_successful_test_write(
+    seen: Seen, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: the flag for a read-only disk rises at once. It falls after a successful test write, without writes by clients,
     and the workers are told."""
     monkeypatch.setattr(vitals_module, "TRY_OUT_S", 0.02)
@@ -87,7 +89,7 @@ def apart(tmp_path: Path) -> Iterator[Seen]:
         yield Seen(tmp_path / "rows" / "atoll.db", Path(other))
 
 
-def test_of_two_disks_the_one_that_is_read_only_is_told(apart: Seen, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_of_two_disks_the_read_only_one_is_named(apart: Seen, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: if the segments' disk is read-only, successful writes of rows do not clear the flag. Each disk is tested by
     itself."""
     monkeypatch.setattr(vitals_module, "TRY_OUT_S", 1e9)
@@ -110,7 +112,7 @@ def test_of_two_disks_the_one_that_is_read_only_is_told(apart: Seen, monkeypatch
     asyncio.run(main())
 
 
-def test_of_two_disks_the_slow_one_is_told(apart: Seen, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_of_two_disks_the_slower_one_is_named(apart: Seen, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: the report names the slow disk, or the slower one of two."""
     monkeypatch.setattr(vitals_module, "TRY_OUT_S", 1e9)
     monkeypatch.setattr(apart.vitals.segments, "slow", lambda: ("write", 2.5))
@@ -126,7 +128,9 @@ def test_of_two_disks_the_slow_one_is_told(apart: Seen, monkeypatch: pytest.Monk
     asyncio.run(main())
 
 
-def test_a_disk_that_hangs_is_told_of(seen: Seen, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_disk_is_flagged_slow_and_gets_only_one_test_write(
+    seen: Seen, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: `check` never waits for a disk that hangs, and at most one test write hangs with it."""
     monkeypatch.setattr(vitals_module, "TRY_OUT_S", 0.0)
     hangs, trials = threading.Event(), []
@@ -150,7 +154,9 @@ def test_a_disk_that_hangs_is_told_of(seen: Seen, monkeypatch: pytest.MonkeyPatc
     assert len(trials) == 1 and seen.told == [{SLOW}]
 
 
-def test_a_standstill_is_told(seen: Seen, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_blocked_flag_is_set_while_an_event_loop_standstill_is_recent(
+    seen: Seen, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: the flag `blocked` stays for as long as a standstill of the event loop counts as recent."""
     monkeypatch.setattr(seen.vitals.lag, "recent", lambda: Standstill(3.2, 0.0, False))
     seen.vitals.check()
