@@ -134,7 +134,7 @@ def test_an_audit_finds_every_missing_chunk(disks: list[Path]) -> None:
     assert lacking(disks) == lost
 
 
-def test_an_audit_of_unfinished_removals(disks: list[Path]) -> None:
+def test_an_audit_treats_an_unfinished_removal_as_done(disks: list[Path]) -> None:
     """Goal (VERSION-5): a key with an unsettled head counts as an object if an older version becomes current. The chunks
     of the removed version are garbage, although history still has its row, so they are not missed."""
     assert audit(disks).objects == len(VERSIONS)
@@ -151,7 +151,9 @@ def test_an_audit_counts_no_delete_marker_as_an_object(disks: list[Path]) -> Non
     assert audit(disks).objects == 0
 
 
-def test_an_export_of_unfinished_removals(disks: list[Path], stopped: tuple[list[Path], Path]) -> None:
+def test_an_export_has_the_version_that_an_unfinished_removal_makes_current(
+    disks: list[Path], stopped: tuple[list[Path], Path]
+) -> None:
     """Goal (VERSION-5): for an unsettled head, the export has the version that a peer would make current: the newest other
     one, unless that is a delete marker. Nothing is reported as lost."""
     change_heads(disks[:1], removed)
