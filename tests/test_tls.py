@@ -65,7 +65,7 @@ def test_every_peer_makes_the_same_authority() -> None:
 
 
 @pytest.mark.parametrize("name", ["localhost", "127.0.0.1", "::1", "10.0.0.7", "peer-1", "a.s3.example.org"])
-def test_what_it_issues_is_trusted(name: str) -> None:
+def test_an_issued_certificate_is_trusted_for_the_names_of_its_peer_only(name: str) -> None:
     """Goal: a client that trusts the authority accepts every name of a peer with strict checks, and gets HTTP/1.1 over TLS
     1.3. Other names and authorities are refused."""
     config = PeerConfig(
@@ -88,7 +88,7 @@ def test_what_it_issues_is_trusted(name: str) -> None:
         meet(context_of(pair)[0], Authority(bytes(32), "ab" * 16).pem, name)
 
 
-def test_names_that_no_certificate_can_have() -> None:
+def test_invalid_wildcard_and_duplicate_names_are_left_out_of_a_certificate() -> None:
     """Goal: names that are not valid host names, wildcard addresses and duplicates are left out of a certificate."""
     config = PeerConfig(data=Path("x"), host="::", advertise="fe80::1", name="Büro, 2. Stock", tls="auto")
     found = names_in(leaf_of(Authority(KEY, "c").issue([*names_of(config), "FE80:0::1", ""], NOW_S)))
@@ -96,9 +96,8 @@ def test_names_that_no_certificate_can_have() -> None:
     assert not {"::", "", "Büro, 2. Stock"} & set(found)
 
 
-def test_renewal_long_before_the_end() -> None:
-    """Goal: a certificate is renewed when a third of its life is left, also after the clock was wrong. Each has its
-    own key."""
+def test_a_certificate_is_renewed_when_a_third_of_its_life_is_left() -> None:
+    """Goal: a certificate is renewed when a third of its life is left, and after a clock that was ahead is set right."""
     clock = [NOW_S]
     authority = Authority(KEY, "c")
     source = Issued(
@@ -129,7 +128,7 @@ def files(tmp_path: Path) -> Files:
     return Files(*put_pair(tmp_path, new_authority().issue("localhost")))
 
 
-def test_what_cannot_be_shown(tmp_path: Path) -> None:
+def test_unusable_certificate_and_key_files_are_refused_with_the_reason(tmp_path: Path) -> None:
     """Goal: each kind of unusable file is refused with its reason, and no password is asked for."""
     certificate, key = new_authority().issue("localhost")
     for pair, says in (
@@ -154,7 +153,7 @@ def test_what_cannot_be_shown(tmp_path: Path) -> None:
         Certificates(Files(tmp_path / "pipe", tmp_path / "pipe"))
 
 
-def test_replaced_in_two_steps(tmp_path: Path, files: Files) -> None:
+def test_the_old_certificate_is_served_until_both_files_are_replaced(tmp_path: Path, files: Files) -> None:
     """Goal: while only one of the two files is replaced, the old certificate stays, without a warning. Then new connections
     get the new one."""
     shown = Certificates(files)
@@ -171,7 +170,7 @@ def test_replaced_in_two_steps(tmp_path: Path, files: Files) -> None:
     assert shown.counts["reloads"] == 1
 
 
-def test_bad_replacement_is_told_and_not_used(
+def test_a_bad_replacement_certificate_is_reported_and_not_used(
     tmp_path: Path, files: Files, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Goal: if a replacement is broken, missing or expired, the old certificate stays. The problem is logged once and
@@ -196,7 +195,9 @@ def test_bad_replacement_is_told_and_not_used(
     assert shown.problem == "" and shown.info()["fingerprint"] != before
 
 
-def test_begins_in_the_future(tmp_path: Path, files: Files, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_certificate_that_is_not_yet_valid_is_used_once_it_is(
+    tmp_path: Path, files: Files, caplog: pytest.LogCaptureFixture
+) -> None:
     """Goal: a certificate that is not valid yet is logged once, and used when its time has come."""
     clock = [datetime.now(UTC).timestamp()]
     shown = Certificates(files, lambda: clock[0])
@@ -211,9 +212,9 @@ def test_begins_in_the_future(tmp_path: Path, files: Files, caplog: pytest.LogCa
     assert shown.problem == "" and shown.info()["fingerprint"] != before
 
 
-def test_expiry_is_told_ahead(tmp_path: Path) -> None:
-    """Goal: there is a warning from 14 days before a certificate's end, and another one after it. A peer starts with an
-    expired certificate."""
+def test_a_warning_is_given_before_and_after_a_certificate_expires(tmp_path: Path) -> None:
+    """Goal: there is a warning 13 days before a certificate's end, but none at 20 days, and another one after the end. An
+    expired certificate can still be loaded at a start."""
     paths = put_pair(tmp_path, new_authority().issue("localhost", days=20))
     at_s = datetime.now(UTC).timestamp()
     clock = [at_s]
@@ -242,7 +243,7 @@ def test_old_protocols_are_refused(files: Files) -> None:
 # --- options
 
 
-def test_options() -> None:
+def test_a_new_tls_option_replaces_the_stored_one_and_tls_allows_a_public_address() -> None:
     """Goal: a new TLS option replaces the stored one. With TLS a peer may listen beyond loopback without --insecure."""
     kept = {"tls_cert": "/c", "tls_key": "/k"}
     assert merged({"tls": "auto"}, kept) == {"tls": "auto"}

@@ -92,7 +92,7 @@ def test_new_connections_get_the_new_certificate(
     with_listener(certificates, play)
 
 
-def test_plain_http_is_told(certificates: Certificates) -> None:
+def test_plain_http_gets_an_http_refusal_and_is_disconnected(certificates: Certificates) -> None:
     """Goal: a plain HTTP request gets an HTTP answer, and the connection is closed."""
 
     async def play(listener: TlsListener, port: int) -> None:
@@ -106,7 +106,9 @@ def test_plain_http_is_told(certificates: Certificates) -> None:
     with_listener(certificates, play)
 
 
-def test_the_api_counts_whom_it_refuses(tmp_path: Path, certificates: Certificates) -> None:
+def test_plain_http_and_malformed_requests_are_counted_as_status_400(
+    tmp_path: Path, certificates: Certificates
+) -> None:
     """Goal: requests in plain HTTP, and malformed ones over TLS, count as failed requests in the same counter."""
 
     async def refused(port: int, tls: ssl.SSLContext | None) -> bytes:
@@ -153,7 +155,7 @@ def test_handshakes_have_a_deadline(
     with_listener(certificates, play)
 
 
-def test_half_open_ones_have_a_bound(
+def test_the_oldest_unfinished_handshakes_are_dropped_beyond_the_limit(
     tmp_path: Path, certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: if too many handshakes are unfinished the oldest ones are dropped, so that other clients still connect."""
@@ -170,7 +172,7 @@ def test_half_open_ones_have_a_bound(
     with_listener(certificates, play)
 
 
-def test_who_is_refused(tmp_path: Path, certificates: Certificates) -> None:
+def test_failed_handshakes_do_not_stop_the_next_client(tmp_path: Path, certificates: Certificates) -> None:
     """Goal: a client with an old protocol, random bytes or another authority fails, and the next client is served."""
     (tmp_path / "other.pem").write_bytes(new_authority().pem)
 
@@ -190,7 +192,7 @@ def test_who_is_refused(tmp_path: Path, certificates: Certificates) -> None:
     with_listener(certificates, play)
 
 
-def test_a_port_in_use(certificates: Certificates) -> None:
+def test_a_port_in_use_raises_os_error_and_leaves_no_socket(certificates: Certificates) -> None:
     """Goal: a port in use raises OSError, and no socket stays open."""
 
     async def run() -> None:
