@@ -50,7 +50,7 @@ def mailed(cluster: ClusterWorld, address: str, pattern: str = r"\b[a-z2-7]{32}\
     return found[number - 1]
 
 
-def test_an_account_from_registration_to_sign_out(cluster: ClusterWorld) -> None:
+def test_an_account_and_its_sessions_work_through_every_peer(cluster: ClusterWorld) -> None:
     """Goal: an account made through one peer works through the others, as do its sessions, its new password and its new
     address. A wrong password and an unknown user get the same answer."""
     name = f"ann-{secrets.token_hex(4)}"
@@ -116,7 +116,7 @@ def at_once(request: Callable[[int], Answer], times: int = 3) -> list[Answer]:
         return list(threads.map(request, range(times)))
 
 
-def test_one_wins_at_three_peers(cluster: ClusterWorld) -> None:
+def test_racing_requests_for_one_name_or_recovery_code_have_one_winner(cluster: ClusterWorld) -> None:
     """Goal: of three registrations of one name at once, one succeeds. If three sign-ins show one recovery code at once, one
     session begins."""
     account = {"user": f"eve-{secrets.token_hex(4)}", "password": PASSWORD}
@@ -137,7 +137,7 @@ def test_one_wins_at_three_peers(cluster: ClusterWorld) -> None:
         assert sorted(answer.status for answer in shown) == [200, 403, 403]
 
 
-def test_who_is_disabled_meanwhile_has_no_session(cluster: ClusterWorld) -> None:
+def test_a_session_begun_while_its_user_is_being_disabled_is_refused(cluster: ClusterWorld) -> None:
     """Goal: a session that begins while an operator disables its user is refused by all peers, and stays so when the user is
     enabled again."""
     account = {"user": f"dan-{secrets.token_hex(4)}", "password": PASSWORD}
@@ -167,7 +167,7 @@ def test_who_is_disabled_meanwhile_has_no_session(cluster: ClusterWorld) -> None
     assert ended()
 
 
-def test_pages_of_one_peer_use_the_others(cluster: ClusterWorld) -> None:
+def test_cors_allows_pages_of_other_peers_and_no_other_origin(cluster: ClusterWorld) -> None:
     """Goal: the page served by one peer may send every method of the API to another peer, and pages of other origins may
     not."""
     asked = {"Access-Control-Request-Method": "PATCH", "Origin": cluster.api_url(1)}
@@ -178,7 +178,7 @@ def test_pages_of_one_peer_use_the_others(cluster: ClusterWorld) -> None:
     assert not any(name.startswith("access-control") for name in other.headers)
 
 
-def test_signed_addresses(cluster: ClusterWorld) -> None:
+def test_a_signed_address_opens_only_the_version_it_was_signed_for(cluster: ClusterWorld) -> None:
     """Goal: a signed address opens only the version that a session signed it for. An access key can neither sign addresses
     nor get a session cookie."""
     account = {"user": f"fay-{secrets.token_hex(4)}", "password": PASSWORD}

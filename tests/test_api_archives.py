@@ -40,7 +40,7 @@ def fetched(cluster: ClusterWorld, path: str, peer: int = 1) -> dict[str, bytes]
         return {name: found.read(name) for name in found.namelist()}
 
 
-def test_a_folder_and_a_selection(cluster: ClusterWorld, bucket: str) -> None:
+def test_an_archive_holds_every_selected_object_and_empty_folder(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: an archive has every selected object, whole, and empty folders, through any peer. Names that some disks cannot
     keep are changed."""
     for key, data in FILES.items():
@@ -79,7 +79,9 @@ def test_a_folder_and_a_selection(cluster: ClusterWorld, bucket: str) -> None:
     assert cluster.call("GET", f"/v1/archives/a.zip?bucket={bucket}&names=xyz").status == 400
 
 
-def test_nearly_all_of_a_folder(cluster: ClusterWorld, bucket: str) -> None:
+def test_the_address_of_a_long_selection_names_the_objects_left_out(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: if the selected names are too long for an address, the address names the objects left out instead."""
     names = [os.urandom(450).hex() for _ in range(20)]
     for name in (*names, "left out", "folder/left out"):
@@ -88,7 +90,9 @@ def test_nearly_all_of_a_folder(cluster: ClusterWorld, bucket: str) -> None:
     assert "but=" in told["path"] and told["objects"] == len(fetched(cluster, told["path"])) - 1 == len(names)
 
 
-def test_names_with_a_zero_byte(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_selected_or_excluded_name_with_a_zero_byte_stays_one_name(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a name with a zero byte, which keys may have, stays one name in the address, whether it is selected or left
     out."""
     long = [os.urandom(450).hex() for _ in range(20)]
@@ -101,7 +105,9 @@ def test_names_with_a_zero_byte(cluster: ClusterWorld, bucket: str) -> None:
         assert parameter in path and sorted(found.values()) == sorted(name.encode() for name in names)
 
 
-def test_an_incomplete_archive_is_no_whole_one(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_download_ends_short_if_an_object_is_deleted_before_its_turn(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: if an object is deleted before its turn in the archive, the answer ends short of its Content-Length."""
     put(cluster, bucket, "a", os.urandom(1 << 20) * 64)
     for number in range(40):

@@ -73,7 +73,9 @@ def nothing_stored(cluster: ClusterWorld, bucket: str) -> None:
 @pytest.mark.parametrize(
     ("said", "sent"), [(10, 0), (10, 9), (CHUNK, 10), (5 * CHUNK, 4 * CHUNK), (5 * CHUNK, 5 * CHUNK - 1)]
 )
-def test_short_body(cluster: ClusterWorld, bucket: str, said: int, sent: int) -> None:
+def test_a_body_shorter_than_its_content_length_stores_nothing(
+    cluster: ClusterWorld, bucket: str, said: int, sent: int
+) -> None:
     """Goal: a body shorter than its Content-Length gets 400 IncompleteBody, and nothing is stored."""
     with connect(cluster) as connection:
         connection.sendall(
@@ -93,7 +95,9 @@ def test_short_body(cluster: ClusterWorld, bucket: str, said: int, sent: int) ->
     [b"", b"5\r\nhel", b"5\r\nhello\r\n", b"zz\r\nhello\r\n0\r\n\r\n", b"5\r\nhelloworld\r\n0\r\n\r\n", b"-1\r\n\r\n",
      b"10000\r\n" + b"x" * 65536 + b"\r\nnot a size\r\n", b"ffffffffffffffffff\r\n"],
 )  # fmt: skip
-def test_bad_chunks(cluster: ClusterWorld, bucket: str, body: bytes) -> None:
+def test_a_truncated_or_malformed_chunked_body_stores_nothing(
+    cluster: ClusterWorld, bucket: str, body: bytes
+) -> None:
     """Goal: a chunked body that is cut off or malformed gets 400, and nothing is stored."""
     with connect(cluster) as connection:
         chunked = "Transfer-Encoding: chunked"
@@ -108,7 +112,9 @@ def test_bad_chunks(cluster: ClusterWorld, bucket: str, body: bytes) -> None:
 @pytest.mark.parametrize(
     "coding", ["gzip, chunked", "gzip", "identity", "chunked\r\nTransfer-Encoding: chunked"]
 )
-def test_transfer_codings(cluster: ClusterWorld, bucket: str, coding: str) -> None:
+def test_a_body_in_an_unknown_transfer_coding_is_refused(
+    cluster: ClusterWorld, bucket: str, coding: str
+) -> None:
     """Goal (RFC 9112, 6.1): a body in an unknown transfer coding is refused, and not stored as if it were plain."""
     with connect(cluster) as connection:
         head = head_of(cluster, "PUT", f"/v1/buckets/{bucket}/objects/k", f"Transfer-Encoding: {coding}")
@@ -121,7 +127,7 @@ def test_transfer_codings(cluster: ClusterWorld, bucket: str, coding: str) -> No
 
 
 @pytest.mark.parametrize("leave", [vanish, socket.socket.close], ids=["reset", "close"])
-def test_clients_that_vanish_uploading(
+def test_disconnected_uploads_store_nothing_and_free_their_buffers(
     cluster: ClusterWorld, bucket: str, leave: Callable[[socket.socket], None]
 ) -> None:
     """Goal: uploads whose clients disconnect store nothing, and the peers get all buffers back."""
@@ -140,7 +146,9 @@ def test_clients_that_vanish_uploading(
     assert cluster.call("PUT", path, b"x" * (3 * CHUNK)).status == 200
 
 
-def test_clients_that_vanish_downloading(cluster: ClusterWorld, bucket: str) -> None:
+def test_stalled_downloads_block_no_others_and_free_their_buffers_on_disconnect(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: clients that stop reading do not keep others from downloading, and their buffers come back when they
     disconnect."""
     path = f"/v1/buckets/{bucket}/objects/k"
@@ -191,7 +199,7 @@ GARBAGE = {
 
 
 @pytest.mark.parametrize("what", GARBAGE)
-def test_garbage(cluster: ClusterWorld, what: str) -> None:
+def test_bytes_that_are_not_http_get_a_400_in_json(cluster: ClusterWorld, what: str) -> None:
     """Goal: bytes that are not HTTP get a 400 in the API's own form, and the connection is closed."""
     with connect(cluster) as connection:
         connection.sendall(GARBAGE[what])
@@ -210,7 +218,9 @@ def test_garbage(cluster: ClusterWorld, what: str) -> None:
     ],
     ids=["header", "line", "headers"],
 )
-def test_too_much_head(cluster: ClusterWorld, request_head: bytes) -> None:
+def test_an_oversized_request_line_header_or_header_count_is_refused(
+    cluster: ClusterWorld, request_head: bytes
+) -> None:
     """Goal: a request line, a header or a number of headers beyond the bounds is refused with 400 or 431."""
     with connect(cluster) as connection:
         connection.sendall(request_head)
@@ -220,7 +230,7 @@ def test_too_much_head(cluster: ClusterWorld, request_head: bytes) -> None:
     assert error["error"]["code"] in ("BadRequest", "RequestHeaderFieldsTooLarge")
 
 
-def test_a_head_that_does_not_end(cluster: ClusterWorld) -> None:
+def test_headers_that_are_too_large_together_get_431(cluster: ClusterWorld) -> None:
     """Goal: the headers of a request together are bounded, although each is short enough and they are few."""
     with connect(cluster) as connection:
         connection.sendall(
@@ -231,7 +241,9 @@ def test_a_head_that_does_not_end(cluster: ClusterWorld) -> None:
     assert "131072 bytes" in error["error"]["message"]
 
 
-def test_longest_request_line_fits(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_listing_with_the_longest_parameters_fits_the_request_line(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a listing whose prefix, position and delimiter are as long as allowed fits into the request line."""
     key = "%C3%BC" * 512
     answer = cluster.call(
@@ -243,7 +255,7 @@ def test_longest_request_line_fits(cluster: ClusterWorld, bucket: str) -> None:
 # --- connections
 
 
-def test_refused_body_is_no_request(cluster: ClusterWorld, bucket: str) -> None:
+def test_the_body_of_a_refused_request_is_not_parsed_as_a_request(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: the body of a refused request is not parsed as the next request."""
     hidden = head_of(cluster, "DELETE", f"/v1/buckets/{bucket}")
     with connect(cluster) as connection:
@@ -257,7 +269,7 @@ def test_refused_body_is_no_request(cluster: ClusterWorld, bucket: str) -> None:
     assert cluster.call("GET", f"/v1/buckets/{bucket}").status == 200
 
 
-def test_pipelined_and_half_closed(cluster: ClusterWorld, bucket: str) -> None:
+def test_pipelined_requests_are_answered_after_a_half_close(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: requests sent at once are answered in order, although the client has then closed its sending side."""
     path = f"/v1/buckets/{bucket}/objects/k"
     with connect(cluster) as connection:
@@ -271,7 +283,7 @@ def test_pipelined_and_half_closed(cluster: ClusterWorld, bucket: str) -> None:
     nothing_stored(cluster, bucket)
 
 
-def test_byte_by_byte(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_request_sent_one_byte_at_a_time_is_served(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a request that arrives one byte at a time is served."""
     with connect(cluster) as connection:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -284,14 +296,16 @@ def test_byte_by_byte(cluster: ClusterWorld, bucket: str) -> None:
     assert (status, stored["size"]) == (200, 40)
 
 
-def test_unknown_expectation(cluster: ClusterWorld, bucket: str) -> None:
+def test_an_unknown_expect_header_gets_417(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: an unknown value of Expect gets 417."""
     answer = cluster.call("PUT", f"/v1/buckets/{bucket}/objects/k", b"x", {"Expect": "200-ok"})
     assert (answer.status, answer.code) == (417, "ExpectationFailed")
     nothing_stored(cluster, bucket)
 
 
-def test_upgrades_are_declined(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_client_that_offers_a_protocol_upgrade_is_served_over_http_1(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a client that offers to switch to another protocol is served over HTTP/1.1."""
     upgrade = {
         "Connection": "Upgrade, HTTP2-Settings",
@@ -304,7 +318,7 @@ def test_upgrades_are_declined(cluster: ClusterWorld, bucket: str) -> None:
     assert cluster.call("GET", path).body == b"hello"
 
 
-def test_nothing_is_left_behind(cluster: ClusterWorld) -> None:
+def test_the_bad_input_above_left_no_lent_buffer_and_no_traceback(cluster: ClusterWorld) -> None:
     """Goal: after all tests above, no buffer is missing and no peer has logged a traceback."""
     buffers_are_back(cluster)
     for peer in range(3):

@@ -17,7 +17,7 @@ BAD_NAMES = [
 ]  # fmt: skip
 
 
-def test_created_once(cluster: ClusterWorld) -> None:
+def test_creating_a_bucket_again_returns_the_same_bucket(cluster: ClusterWorld) -> None:
     """Goal: the first PUT of a bucket answers 201. Further ones answer 200 with the same bucket, through every peer."""
     first = cluster.call("PUT", "/v1/buckets/created-once")
     assert first.status == 201
@@ -30,7 +30,7 @@ def test_created_once(cluster: ClusterWorld) -> None:
         assert (found.status, found.json) == (200, first.json | {"tenant": "operators"})
 
 
-def test_racing_creators_agree(cluster: ClusterWorld) -> None:
+def test_of_racing_creations_one_gets_201_and_all_get_the_same_bucket(cluster: ClusterWorld) -> None:
     """Goal: of several clients that create a bucket at once, one gets 201, and all get the same bucket."""
     with ThreadPoolExecutor(6) as pool:
         answers = list(pool.map(lambda i: cluster.call("PUT", "/v1/buckets/raced", peer=i % 3), range(6)))
@@ -39,14 +39,14 @@ def test_racing_creators_agree(cluster: ClusterWorld) -> None:
 
 
 @pytest.mark.parametrize("name", GOOD_NAMES)
-def test_good_names(cluster: ClusterWorld, name: str) -> None:
+def test_names_that_s3_allows_are_accepted(cluster: ClusterWorld, name: str) -> None:
     """Goal: names that S3 allows are accepted."""
     assert cluster.call("PUT", f"/v1/buckets/{name}", b'{"shards": 1}').status == 201
     assert cluster.call("DELETE", f"/v1/buckets/{name}").status == 204
 
 
 @pytest.mark.parametrize("name", BAD_NAMES)
-def test_bad_names(cluster: ClusterWorld, name: str) -> None:
+def test_names_that_s3_forbids_are_refused(cluster: ClusterWorld, name: str) -> None:
     """Goal: names that S3 forbids are refused by every route, and the message says which rule they break."""
     for method, path in (("PUT", ""), ("GET", ""), ("PUT", "/objects/k"), ("GET", "/objects")):
         answer = cluster.call(method, f"/v1/buckets/{name}{path}")
@@ -55,7 +55,7 @@ def test_bad_names(cluster: ClusterWorld, name: str) -> None:
 
 
 @pytest.mark.parametrize("shards", [0, 1025, -1, "8", 1.5, True, None, [1]])
-def test_bad_shards(cluster: ClusterWorld, shards: object) -> None:
+def test_an_invalid_number_of_shards_creates_no_bucket(cluster: ClusterWorld, shards: object) -> None:
     """Goal: an invalid number of shards is refused, and no bucket is created."""
     answer = cluster.call("PUT", "/v1/buckets/bad-shards", json.dumps({"shards": shards}).encode())
     assert (answer.status, answer.code) == (400, "InvalidArgument")
@@ -75,14 +75,16 @@ def test_bad_shards(cluster: ClusterWorld, shards: object) -> None:
         (b" " * (2 << 20), 413, "EntityTooLarge"),
     ],
 )
-def test_bad_json(cluster: ClusterWorld, body: bytes, status: int, code: str) -> None:
+def test_an_invalid_json_body_creates_no_bucket(
+    cluster: ClusterWorld, body: bytes, status: int, code: str
+) -> None:
     """Goal: a body that is not a valid JSON object is refused, and no bucket is created."""
     answer = cluster.call("PUT", "/v1/buckets/bad-json", body)
     assert (answer.status, answer.code) == (status, code)
     assert cluster.call("GET", "/v1/buckets/bad-json").status == 404
 
 
-def test_deleted(cluster: ClusterWorld) -> None:
+def test_a_deleted_bucket_is_gone_on_every_peer_at_once(cluster: ClusterWorld) -> None:
     """Goal: a deleted bucket is gone on every peer at once, and deleting it again gets 404."""
     assert cluster.call("PUT", "/v1/buckets/deleted").status == 201
     for peer in range(3):
@@ -98,7 +100,7 @@ def test_deleted(cluster: ClusterWorld) -> None:
     assert "deleted" not in [b["name"] for b in cluster.call("GET", "/v1/buckets").json["buckets"]]
 
 
-def test_not_deleted_while_it_holds_something(cluster: ClusterWorld, bucket: str) -> None:
+def test_only_an_empty_bucket_can_be_deleted(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a bucket with objects cannot be deleted and stays as it is. An empty one can, and is empty when it is created
     again."""
     path = f"/v1/buckets/{bucket}"
@@ -118,7 +120,7 @@ def test_not_deleted_while_it_holds_something(cluster: ClusterWorld, bucket: str
     assert cluster.call("GET", f"{path}/objects/k", peer=2).body == b"new"
 
 
-def test_listed_by_name(cluster: ClusterWorld) -> None:
+def test_every_peer_lists_buckets_sorted_by_name(cluster: ClusterWorld) -> None:
     """Goal: buckets are listed by name, alike through every peer and in pages of any size."""
     names = ["zz-listed", "aa-listed", "mm-listed"]
     for name in names:
@@ -140,7 +142,7 @@ def test_listed_by_name(cluster: ClusterWorld) -> None:
         assert cluster.call("GET", f"/v1/buckets?limit={wrong}").code == "InvalidArgument"
 
 
-def test_puts_racing_with_deletion(cluster: ClusterWorld) -> None:
+def test_a_put_and_a_racing_bucket_deletion_never_both_succeed(cluster: ClusterWorld) -> None:
     """Goal: if a put is acknowledged while its bucket is being deleted, the deletion is refused and the object is there."""
     for number in range(6):
         path = f"/v1/buckets/racing-{number}"

@@ -17,7 +17,9 @@ def delete(cluster: ClusterWorld, bucket: str, *objects: dict[str, Any]) -> list
     return results
 
 
-def test_a_thousand_keys_go_in_one_request(cluster: ClusterWorld, bucket: str) -> None:
+def test_one_request_deletes_a_thousand_keys_with_a_result_for_each(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a request can delete 1,000 keys of full length. A missing object is no error, and an object that fails its
     condition stays."""
     there = ["a", "d/é/" + "ü" * 500, "kept"]
@@ -57,7 +59,7 @@ def test_a_wrong_request_deletes_nothing(cluster: ClusterWorld, bucket: str, bod
     assert cluster.call("GET", f"/v1/buckets/{bucket}/objects/k").status == 200
 
 
-def test_a_missing_bucket_is_told_once(cluster: ClusterWorld) -> None:
+def test_a_missing_bucket_gets_one_404_and_no_error_per_key(cluster: ClusterWorld) -> None:
     """Goal: a missing bucket gets one 404, and not an error for each key."""
     answer = cluster.call("POST", "/v1/buckets/no-such-one/delete", b'{"objects": [{"key": "k"}]}')
     assert (answer.status, answer.code) == (404, "NoSuchBucket")

@@ -27,7 +27,9 @@ def stored(cluster: ClusterWorld, bucket: str, body: bytes) -> str:
 
 
 @pytest.mark.parametrize("body", [SMALL, LARGE], ids=["inline", "chunks"])
-def test_ranges(cluster: ClusterWorld, bucket: str, body: bytes) -> None:
+def test_every_form_of_a_single_range_returns_its_bytes(
+    cluster: ClusterWorld, bucket: str, body: bytes
+) -> None:
     """Goal: every form of a single range returns exactly its bytes."""
     path = stored(cluster, bucket, body)
     size = len(body)
@@ -50,7 +52,7 @@ def test_ranges(cluster: ClusterWorld, bucket: str, body: bytes) -> None:
         assert answer.body == body[start:stop], text
 
 
-def test_what_means_the_whole(cluster: ClusterWorld, bucket: str) -> None:
+def test_several_ranges_and_ranges_on_head_are_ignored(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a request for several ranges gets the whole object, and HEAD ignores Range, as RFC 9110 allows."""
     path = stored(cluster, bucket, SMALL)
     for text in ("0-1,4-5", "0-1, 4-5", "0-1,-5", "0-0,900-", "5-2,0-1"):
@@ -63,7 +65,7 @@ def test_what_means_the_whole(cluster: ClusterWorld, bucket: str) -> None:
     assert cluster.call("GET", path, headers={"Range": "bytes=,0-1 ,"}).body == SMALL[:2]
 
 
-def test_ranges_that_cannot_be(cluster: ClusterWorld, bucket: str) -> None:
+def test_an_unsatisfiable_range_gets_416_with_the_size(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a range beyond the object's end gets 416 with the object's size, as does any range of an empty object."""
     for body, ranges in (
         (SMALL, ("100-", "100-200", "-0", "9" * 18 + "-")),
@@ -81,21 +83,23 @@ def test_ranges_that_cannot_be(cluster: ClusterWorld, bucket: str) -> None:
     ["bytes=", "bytes=-", "bytes=a-b", "bytes=5-2", "bytes=0-1,x", "bytes=,", "bytes 0-5", "0-5", "bytes=0-5-9", "bytes=--5",
      "bytes=0x1-2", "bytes=\u0661-".encode().decode("latin-1")],
 )  # fmt: skip
-def test_malformed_ranges(cluster: ClusterWorld, bucket: str, text: str) -> None:
+def test_a_malformed_range_is_refused(cluster: ClusterWorld, bucket: str, text: str) -> None:
     """Goal: a malformed range is refused with a message about Range."""
     answer = cluster.call("GET", stored(cluster, bucket, SMALL), headers={"Range": text})
     assert (answer.status, answer.code) == (400, "InvalidArgument")
     assert "Range" in answer.message
 
 
-def test_other_units_are_ignored(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_range_in_an_unknown_unit_is_ignored(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a range in an unknown unit is ignored, as RFC 9110 asks, and the whole object is sent."""
     path = stored(cluster, bucket, SMALL)
     assert cluster.call("GET", path, headers={"Range": "lines=1-2"}).status == 200
     assert cluster.call("GET", path, headers={"Range": "Bytes=1-2"}).body == SMALL[1:3]
 
 
-def test_if_range(cluster: ClusterWorld, bucket: str) -> None:
+def test_if_range_returns_the_range_only_for_a_matching_strong_etag(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: If-Range returns the rest if the object is unchanged, and otherwise the whole object."""
     path = stored(cluster, bucket, SMALL)
     etag = cluster.call("HEAD", path).headers["etag"]
@@ -109,7 +113,9 @@ def test_if_range(cluster: ClusterWorld, bucket: str) -> None:
 # --- conditions on reads
 
 
-def test_conditional_reads(cluster: ClusterWorld, bucket: str) -> None:
+def test_conditions_of_reads_are_evaluated_in_the_order_of_rfc_9110(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: GET and HEAD evaluate conditions in the order of RFC 9110, section 13.2.2, and answer 200, 304 or 412."""
     path = stored(cluster, bucket, SMALL)
     etag = cluster.call("HEAD", path).headers["etag"]
@@ -152,7 +158,9 @@ def test_conditional_reads(cluster: ClusterWorld, bucket: str) -> None:
 
 @pytest.mark.parametrize("text", ["", '"', 'a b"', '"a" "b"', '"a", *', "W/"])
 @pytest.mark.parametrize("header", ["If-Match", "If-None-Match"])
-def test_malformed_conditions(cluster: ClusterWorld, bucket: str, header: str, text: str) -> None:
+def test_a_malformed_condition_is_refused_and_not_ignored(
+    cluster: ClusterWorld, bucket: str, header: str, text: str
+) -> None:
     """Goal: a malformed condition is refused and not ignored."""
     path = stored(cluster, bucket, SMALL)
     for method in ("GET", "PUT", "DELETE"):
@@ -164,7 +172,7 @@ def test_malformed_conditions(cluster: ClusterWorld, bucket: str, header: str, t
 # --- conditions on writes
 
 
-def test_conditional_writes(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_put_or_delete_takes_effect_only_if_its_condition_holds(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a put or delete takes effect only if its condition holds, through any peer and for small and large objects."""
     path = f"/v1/buckets/{bucket}/objects/k"
     small, large = b"small", os.urandom(2 * CHUNK)
@@ -197,7 +205,7 @@ def test_conditional_writes(cluster: ClusterWorld, bucket: str) -> None:
         assert cluster.call("GET", path).status == 404
 
 
-def test_dates_do_not_guard_writes(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_write_with_if_unmodified_since_alone_gets_501(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a write with If-Unmodified-Since alone is refused, as it is not supported. It is ignored beside If-Match, and
     conditions that HTTP defines for reads alone are ignored on writes."""
     path, date = stored(cluster, bucket, SMALL), "Sat, 01 Jan 2000 00:00:00 GMT"
@@ -217,7 +225,9 @@ def test_dates_do_not_guard_writes(cluster: ClusterWorld, bucket: str) -> None:
 
 
 @pytest.mark.parametrize("size", [10, CHUNK + 1])
-def test_one_creator_wins(cluster: ClusterWorld, bucket: str, size: int) -> None:
+def test_exactly_one_of_racing_creations_of_a_key_succeeds(
+    cluster: ClusterWorld, bucket: str, size: int
+) -> None:
     """Goal: of clients that create one key at once through different peers, exactly one succeeds."""
     for number in range(4):
         path = f"/v1/buckets/{bucket}/objects/raced-{number}"
@@ -235,7 +245,7 @@ def test_one_creator_wins(cluster: ClusterWorld, bucket: str, size: int) -> None
             assert cluster.call("GET", path, peer=peer).body == bodies[winners[0]]
 
 
-def test_appends_under_contention(cluster: ClusterWorld, bucket: str) -> None:
+def test_concurrent_appends_with_if_match_lose_no_update(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: clients that append with If-Match lose no update: every acknowledged entry is there, and no refused one."""
     path = f"/v1/buckets/{bucket}/objects/log"
     assert cluster.call("PUT", path, b"").status == 200

@@ -57,7 +57,9 @@ def test_a_copy_outlives_its_source(cluster: ClusterWorld, bucket: str, size: in
         assert answer.headers["x-atoll-meta-colour"] == "blue"
 
 
-def test_what_a_copy_changes(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_copy_replaces_the_given_properties_and_keeps_the_others(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a copy replaces the properties given in the request and keeps the others, also if an object is copied onto
     itself."""
     put(
@@ -84,7 +86,7 @@ def test_what_a_copy_changes(cluster: ClusterWorld, bucket: str) -> None:
     assert found.headers["x-atoll-meta-size"] == "big"
 
 
-def test_conditions_of_source_and_target(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_copy_or_move_whose_condition_fails_changes_nothing(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a copy or move whose condition fails, or whose source or target bucket is missing, changes nothing."""
     put(cluster, bucket, "a", b"a")
     put(cluster, bucket, "b", b"b")
@@ -99,7 +101,9 @@ def test_conditions_of_source_and_target(cluster: ClusterWorld, bucket: str) -> 
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_a_moved_object_has_one_name(cluster: ClusterWorld, bucket: str, size: int) -> None:
+def test_a_moved_object_is_found_only_under_its_new_key(
+    cluster: ClusterWorld, bucket: str, size: int
+) -> None:
     """Goal: a moved object is found under its new key alone."""
     body = os.urandom(size)
     put(cluster, bucket, "a", body)
@@ -108,7 +112,7 @@ def test_a_moved_object_has_one_name(cluster: ClusterWorld, bucket: str, size: i
     assert get(cluster, bucket, "b").body == body and get(cluster, bucket, "a").status == 404
 
 
-def test_a_moved_object_was_not_deleted(cluster: ClusterWorld, bucket: str) -> None:
+def test_the_delete_marker_of_a_move_is_listed_as_moved(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: in a bucket with versioning, the delete marker under the old key says that the object was moved."""
     home = f"/v1/buckets/{bucket}"
     assert cluster.call("PUT", f"{home}/versioning", b'{"versioning": "enabled"}').status == 200
@@ -126,7 +130,7 @@ def test_a_moved_object_was_not_deleted(cluster: ClusterWorld, bucket: str) -> N
     ]
 
 
-def test_a_repeated_move_was_done(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_move_repeated_with_its_operation_id_succeeds_again(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a move that is repeated with its operation id, as after a lost answer, succeeds again. With another id it gets
     404."""
     put(cluster, bucket, "a", b"a")

@@ -48,7 +48,9 @@ def concrete(route: str, bucket: str) -> str:
         ("Bearer \xff\xfe", 403, "InvalidCredentials"),
     ],
 )
-def test_credentials(cluster: ClusterWorld, bucket: str, header: str | None, status: int, code: str) -> None:
+def test_protected_paths_refuse_missing_and_wrong_credentials(
+    cluster: ClusterWorld, bucket: str, header: str | None, status: int, code: str
+) -> None:
     """Goal: every path that needs credentials refuses missing and wrong ones, and nothing changes."""
     access, secret = cluster.credentials
     headers = {} if header is None else {"Authorization": header.format(access=access, secret=secret)}
@@ -63,7 +65,9 @@ def test_credentials(cluster: ClusterWorld, bucket: str, header: str | None, sta
     assert cluster.call("GET", f"/v1/buckets/{bucket}/objects").json["objects"] == []
 
 
-def test_an_s3_client_at_the_wrong_port(cluster: ClusterWorld, bucket: str) -> None:
+def test_an_s3_client_at_the_api_port_gets_the_address_of_the_s3_port(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: an S3 client that is sent to the API's port shows the address of the S3 port."""
     s3 = boto(cluster, url=cluster.api_url(0))
     for ask in (s3.list_buckets, lambda: s3.list_objects_v2(Bucket=bucket)):
@@ -76,7 +80,7 @@ def test_an_s3_client_at_the_wrong_port(cluster: ClusterWorld, bucket: str) -> N
         assert answer.status == 400 and b"WrongPort" in answer.body
 
 
-def test_scheme_in_any_case(cluster: ClusterWorld) -> None:
+def test_the_authorization_scheme_is_case_insensitive(cluster: ClusterWorld) -> None:
     """Goal: the name of the authorization scheme is accepted in any letter case (RFC 9110, section 11.1)."""
     access, secret = cluster.credentials
     for scheme in ("bearer", "BEARER"):
@@ -84,7 +88,7 @@ def test_scheme_in_any_case(cluster: ClusterWorld) -> None:
         assert answer.status == 200
 
 
-def test_as_curl_sends_them(cluster: ClusterWorld, bucket: str) -> None:
+def test_basic_credentials_from_curl_work_like_a_bearer_header(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: `curl -u ACCESS:SECRET` is accepted like a Bearer header, for reads, writes and cluster views."""
     access, secret = cluster.credentials
     api, buckets = cluster.api_url(0), f"{cluster.api_url(0)}/v1/buckets/{bucket}"
@@ -113,7 +117,7 @@ def test_as_curl_sends_them(cluster: ClusterWorld, bucket: str) -> None:
             assert done.stdout == shown, (user == secret, arguments)
 
 
-def test_open_paths(cluster: ClusterWorld) -> None:
+def test_health_checks_need_no_credentials(cluster: ClusterWorld) -> None:
     """Goal: health checks need no credentials, and return only the verdict."""
     for peer in range(3):
         for path, shown in zip(
@@ -126,7 +130,9 @@ def test_open_paths(cluster: ClusterWorld) -> None:
 
 
 @pytest.mark.parametrize("route", ROUTES)
-def test_methods(cluster: ClusterWorld, bucket: str, route: str) -> None:
+def test_a_method_that_a_route_lacks_gets_405_with_allow(
+    cluster: ClusterWorld, bucket: str, route: str
+) -> None:
     """Goal: every route accepts its own methods, and answers others with 405 and an Allow header."""
     path = concrete(route, bucket) + (
         "?types=none" if route == "/v1/events" else ""
@@ -149,7 +155,7 @@ def test_methods(cluster: ClusterWorld, bucket: str, route: str) -> None:
     ["/v1", "/v1/", "/v2/buckets", "/v1/bucketsx", "/v1/cluster/", "/v1/cluster/x", "/health/", "//health",
      "/v1/buckets/abc/objectsx/k", "/v1/buckets/abc/Objects", "/v1/cluster/nodes/nobody", "/../etc/passwd", "/%00"],
 )  # fmt: skip
-def test_unknown_paths(cluster: ClusterWorld, path: str) -> None:
+def test_an_unknown_path_gets_404_that_says_where_to_look(cluster: ClusterWorld, path: str) -> None:
     """Goal: an unknown path gets 404 with a message that says where to look."""
     answer = cluster.call("GET", path)
     assert answer.status == 404
@@ -169,7 +175,7 @@ def test_an_unknown_argument_is_named(cluster: ClusterWorld, bucket: str) -> Non
         assert answer.json["error"]["unknown"] == "colour"
 
 
-def test_missing_things(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_missing_bucket_and_a_missing_key_have_different_codes(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a missing bucket and a missing key have different codes, and the message names what is missing."""
     for method in ("GET", "PUT", "DELETE"):
         answer = cluster.call(method, "/v1/buckets/missing-one/objects/k", b"x" if method == "PUT" else None)
@@ -180,7 +186,7 @@ def test_missing_things(cluster: ClusterWorld, bucket: str) -> None:
     assert "'no/such key'" in answer.message
 
 
-def test_heads_have_no_body(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_failed_head_request_has_no_body(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a failed HEAD has no body, so that its connection can be used again."""
     for path, status in (
         (f"/v1/buckets/{bucket}/objects/none", 404),
@@ -211,7 +217,7 @@ def test_every_answer_has_its_own_id(cluster: ClusterWorld, bucket: str) -> None
     assert len(set(seen)) == len(seen)
 
 
-def test_no_quorum_is_503_at_once(tmp_path: Path) -> None:
+def test_requests_without_a_quorum_get_503_within_ten_seconds(tmp_path: Path) -> None:
     """Goal: while one of two peers is dead, every request that needs a majority gets 503 with Retry-After within 10 s."""
     with ClusterWorld(tmp_path, 2, options=["--partition-power", "8"]) as world:
         assert world.call("PUT", "/v1/buckets/abc", b'{"shards": 2}').status == 201

@@ -94,8 +94,9 @@ def listening(world: ClusterWorld, peer: int = 0, query: str = "") -> Iterator[S
 # --- on real peers
 
 
-def test_states_come_first(cluster: ClusterWorld) -> None:
-    """Goal: a new stream begins with every state in full, through any peer, and has the headers of an event stream."""
+def test_a_new_stream_sends_every_state(cluster: ClusterWorld) -> None:
+    """Goal: a new stream of any peer has the headers of an event stream, and sends every state without waiting for a
+    change."""
     for peer in range(3):
         with listening(cluster, peer) as stream:
             assert stream.response.status == 200
@@ -108,7 +109,7 @@ def test_states_come_first(cluster: ClusterWorld) -> None:
                     break
 
 
-def test_only_what_was_asked_for(cluster: ClusterWorld) -> None:
+def test_a_stream_sends_only_the_requested_types(cluster: ClusterWorld) -> None:
     """Goal: `types` selects the events of a stream. Unknown types and parameters are refused, as are clients without a
     key."""
     with listening(cluster, query="?types=requests") as stream:
@@ -120,7 +121,7 @@ def test_only_what_was_asked_for(cluster: ClusterWorld) -> None:
     assert cluster.call("POST", "/v1/events").status == 405
 
 
-def test_requests_per_second(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_stream_shows_the_rate_of_puts_at_another_peer(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a stream through one peer shows the rate of puts at another peer."""
     with listening(cluster, 0, "?types=requests") as stream:
         names = {cluster.place(peer).name for peer in range(3)}
@@ -139,7 +140,7 @@ def test_requests_per_second(cluster: ClusterWorld, bucket: str) -> None:
         raise AssertionError("no put was counted")
 
 
-def test_a_peer_dies_and_comes_back(tmp_path: Path) -> None:
+def test_a_stream_reports_the_death_and_return_of_a_peer(tmp_path: Path) -> None:
     """Goal: a peer's death and return are events, and change the verdict. A stopping peer ends its streams at once, so they
     do not delay the stop. If a client's rights can no longer be looked up, its stream ends without an error."""
     with ClusterWorld(tmp_path) as world, listening(world) as stream:
@@ -191,7 +192,7 @@ def believed(views: Any) -> list[set[str] | None]:
     return [None if states is None else set(states.values()) for states in told]
 
 
-def test_a_change_of_the_ring_is_followed(tmp_path: Path) -> None:
+def test_the_ring_event_lists_pending_partitions_until_their_data_have_moved(tmp_path: Path) -> None:
     """Goal: the event `ring` lists pending partitions while registers are merged and chunks are fetched, and none
     afterwards."""
     with ClusterWorld(tmp_path, 4) as world, listening(world, query="?types=ring") as stream:
@@ -214,7 +215,7 @@ def test_a_change_of_the_ring_is_followed(tmp_path: Path) -> None:
         stream.until(lambda kind, data: kind == "ring" and "pending" not in data)
 
 
-def test_the_ring_and_the_workers(tmp_path: Path) -> None:
+def test_a_stream_reports_commands_that_other_peers_received(tmp_path: Path) -> None:
     """Goal: a change of the ring and a paused worker are events also at peers that did not get the command, as is a command
     that was refused."""
     with ClusterWorld(tmp_path, 4) as world, listening(world) as stream:
@@ -343,7 +344,7 @@ def with_events(body: Callable[[FakeCluster, Events], Any], *, looks: bool = Fal
     asyncio.run(main())
 
 
-def test_what_waits_for_a_client_is_bounded() -> None:
+def test_a_client_that_does_not_read_loses_its_oldest_events_and_gets_their_count() -> None:
     """Goal: for a client that does not read, a peer keeps at most QUEUED_MOST events and the newest of each state. The
     client then hears how many events it lost."""
 
@@ -363,7 +364,9 @@ def test_what_waits_for_a_client_is_bounded() -> None:
     with_events(body)
 
 
-def test_clients_are_bounded_and_nobody_looks_for_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clients_beyond_the_limit_are_refused_and_polling_stops_without_clients(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Goal: a client beyond CLIENTS_MOST is refused. A later client gets the known state at once. Without clients, peers are
     not asked for their state."""
     monkeypatch.setattr(events_module, "EVERY_S", 0.001)
@@ -387,7 +390,7 @@ def test_clients_are_bounded_and_nobody_looks_for_nobody(monkeypatch: pytest.Mon
     with_events(body, looks=True)
 
 
-def test_a_peer_that_stops_begins_no_stream() -> None:
+def test_a_stopping_peer_ends_its_streams_and_refuses_new_ones() -> None:
     """Goal: a stopping peer ends its streams and refuses new ones, as a new stream would delay its end."""
 
     async def body(fake: FakeCluster, events: Events) -> None:
@@ -402,7 +405,7 @@ def test_a_peer_that_stops_begins_no_stream() -> None:
     with_events(body)
 
 
-def test_a_state_is_told_when_it_changes() -> None:
+def test_a_state_is_sent_again_only_after_a_significant_change() -> None:
     """Goal: a state is sent again when its verdict, ring, pending partitions or beliefs change, but not for its time, used
     bytes or ages alone. `requests` comes last after each look and says that the states sent before it are current."""
 
@@ -432,7 +435,7 @@ def test_a_state_is_told_when_it_changes() -> None:
     with_events(body)
 
 
-def test_who_comes_later_is_told_of_the_past() -> None:
+def test_a_new_client_first_gets_the_latest_log_entries() -> None:
     """Goal: a client gets each new entry of the journals once, and a new client first gets the latest entries."""
 
     async def body(fake: FakeCluster, events: Events) -> None:
@@ -452,7 +455,7 @@ def test_who_comes_later_is_told_of_the_past() -> None:
     with_events(body)
 
 
-def test_viewers_read_no_mails() -> None:
+def test_only_operators_see_mails_in_the_log() -> None:
     """Goal: only operators see mails in the log, as a mail may contain a code that signs an operator in."""
 
     async def body(fake: FakeCluster, events: Events) -> None:
@@ -486,7 +489,7 @@ def test_viewers_read_no_mails() -> None:
     with_events(body)
 
 
-def test_a_large_state_is_told_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_updates_of_a_large_state_are_rate_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: a large state that changes constantly is sent less often than it changes, and its latest version is sent in the
     end."""
     monkeypatch.setattr(events_module, "BYTES_S", 0.001)
@@ -506,7 +509,7 @@ def test_a_large_state_is_told_less_often(monkeypatch: pytest.MonkeyPatch) -> No
     with_events(body)
 
 
-def test_no_second_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_idle_stream_gets_a_heartbeat_within_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: a stream without events gets a heartbeat at least once a second, as clients give up a peer after 1.6 s of
     silence."""
     assert HEARTBEAT_S < 1.0
@@ -520,7 +523,7 @@ def test_no_second_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     with_events(body)
 
 
-def test_hello_says_whose_view_it_is() -> None:
+def test_hello_names_the_sending_peer_and_the_event_types() -> None:
     """Goal: the event `hello` names the peer that sends the stream, and the types of events."""
 
     async def body(fake: FakeCluster, events: Events) -> None:
@@ -531,7 +534,7 @@ def test_hello_says_whose_view_it_is() -> None:
     with_events(body)
 
 
-def test_rates() -> None:
+def test_rates_follow_each_peers_uptime_and_are_none_for_a_silent_peer() -> None:
     """Goal: rates are measured by each peer's own clock, begin at 0 after its restart, and count requests alone. They are
     None where a peer does not answer or does not count."""
 
@@ -565,7 +568,7 @@ def test_rates() -> None:
     assert requests_in({"GET": 1, "status 200": 2, "events": 3, "clients_gone": 4}) == {"GET": 1}
 
 
-def test_what_waits_in_repair_queues() -> None:
+def test_the_backlog_counts_repairs_and_not_garbage() -> None:
     """Goal: the backlog counts what waits to restore copies, and not what waits to be deleted."""
 
     async def body(fake: FakeCluster, events: Events) -> None:

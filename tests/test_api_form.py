@@ -35,8 +35,11 @@ TYPE = {"Content-Type": "multipart/form-data; boundary=BOUND"}
     "name",
     ["plain.bin", "with space.txt", "caf\u00e9 \U0001f980.txt", 'quo"te;semi=.txt', "%41.txt", "back\\slash"],
 )
-def test_curl_up_and_down(cluster: ClusterWorld, bucket: str, tmp_path: Path, name: str) -> None:
-    """Goal: a file uploaded by `curl -F` is downloaded by `curl -OJ` with the same name and bytes."""
+def test_a_file_uploaded_and_downloaded_by_curl_keeps_its_name_and_bytes(
+    cluster: ClusterWorld, bucket: str, tmp_path: Path, name: str
+) -> None:
+    """Goal: a file uploaded by `curl -F` is stored under its name, and `curl -OJ` downloads the same bytes. The download
+    keeps the name unless that has a quote, a percent sign or a backslash."""
     content = os.urandom(3 * CHUNK + 1)
     (tmp_path / "up").mkdir()
     (tmp_path / "down").mkdir()
@@ -60,7 +63,9 @@ def test_curl_up_and_down(cluster: ClusterWorld, bucket: str, tmp_path: Path, na
         assert found == {name: True}
 
 
-def test_curl_puts_a_file(cluster: ClusterWorld, bucket: str, tmp_path: Path) -> None:
+def test_curl_gets_100_continue_and_sends_no_body_for_a_refused_put(
+    cluster: ClusterWorld, bucket: str, tmp_path: Path
+) -> None:
     """Goal: `curl -T` gets the 100 Continue that it waits for. If the put is refused, curl does not send the body."""
     content = os.urandom(20 * CHUNK)
     (tmp_path / "f").write_bytes(content)
@@ -77,7 +82,9 @@ def test_curl_puts_a_file(cluster: ClusterWorld, bucket: str, tmp_path: Path) ->
     assert "NoSuchBucket" in missing.stdout and missing.stdout.endswith("}0")
 
 
-def test_several_files_under_a_prefix(cluster: ClusterWorld, bucket: str, tmp_path: Path) -> None:
+def test_every_file_of_a_form_is_stored_under_the_prefix(
+    cluster: ClusterWorld, bucket: str, tmp_path: Path
+) -> None:
     """Goal: every file of a form becomes an object whose key begins with the prefix, with the content type that the client
     gave."""
     for name, size in (("empty", 0), ("small", 10), ("large", 2 * CHUNK)):
@@ -136,7 +143,7 @@ def upload(cluster: ClusterWorld, bucket: str, body: bytes, **headers: str) -> A
 
 
 @pytest.mark.parametrize("what", BAD_FORMS)
-def test_bad_forms(cluster: ClusterWorld, bucket: str, what: str) -> None:
+def test_a_malformed_or_truncated_form_stores_nothing(cluster: ClusterWorld, bucket: str, what: str) -> None:
     """Goal: a form that is malformed or cut off gets 400, and nothing is stored."""
     answer = upload(cluster, bucket, BAD_FORMS[what])
     assert answer.status == 400, answer
@@ -144,7 +151,9 @@ def test_bad_forms(cluster: ClusterWorld, bucket: str, what: str) -> None:
     assert cluster.call("GET", f"/v1/buckets/{bucket}/objects").json["objects"] == []
 
 
-def test_half_a_form(cluster: ClusterWorld, bucket: str) -> None:
+def test_the_error_for_a_refused_field_names_the_objects_stored_before_it(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: if a field of a form is refused, the error names the objects that were stored before it."""
     answer = upload(cluster, bucket, form(field(b"file", b"first", b"1"), field(b"file", b"k" * 1025, b"2")))
     assert (answer.status, answer.code) == (400, "KeyTooLongError")
@@ -152,7 +161,7 @@ def test_half_a_form(cluster: ClusterWorld, bucket: str) -> None:
     assert cluster.call("GET", f"/v1/buckets/{bucket}/objects/first").body == b"1"
 
 
-def test_names_that_exist(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_form_with_if_none_match_skips_and_lists_existing_keys(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: with `If-None-Match: *` a form replaces no object, and the answer lists the existing keys. If the form is
     repeated with its operation id, as after a lost answer, it gets the same answer from another peer."""
     cluster.call("PUT", f"/v1/buckets/{bucket}/objects/there", b"old")
@@ -168,7 +177,9 @@ def test_names_that_exist(cluster: ClusterWorld, bucket: str) -> None:
     assert upload(cluster, bucket, body).json["objects"][0]["key"] == "there"
 
 
-def test_many_files(cluster: ClusterWorld, bucket: str) -> None:
+def test_files_are_listed_in_the_forms_order_and_the_last_of_a_name_wins(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: all files of a form are stored whole and listed in its order. Of two files with one name the later one
     remains."""
     sizes = [(at * 7919) % 3000 if at % 10 else 100_000 + at for at in range(60)]
@@ -180,7 +191,7 @@ def test_many_files(cluster: ClusterWorld, bucket: str) -> None:
         assert cluster.call("GET", f"/v1/buckets/{bucket}/objects/{name.decode()}", peer=1).body == content
 
 
-def test_a_damaged_file(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_file_that_does_not_match_its_content_digest_is_refused(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a field that does not match its Content-Digest is refused and not stored."""
     digest = base64.b64encode(hashlib.sha256(b"right").digest())
     for content, status in ((b"wrong", 400), (b"right", 200)):
@@ -189,7 +200,7 @@ def test_a_damaged_file(cluster: ClusterWorld, bucket: str) -> None:
     assert cluster.call("GET", f"/v1/buckets/{bucket}/objects/k").body == b"right"
 
 
-def test_not_a_form(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_wrong_content_type_bucket_or_parameter_stores_nothing(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: other content types, missing buckets and unknown parameters are refused, and nothing is stored."""
     good = form(field(b"file", b"k", b"x"))
     for kind in ("application/json", "multipart/form-data", ""):
@@ -202,7 +213,7 @@ def test_not_a_form(cluster: ClusterWorld, bucket: str) -> None:
 
 
 @pytest.mark.parametrize("kind", [Unavailable, UnknownOutcome, Full])
-def test_every_error_names_what_is_stored_already(kind: type[AtollError]) -> None:
+def test_an_error_of_the_cluster_names_the_objects_stored_before_it(kind: type[AtollError]) -> None:
     """Goal: an error of the cluster, such as a full disk, names the objects of the form that were stored before it, and
     keeps its code and status."""
 

@@ -30,7 +30,9 @@ TEXTS = ["Z\u00fcrich", "\u00c5\u00e0", "\u6771\u4eac \U0001f980", "a\tb", "\u00
 
 
 @pytest.mark.parametrize("size", [100, 2 * CHUNK])
-def test_headers_come_back(cluster: ClusterWorld, bucket: str, size: int) -> None:
+def test_every_peer_returns_the_stored_headers_until_a_put_replaces_them(
+    cluster: ClusterWorld, bucket: str, size: int
+) -> None:
     """Goal: every peer returns the stored headers with the object, also for ranges and 304. A new put replaces all of
     them."""
     path, body = f"/v1/buckets/{bucket}/objects/a%20b", os.urandom(size)
@@ -55,7 +57,9 @@ def test_headers_come_back(cluster: ClusterWorld, bucket: str, size: int) -> Non
     assert bare["content-disposition"].startswith('inline; filename="a b"')
 
 
-def test_a_compressed_object(cluster: ClusterWorld, bucket: str, kind: Any, tmp_path: Path) -> None:
+def test_a_gzip_object_is_unpacked_by_curl_and_returned_as_stored_by_the_clients(
+    cluster: ClusterWorld, bucket: str, kind: Any, tmp_path: Path
+) -> None:
     """Goal: `curl --compressed` unpacks an object stored as gzip. The clients return its bytes as they were stored, and
     verify them."""
     text = b"In the beginning was the word.\n" * 9000
@@ -70,7 +74,9 @@ def test_a_compressed_object(cluster: ClusterWorld, bucket: str, kind: Any, tmp_
         assert download.info.content_encoding == "gzip"
 
 
-def test_the_clients_keep_headers(cluster: ClusterWorld, bucket: str, kind: Any) -> None:
+def test_the_clients_store_headers_and_return_them_as_attributes(
+    cluster: ClusterWorld, bucket: str, kind: Any
+) -> None:
     """Goal: the clients take headers as arguments of `put` and return them as attributes of `stat` and `get`. The file name
     that a peer adds by itself is not among them."""
     described = {name.replace("-", "_"): value for name, value in KEPT.items()}
@@ -84,7 +90,9 @@ def test_the_clients_keep_headers(cluster: ClusterWorld, bucket: str, kind: Any)
         assert {name: getattr(info, name) for name in described} == dict.fromkeys(described)
 
 
-def test_text_of_any_script(cluster: ClusterWorld, bucket: str, kind: Any) -> None:
+def test_non_ascii_metadata_is_the_same_for_the_clients_and_curl(
+    cluster: ClusterWorld, bucket: str, kind: Any
+) -> None:
     """Goal: metadata in any script is the same for the clients and for curl, whichever of them stored it."""
     url = f"{cluster.api_url(0)}/v1/buckets/{bucket}/objects"
     metadata = {f"m{number}": text for number, text in enumerate(TEXTS)}
@@ -112,7 +120,9 @@ def test_text_of_any_script(cluster: ClusterWorld, bucket: str, kind: Any) -> No
     max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture], database=None
 )
 @given(text=st.text(max_size=20))
-def test_any_text(cluster: ClusterWorld, bucket: str, text: str) -> None:
+def test_any_header_text_is_stored_unchanged_or_refused(
+    cluster: ClusterWorld, bucket: str, text: str
+) -> None:
     """Goal: any text in a header is stored unchanged or refused."""
     with open_client(Client, cluster) as client:
         try:
@@ -126,7 +136,9 @@ def test_any_text(cluster: ClusterWorld, bucket: str, text: str) -> None:
             assert info.metadata == {"a": text} and (info.content_disposition or "") == text
 
 
-def test_as_many_entries_as_fit(cluster: ClusterWorld, bucket: str, kind: Any) -> None:
+def test_metadata_may_have_any_number_of_entries_within_2048_bytes(
+    cluster: ClusterWorld, bucket: str, kind: Any
+) -> None:
     """Goal: metadata may have any number of entries within 2,048 bytes, also more than HTTP libraries accept by default."""
     letters = "abcdefghijklmnopqrstuvwxyz0123456789_-"
     names = [*letters, *(a + b for a in letters for b in letters)][
@@ -150,7 +162,9 @@ def test_as_many_entries_as_fit(cluster: ClusterWorld, bucket: str, kind: Any) -
         ({"Content-Disposition": "a" * 1500, "Cache-Control": "b" * 600}, "shorten"),
     ],
 )
-def test_refused_headers(cluster: ClusterWorld, bucket: str, headers: dict[str, str], words: str) -> None:
+def test_reserved_non_utf8_and_oversized_headers_are_refused(
+    cluster: ClusterWorld, bucket: str, headers: dict[str, str], words: str
+) -> None:
     """Goal: headers that cannot be kept are refused with the reason, and nothing is stored."""
     path = f"/v1/buckets/{bucket}/objects/k"
     answer = cluster.call("PUT", path, b"x", headers)
@@ -159,7 +173,9 @@ def test_refused_headers(cluster: ClusterWorld, bucket: str, headers: dict[str, 
 
 
 @pytest.mark.parametrize("size", [0, 10, 3 * CHUNK])
-def test_content_md5(cluster: ClusterWorld, bucket: str, size: int) -> None:
+def test_a_body_that_does_not_match_its_content_md5_is_refused(
+    cluster: ClusterWorld, bucket: str, size: int
+) -> None:
     """Goal: a body that does not match its Content-MD5 is refused, with and without a Content-Length."""
     path, body = f"/v1/buckets/{bucket}/objects/k", os.urandom(size)
     right = base64.b64encode(hashlib.md5(body).digest()).decode()

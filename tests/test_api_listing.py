@@ -76,7 +76,7 @@ def fill(cluster: ClusterWorld, keys: set[str], shards: int) -> str:
         st.tuples(PIECES, st.sampled_from(["", "/", "-", "ab"]), PIECES, st.integers(1, 8)), min_size=1, max_size=8
     ),
 )  # fmt: skip
-def test_pages_spell_out_the_model(
+def test_the_pages_of_any_listing_together_equal_the_model(
     cluster: ClusterWorld, keys: set[str], shards: int, asked: list[tuple[str, str, str, int]]
 ) -> None:
     """Goal: the pages of a listing together equal the model, in order, for any keys, prefix, delimiter, position and page
@@ -95,7 +95,7 @@ def test_pages_spell_out_the_model(
             assert order == sorted(order), "a later page goes back"
 
 
-def test_limits(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_page_obeys_its_limit_and_invalid_limits_are_refused(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a page has at most `limit` entries. Limits outside 0 to 1000 are refused."""
     for key in "abc":
         assert cluster.call("PUT", f"/v1/buckets/{bucket}/objects/{key}", b"x").status == 200
@@ -112,7 +112,9 @@ def test_limits(cluster: ClusterWorld, bucket: str) -> None:
 @pytest.mark.parametrize(
     "query", ["prefx=a", "prefix=a&prefix=b", "prefix=%ff", "prefix=%zz", "limit=1&limit=1", "=x"]
 )
-def test_bad_queries(cluster: ClusterWorld, bucket: str, query: str) -> None:
+def test_unknown_repeated_and_malformed_parameters_are_refused(
+    cluster: ClusterWorld, bucket: str, query: str
+) -> None:
     """Goal: unknown, repeated and malformed parameters are refused, as a misspelt `prefix` would otherwise list
     everything."""
     answer = cluster.call("GET", f"/v1/buckets/{bucket}/objects?{query}")
@@ -120,7 +122,7 @@ def test_bad_queries(cluster: ClusterWorld, bucket: str, query: str) -> None:
     assert answer.code in ("InvalidArgument", "InvalidURI")
 
 
-def test_many_keys(cluster: ClusterWorld) -> None:
+def test_pages_list_each_of_1500_keys_once_and_omit_deleted_ones(cluster: ClusterWorld) -> None:
     """Goal: the pages list each of 1,500 keys once, and after half of them are deleted, exactly the others."""
     keys = {f"{i % 7}/{i % 31:02d}/{i:05d}" for i in range(1500)}
     bucket = f"listed-{next(_numbers)}"
@@ -151,7 +153,7 @@ def test_many_keys(cluster: ClusterWorld) -> None:
     )
 
 
-def test_listing_while_others_write(cluster: ClusterWorld, bucket: str) -> None:
+def test_concurrent_writes_hide_no_unchanged_key_from_a_listing(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a listing contains every key that exists throughout, although other keys are written and deleted at the same
     time."""
     base = f"/v1/buckets/{bucket}/objects/"

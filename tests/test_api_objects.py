@@ -35,7 +35,9 @@ def path_of(bucket: str, key: bytes, safe: str = "/") -> str:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_sizes(cluster: ClusterWorld, bucket: str, size: int) -> None:
+def test_bodies_around_every_size_boundary_are_read_back_whole(
+    cluster: ClusterWorld, bucket: str, size: int
+) -> None:
     """Goal: bodies of sizes around every boundary come back whole through other peers, with the ETag that a client
     computes."""
     body = os.urandom(size)
@@ -58,7 +60,7 @@ def test_sizes(cluster: ClusterWorld, bucket: str, size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, INLINE_MAX, INLINE_MAX + 1, CHUNK, 5 * CHUNK + 1])
-def test_chunked_transfer_encoding(cluster: ClusterWorld, bucket: str, size: int) -> None:
+def test_a_body_without_a_content_length_is_stored(cluster: ClusterWorld, bucket: str, size: int) -> None:
     """Goal: a body without a Content-Length is stored like one with it."""
     body = os.urandom(size)
 
@@ -71,7 +73,9 @@ def test_chunked_transfer_encoding(cluster: ClusterWorld, bucket: str, size: int
     assert cluster.call("GET", path_of(bucket, b"k"), peer=2).body == body
 
 
-def test_replaced(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_put_replaces_an_object_and_equal_objects_stay_independent(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: the last put replaces an object of any size. Objects with equal bytes are independent: deleting one keeps the
     others."""
     large, small = os.urandom(3 * CHUNK), b"small"
@@ -85,7 +89,7 @@ def test_replaced(cluster: ClusterWorld, bucket: str) -> None:
         assert cluster.call("GET", path_of(bucket, b"copy-%d" % peer)).body == large
 
 
-def test_deleted(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_deleted_object_is_gone_on_every_peer_at_once(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a deleted object is gone at once on every peer, also from listings. Deleting it again is no error."""
     for body in (b"small", os.urandom(CHUNK)):
         assert cluster.call("PUT", path_of(bucket, b"k"), body).status == 200
@@ -97,7 +101,7 @@ def test_deleted(cluster: ClusterWorld, bucket: str) -> None:
             assert cluster.call("GET", f"/v1/buckets/{bucket}/objects", peer=peer).json["objects"] == []
 
 
-def test_odd_keys_are_different_keys(cluster: ClusterWorld, bucket: str) -> None:
+def test_keys_are_neither_normalised_nor_decoded_twice(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: keys are compared byte by byte: none is normalised, merged with another or decoded twice."""
     for number, key in enumerate(ODD_KEYS):
         put = cluster.call("PUT", path_of(bucket, key), b"%d" % number, peer=number % 3)
@@ -149,7 +153,9 @@ def test_any_key_round_trips(cluster: ClusterWorld, bucket: str, key: str) -> No
         ("a%2", "InvalidURI"),
     ],
 )
-def test_bad_keys(cluster: ClusterWorld, bucket: str, raw: str, code: str) -> None:
+def test_an_invalid_key_is_refused_by_every_method(
+    cluster: ClusterWorld, bucket: str, raw: str, code: str
+) -> None:
     """Goal: an invalid key is refused by every method, and nothing is stored."""
     for method in ("PUT", "GET", "DELETE"):
         answer = cluster.call(method, f"/v1/buckets/{bucket}/objects/{raw}")
@@ -158,7 +164,7 @@ def test_bad_keys(cluster: ClusterWorld, bucket: str, raw: str, code: str) -> No
     assert cluster.call("GET", f"/v1/buckets/{bucket}/objects").json["objects"] == []
 
 
-def test_keys_sent_raw(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_path_that_is_not_percent_encoded_is_refused(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a path that is not percent-encoded is refused, and the message says to encode it."""
     with socket.create_connection(("127.0.0.1", cluster.place(0).api_port), 10) as connection:
         head = f"PUT /v1/buckets/{bucket}/objects/\u00e9 HTTP/1.1\r\nHost: x\r\nConnection: close\r\n"
@@ -169,7 +175,9 @@ def test_keys_sent_raw(cluster: ClusterWorld, bucket: str) -> None:
     assert b"percent-encode" in reply
 
 
-def test_metadata(cluster: ClusterWorld, bucket: str) -> None:
+def test_metadata_and_content_type_are_returned_until_a_put_replaces_them(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: metadata and content type are returned with small and large objects, and the next put replaces them."""
     sent = {
         "Content-Type": "text/plain; charset=utf-8",
@@ -208,14 +216,16 @@ def test_metadata(cluster: ClusterWorld, bucket: str) -> None:
         ({"Content-Range": "bytes 0-0/2"}, "InvalidArgument"),
     ],
 )
-def test_bad_headers(cluster: ClusterWorld, bucket: str, headers: dict[str, str], code: str) -> None:
+def test_a_put_with_invalid_headers_stores_nothing(
+    cluster: ClusterWorld, bucket: str, headers: dict[str, str], code: str
+) -> None:
     """Goal: headers that cannot be kept are refused, and nothing is stored."""
     answer = cluster.call("PUT", path_of(bucket, b"k"), b"x", headers)
     assert (answer.status, answer.code) == (400, code)
     assert cluster.call("GET", path_of(bucket, b"k")).status == 404
 
 
-def test_listing_entries(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_listing_entry_has_the_size_etag_and_type_of_its_object(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: an entry of a listing has the size, ETag and content type of its object."""
     body = os.urandom(CHUNK + 5)
     put = cluster.call("PUT", path_of(bucket, b"dir/k"), body, {"Content-Type": "image/png"})
@@ -226,7 +236,7 @@ def test_listing_entries(cluster: ClusterWorld, bucket: str) -> None:
     }  # fmt: skip
 
 
-def test_too_large(cluster: ClusterWorld, bucket: str) -> None:
+def test_an_oversized_body_gets_413_before_it_is_sent(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: a body beyond the largest size gets 413 by its Content-Length, before the client sends it."""
     largest = 64 * (CHUNK // 32) * CHUNK
     with socket.create_connection(("127.0.0.1", cluster.place(0).api_port), 60) as connection:

@@ -93,7 +93,7 @@ def check(answer: Answer, method: str, route: str) -> None:
         assert answer.body == b""
 
 
-def test_routes_are_the_servers() -> None:
+def test_the_document_describes_exactly_the_servers_routes() -> None:
     """Goal: openapi.json describes every route and method of the server, and no others."""
     described = {
         route: {method.upper() for method in item if method in METHODS}
@@ -102,7 +102,7 @@ def test_routes_are_the_servers() -> None:
     assert described == {route: set(methods) for route, methods in ROUTES.items()}
 
 
-def test_document_is_sound() -> None:
+def test_the_document_has_unique_ids_valid_schemas_and_no_broken_references() -> None:
     """Goal: ids of operations are unique, references resolve, all components are used, and schemas are valid."""
     ids = [item[m]["operationId"] for item in DOCUMENT["paths"].values() for m in item if m in METHODS]
     assert len(ids) == len(set(ids))
@@ -130,7 +130,7 @@ def test_headers_that_are_kept_are_described() -> None:
         assert kept <= item[method]["responses"]["200"]["headers"].keys()
 
 
-def test_served(cluster: ClusterWorld) -> None:
+def test_every_peer_serves_the_document_unchanged(cluster: ClusterWorld) -> None:
     """Goal: every peer serves openapi.json unchanged."""
     for peer in range(3):
         answer = cluster.call("GET", "/openapi.json", peer=peer)
@@ -138,7 +138,7 @@ def test_served(cluster: ClusterWorld) -> None:
         check(answer, "GET", "/openapi.json")
 
 
-def test_views_validate(cluster: ClusterWorld, bucket: str) -> None:
+def test_health_and_cluster_answers_match_their_schemas(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: every peer's answers about health and the cluster match their schemas."""
     assert cluster.call("PUT", f"/v1/buckets/{bucket}/objects/k", os.urandom(100_000)).status == 200
     for peer in range(3):
@@ -281,7 +281,7 @@ def calls(bucket: str) -> list[tuple[str, str, str, bytes | None, dict[str, str]
     ]
 
 
-def test_an_upload_in_parts_validates(cluster: ClusterWorld, bucket: str) -> None:
+def test_answers_of_an_upload_in_parts_match_their_schemas(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: every answer during an upload in parts matches its schema."""
     route, path = "/v1/buckets/{bucket}/uploads/{key}", f"/v1/buckets/{bucket}/uploads/k"
     begun = cluster.call("POST", path, b"", headers={"Content-Type": "text/x"})
@@ -293,7 +293,7 @@ def test_an_upload_in_parts_validates(cluster: ClusterWorld, bucket: str) -> Non
         check(answer, method, route)
 
 
-def test_calls_validate(cluster: ClusterWorld, bucket: str) -> None:
+def test_answers_of_every_bucket_route_match_their_schemas(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: answers to valid and invalid requests to a bucket and its objects match their schemas, for every route below
     /v1/buckets."""
     seen = set()
@@ -312,7 +312,9 @@ def test_calls_validate(cluster: ClusterWorld, bucket: str) -> None:
 
 
 @pytest.mark.parametrize("route", ROUTES)
-def test_credentials_validate(cluster: ClusterWorld, bucket: str, route: str) -> None:
+def test_routes_refuse_bad_credentials_unless_declared_open(
+    cluster: ClusterWorld, bucket: str, route: str
+) -> None:
     """Goal: routes refuse missing and wrong credentials as documented, except those that openapi.json declares open."""
     path = route.replace("{bucket}", bucket).replace("{key}", "k").replace("{node}", "self")
     path = path.replace("{worker}", "hints").replace("{verb}", "start")

@@ -57,7 +57,7 @@ def api(cluster: ClusterWorld) -> Api:
     return Api(cluster)
 
 
-def test_the_life_of_a_user(api: Api) -> None:
+def test_a_user_can_be_created_changed_and_deleted_through_any_peer(api: Api) -> None:
     """Goal: a user created through one peer exists on all. A change affects only the fields that it names, and an invalid
     one affects none. Deleting the user deletes its own tenant and frees the name."""
     name = f"René {secrets.token_hex(4)}"
@@ -113,8 +113,9 @@ def test_people_are_found_by_a_part_of_their_name(api: Api) -> None:
     assert api.call("GET", "/v1/users", query="?search=x&tenant=operators").status == 400
 
 
-def test_a_drive_is_renamed_by_its_tenant(cluster: ClusterWorld, api: Api) -> None:
-    """Goal: a user can change the title of a bucket of the own tenant, while its name stays. An empty title removes it."""
+def test_a_user_can_change_the_title_of_a_bucket_of_their_tenant(cluster: ClusterWorld, api: Api) -> None:
+    """Goal: a user can change the title of a bucket of their tenant, while its name stays. An empty title removes the
+    title."""
     _, by = api.user()
     name, headers = f"b-{secrets.token_hex(4)}", {"Authorization": f"Bearer {by}"}
     assert (
@@ -129,7 +130,7 @@ def test_a_drive_is_renamed_by_its_tenant(cluster: ClusterWorld, api: Api) -> No
         assert api.call("PATCH", "/v1/buckets/{bucket}", wrong, one=name, by=by).status == 400
 
 
-def test_keys_belong_to_users(api: Api) -> None:
+def test_users_create_list_and_revoke_only_their_own_keys(api: Api) -> None:
     """Goal: users create, list and revoke their own keys alone. A key's secret is returned only once, and a key with grants
     cannot manage keys."""
     (ann, anns), (_, bobs) = api.user(), api.user()
@@ -166,7 +167,7 @@ def test_keys_belong_to_users(api: Api) -> None:
         assert api.call("POST", "/v1/keys", wrong, by=anns).status == 400, wrong
 
 
-def test_a_key_that_expires_makes_none_that_lasts(api: Api) -> None:
+def test_an_expiring_key_cannot_create_a_key_that_outlasts_it(api: Api) -> None:
     """Goal: a key that expires can only create keys that expire no later."""
     _, lasting = api.user()
     short = api.made("/v1/keys", {"expires": "2090-01-01T00:00:00Z"}, by=lasting)
@@ -176,9 +177,11 @@ def test_a_key_that_expires_makes_none_that_lasts(api: Api) -> None:
     assert api.call("POST", "/v1/keys", {"expires": "2089-01-01T00:00:00Z"}, by=by).status == 201
 
 
-def test_the_life_of_a_tenant(api: Api, cluster: ClusterWorld) -> None:
-    """Goal: the users of a tenant share its buckets. A bucket moved to a tenant keeps its objects. Only a tenant without
-    users and buckets can be deleted."""
+def test_a_bucket_can_be_moved_to_a_tenant_and_only_an_empty_tenant_deleted(
+    api: Api, cluster: ClusterWorld
+) -> None:
+    """Goal: a bucket moved to a tenant keeps its objects, and only users of that tenant can read them. Only a tenant
+    without users and buckets can be deleted."""
     team, bucket = f"team-{secrets.token_hex(4)}", f"b-{secrets.token_hex(4)}"
     made = api.made("/v1/tenants", {"name": team, "limits": {"bytes": 1 << 40}})
     assert made in api.call("GET", "/v1/tenants").json["tenants"]
@@ -228,9 +231,9 @@ def test_the_life_of_a_tenant(api: Api, cluster: ClusterWorld) -> None:
     assert api.call("DELETE", TENANT, one="operators").status == 403
 
 
-def test_operators_keep_their_rights(api: Api) -> None:
-    """Goal: an operator has the root key's rights, but cannot disable, demote or delete the own account. Other users cannot
-    manage accounts."""
+def test_an_operator_cannot_disable_demote_or_delete_their_own_account(api: Api) -> None:
+    """Goal: an operator cannot disable, demote or delete their own account. A demoted operator moves to a tenant of their
+    own. Other users cannot manage accounts."""
     name, by = api.user(role="operator")
     _, plain = api.user()
     assert api.call("GET", USER, one=name, by=by).json["tenant"] == "operators"
@@ -254,7 +257,9 @@ def test_operators_keep_their_rights(api: Api) -> None:
     )
 
 
-def test_what_does_not_exist_is_for_nobody(cluster: ClusterWorld, api: Api) -> None:
+def test_an_unknown_path_gets_no_such_path_also_for_a_user_without_rights(
+    cluster: ClusterWorld, api: Api
+) -> None:
     """Goal: an unknown path gets NoSuchPath also for users without rights, and not AccessDenied."""
     _, by = api.user()
     for path, code in (
@@ -265,7 +270,9 @@ def test_what_does_not_exist_is_for_nobody(cluster: ClusterWorld, api: Api) -> N
         assert cluster.call("GET", path, headers={"Authorization": f"Bearer {by}"}).code == code
 
 
-def test_two_operators_change_one_record(api: Api, cluster: ClusterWorld) -> None:
+def test_concurrent_changes_to_different_fields_of_a_record_both_remain(
+    api: Api, cluster: ClusterWorld
+) -> None:
     """Goal: if two operators change different fields of one user or tenant at once, both changes remain."""
     name, _ = api.user(role="operator")
     team = api.made("/v1/tenants", {"name": f"t-{secrets.token_hex(4)}"})["name"]

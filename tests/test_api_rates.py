@@ -15,7 +15,7 @@ def info(uptime_s: float, got: int) -> dict[str, Any]:
     return {"process": {"uptime_s": uptime_s}, "requests": {"GET": got}, "healing": {"workers": []}}
 
 
-def test_rates_are_of_the_time_between() -> None:
+def test_a_rate_covers_the_time_since_the_last_sample_or_restart() -> None:
     """Goal: a rate covers the time since the last look, or since the peer's start if it was restarted."""
     rates = Rates()
     assert rates.event([node("a")], {"a": info(10.0, 100)})["all"] == 0
@@ -23,7 +23,7 @@ def test_rates_are_of_the_time_between() -> None:
     assert rates.event([node("a")], {"a": info(2.0, 10)})["all"] == 5
 
 
-def test_who_has_left_is_forgotten() -> None:
+def test_counts_of_former_members_are_dropped() -> None:
     """Goal: counts are kept for current members alone, however many ids peers have had."""
     rates = Rates()
     for number in range(100):

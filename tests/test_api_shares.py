@@ -44,7 +44,9 @@ def put(cluster: ClusterWorld, bucket: str, key: str, body: bytes, **headers: st
 
 
 @pytest.mark.parametrize("size", [1000, 300_000])
-def test_an_object_is_a_download(cluster: ClusterWorld, bucket: str, size: int) -> None:
+def test_a_link_to_an_object_serves_it_as_a_sandboxed_download(
+    cluster: ClusterWorld, bucket: str, size: int
+) -> None:
     """Goal: a link to an object returns it through every peer, with ranges and conditions. Its headers keep browsers from
     running a stored page, and do not show bucket or metadata."""
     body = os.urandom(size)
@@ -74,7 +76,9 @@ def test_an_object_is_a_download(cluster: ClusterWorld, bucket: str, size: int) 
     assert opened(cluster, link["url"], method="PUT").status == 405
 
 
-def test_a_prefix_is_a_list_of_downloads(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_link_to_a_prefix_lists_and_serves_only_the_objects_below_it(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a link to a prefix lists its objects as JSON or as a page whose links work. Names are escaped in the page, and
     objects outside the prefix cannot be reached."""
     names = ("x/2026-a b.txt", "x/2026-<b>&\"'.txt", "x/2026-d/e%2Ff", "x/2026-d/g?.txt", "x/2025", "y")
@@ -105,7 +109,7 @@ def test_a_prefix_is_a_list_of_downloads(cluster: ClusterWorld, bucket: str) -> 
         assert opened(cluster, f"{link['url']}/{outside}").status == (404 if outside else 200)
 
 
-def test_a_limit_holds_through_all_peers(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_download_limit_holds_across_all_peers(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: each whole download counts towards the limit. Continued downloads, HEAD and 304 do not. A used-up link answers
     410 through every peer."""
     body = os.urandom(300_000)
@@ -126,7 +130,9 @@ def test_a_limit_holds_through_all_peers(cluster: ClusterWorld, bucket: str) -> 
     assert (listed["used"], listed["downloads"], listed["url"]) == (2, 2, link["url"])
 
 
-def test_a_link_has_a_password_and_ends(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_link_needs_its_password_and_ends_when_revoked_or_its_bucket_is_deleted(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a link with a password answers 401 without it. A revoked link, and a link to a bucket that was deleted and
     created again, gets the same answer as an unknown one."""
     put(cluster, bucket, "k", SCRIPT)
@@ -152,7 +158,9 @@ def test_a_link_has_a_password_and_ends(cluster: ClusterWorld, bucket: str) -> N
     wait_until(lambda: opened(cluster, link["url"], 0, Authorization=right).status == 404, "the link is gone")
 
 
-def test_a_link_opens_one_version(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_link_to_a_version_serves_it_after_the_object_is_replaced_or_deleted(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a link to a version returns that version, also after the object is replaced or deleted."""
     enabled = cluster.call("PUT", f"/v1/buckets/{bucket}/versioning", b'{"versioning": "enabled"}')
     assert enabled.status == 200
@@ -167,7 +175,7 @@ def test_a_link_opens_one_version(cluster: ClusterWorld, bucket: str) -> None:
     assert (gone.status, bucket in gone.body.decode()) == (404, False)
 
 
-def test_a_link_can_do_what_its_user_can(cluster: ClusterWorld) -> None:
+def test_a_link_ends_when_its_creator_loses_access_to_the_bucket(cluster: ClusterWorld) -> None:
     """Goal (GUEST-1): a link ends when its bucket moves to another tenant. Other users can neither list nor revoke it, and a
     key with grants cannot create links."""
     api = Api(cluster)
@@ -207,7 +215,9 @@ def test_a_link_can_do_what_its_user_can(cluster: ClusterWorld) -> None:
         ({"key": "k", "colour": "red"}, 400),
     ],
 )
-def test_what_makes_no_link(cluster: ClusterWorld, bucket: str, asked: dict[str, Any], status: int) -> None:
+def test_an_invalid_request_creates_no_link(
+    cluster: ClusterWorld, bucket: str, asked: dict[str, Any], status: int
+) -> None:
     """Goal: an invalid request creates no link."""
     put(cluster, bucket, "k", b"x")
     answer = cluster.call("POST", "/v1/shares", json.dumps({"bucket": bucket} | asked).encode())
@@ -225,7 +235,9 @@ def page(cluster: ClusterWorld, address: str, peer: int = 1, **headers: str) -> 
     return answer
 
 
-def test_people_get_a_page(cluster: ClusterWorld, bucket: str) -> None:
+def test_browsers_get_a_page_that_previews_a_file_only_if_that_is_safe(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: browsers get a page that shows a file if that is safe, and otherwise offers the download. Opening the page does
     not count as a download."""
     put(cluster, bucket, "f/a.svg", b"<svg/>", Content_Type="image/svg+xml")
@@ -254,7 +266,7 @@ def test_people_get_a_page(cluster: ClusterWorld, bucket: str) -> None:
     assert b">fdp\\u202eexe<" in page(cluster, folder + "/").body, "its end is seen"
 
 
-def test_people_are_asked_for_the_password(cluster: ClusterWorld, bucket: str) -> None:
+def test_the_password_page_sets_a_cookie_that_opens_only_its_link(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: browsers get a page that asks for the password. The cookie it sets opens this link through every peer, and no
     other link."""
     put(cluster, bucket, "k", b"x")

@@ -106,7 +106,7 @@ def content(start: int, stop: int) -> bytes:
     return whole[start - (start >> 20 << 20) :][: stop - start]
 
 
-def test_the_sweeper_outlives_an_exception(
+def test_the_sweep_for_idle_transfers_goes_on_after_an_exception(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Goal: the search for idle bodies goes on after an exception."""
@@ -208,9 +208,11 @@ def test_slow_bodies_and_slow_stores_are_not_cut(clock: Clock) -> None:
 
 
 @pytest.mark.parametrize(("piece", "cut"), [(1, True), (200_000, False)])
-def test_an_upload_that_keeps_a_buffer_must_move(clock: Clock, piece: int, cut: bool) -> None:
-    """Goal: while other requests wait for buffers, an upload that holds one is cut off if it is next to idle, but not if it
-    is only slow. While none wait, both go on."""
+def test_a_nearly_idle_upload_is_cut_only_while_others_wait_for_buffers(
+    clock: Clock, piece: int, cut: bool
+) -> None:
+    """Goal: while other requests wait for buffers, an upload that holds one is cut off if it is nearly idle, but not if
+    it is only slow. While no request waits, neither is cut off."""
     store = Store()
 
     async def act(port: int, context: ApiContext) -> None:
@@ -364,7 +366,7 @@ def test_a_reader_of_events_that_stalls_is_dropped(clock: Clock) -> None:
 
 
 @pytest.mark.parametrize(("break_at", "status"), [(0, b"503"), (5 << 20, b"200")])
-def test_broken_while_sending(break_at: int, status: bytes) -> None:
+def test_a_failed_read_gets_an_error_status_or_a_truncated_body(break_at: int, status: bytes) -> None:
     """Goal: a failure before the first byte gets an error status. After a later one the connection is closed before the body
     is complete."""
     store = Store()
@@ -393,8 +395,8 @@ def test_broken_while_sending(break_at: int, status: bytes) -> None:
 
 
 @pytest.mark.parametrize("expect", ["100-continue", "100-Continue"])
-def test_continue_comes_when_the_body_is_wanted(expect: str) -> None:
-    """Goal: 100 Continue is sent once, when the server begins to read the body."""
+def test_a_put_that_expects_100_continue_gets_it_once_before_its_body(expect: str) -> None:
+    """Goal: a put with `Expect: 100-continue`, in any letter case, gets 100 Continue once, before it sends its body."""
     store = Store()
 
     async def act(port: int, context: ApiContext) -> None:

@@ -48,7 +48,7 @@ class Upload:
         return self.cluster.call("GET", self.object, peer=peer)
 
 
-def test_parts_in_any_order_and_again(cluster: ClusterWorld, bucket: str) -> None:
+def test_parts_sent_in_any_order_or_twice_become_one_object(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: parts of any size, sent through any peers in any order, become one object with the headers given at the
     beginning. A part sent again replaces the former one. Completing again gets the same answer, and the upload is gone."""
     upload = Upload(
@@ -78,7 +78,9 @@ def test_parts_in_any_order_and_again(cluster: ClusterWorld, bucket: str) -> Non
     assert upload.parts().status == 404 and upload.put(1, b"late").status == 404
 
 
-def test_two_peers_complete_at_once(cluster: ClusterWorld, bucket: str) -> None:
+def test_concurrent_completions_through_all_peers_get_the_same_answer(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: if all peers complete an upload at once, all get the same answer, and there is one object."""
     upload = Upload(cluster, bucket)
     upload.put(1, b"x" * CHUNK)
@@ -108,9 +110,9 @@ def test_uploads_are_listed_until_they_end(cluster: ClusterWorld, bucket: str) -
     assert uploads[1].complete().status == 404 and len(cluster.call("GET", path).json["uploads"]) == 3
 
 
-def test_parts_keep_the_hash_that_they_came_with(cluster: ClusterWorld, bucket: str) -> None:
-    """Goal: a part that does not match its Content-Digest is refused. The SHA-256 of a stored part is listed by every
-    peer."""
+def test_the_content_digest_of_a_part_is_checked_and_listed(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: a part that does not match its Content-Digest is refused. The SHA-256 of a stored part is listed, also by
+    another peer."""
     upload = Upload(cluster, bucket)
     path = f"{upload.path}?upload={upload.id}&part=1"
     right = {"Content-Digest": f"sha-256=:{sha256(b'right')}:"}
@@ -124,8 +126,8 @@ def test_parts_keep_the_hash_that_they_came_with(cluster: ClusterWorld, bucket: 
     assert upload.complete().status == 200 and upload.get().body == b"right"
 
 
-def test_own_uploads_in_all_buckets(cluster: ClusterWorld) -> None:
-    """Goal: a user can list the own unfinished uploads of all buckets, page by page, without those of other users."""
+def test_a_user_lists_only_their_own_uploads_across_all_buckets(cluster: ClusterWorld) -> None:
+    """Goal: a user can list their unfinished uploads of all buckets, page by page, without those of other users."""
     mark = secrets.token_hex(4)
     people = []
     for name in (f"up-ann-{mark}", f"up-bob-{mark}"):
@@ -157,7 +159,7 @@ def sha256(body: bytes) -> str:
     return base64.b64encode(hashlib.sha256(body).digest()).decode()
 
 
-def test_what_cannot_be_completed(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_refused_completion_leaves_the_upload_open(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: completing with wrong parts or a failed condition is refused, and the upload can still be completed."""
     upload = Upload(cluster, bucket)
     etags = [(number, upload.put(number, b"%d" % number).json["etag"]) for number in (1, 2)]
@@ -184,13 +186,17 @@ def test_what_cannot_be_completed(cluster: ClusterWorld, bucket: str) -> None:
         ("DELETE", "", "name the upload"),
     ],
 )
-def test_wrong_requests(cluster: ClusterWorld, bucket: str, method: str, query: str, told: str) -> None:
+def test_a_missing_upload_id_or_invalid_part_number_is_refused(
+    cluster: ClusterWorld, bucket: str, method: str, query: str, told: str
+) -> None:
     """Goal: a missing upload id and an invalid part number are refused, and the message names the mistake."""
     answer = cluster.call(method, f"/v1/buckets/{bucket}/uploads/k{query}", b"x" if method == "PUT" else None)
     assert answer.status == 400 and told in answer.message
 
 
-def test_the_metadata_that_are_known_at_the_end(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_completion_can_replace_the_metadata_and_keeps_other_headers(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: a completion may replace the metadata of the upload, but no other headers. Invalid metadata is refused, and the
     upload can still be completed."""
     upload = Upload(cluster, bucket, cache_control="no-store", x_atoll_meta_a="1", x_atoll_meta_b="2")

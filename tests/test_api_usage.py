@@ -23,7 +23,7 @@ def registered(cluster: ClusterWorld, name: str) -> str:
     return str(post(cluster, "/v1/auth/login", account, peer=1).json["token"])
 
 
-def test_everybody_sees_their_own_usage(cluster: ClusterWorld) -> None:
+def test_usage_is_shown_only_to_its_user_and_to_operators(cluster: ClusterWorld) -> None:
     """Goal: every peer shows a user's stored bytes and objects to that user and to operators, and to no other user."""
     ann, bob = (f"{name}-{secrets.token_hex(4)}" for name in ("ann", "bob"))
     tokens = {name: registered(cluster, name) for name in (ann, bob)}
@@ -61,7 +61,7 @@ def limit(cluster: ClusterWorld, bucket: str, size: int) -> None:
     assert cluster.call("PATCH", f"/v1/buckets/{bucket}", body).status == 200
 
 
-def test_a_quota_over_http_and_s3(cluster: ClusterWorld) -> None:
+def test_a_put_beyond_a_quota_gets_403_through_the_api_and_s3(cluster: ClusterWorld) -> None:
     """Goal: a put beyond the bucket's limit gets 403 QuotaExceeded with the limit, through HTTP and S3 and from every peer.
     Once the limit is removed it succeeds."""
     name = f"full-{secrets.token_hex(4)}"

@@ -7,7 +7,9 @@ import pytest
 from tests.cluster_world import ClusterWorld
 
 
-def test_versions_are_kept(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_replaced_or_deleted_object_can_be_read_by_its_version_id(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: with versioning, a replaced or deleted object can be read by its version id through any peer, until that version
     is deleted."""
     home = f"/v1/buckets/{bucket}"
@@ -45,7 +47,9 @@ def test_versions_are_kept(cluster: ClusterWorld, bucket: str) -> None:
     assert cluster.call("GET", f"{home}/objects/k", peer=1).body == b"1"
 
 
-def test_tags(cluster: ClusterWorld, bucket: str) -> None:
+def test_tags_set_with_a_put_or_later_are_returned_with_the_object(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: tags in any script can be given with the object or set later, and are returned with it."""
     item, tags = (f"/v1/buckets/{bucket}/{part}/a%2Fb" for part in ("objects", "tags"))
     assert cluster.call("PUT", item, b"x", {"x-atoll-tags": "colour=r%C3%B6t&a%20b=1%261"}).status == 200
@@ -72,7 +76,9 @@ def test_tags(cluster: ClusterWorld, bucket: str) -> None:
         ),
     ],
 )
-def test_wrong_tags(cluster: ClusterWorld, bucket: str, body: bytes, told: str) -> None:
+def test_invalid_tags_are_refused_and_the_former_tags_stay(
+    cluster: ClusterWorld, bucket: str, body: bytes, told: str
+) -> None:
     """Goal: invalid tags are refused, the message names the mistake, and the former tags stay."""
     item, tags = (f"/v1/buckets/{bucket}/{part}/k" for part in ("objects", "tags"))
     assert cluster.call("PUT", item, b"x", {"x-atoll-tags": "a=b"}).status == 200

@@ -33,14 +33,14 @@ TAGS = st.text("abc019-", min_size=1, max_size=8)
 
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=40), st.sampled_from(["", "/", "/!$&'()*+,;=:@"]))
-def test_segments(key: bytes, safe: str) -> None:
+def test_a_path_segment_is_percent_decoded_exactly_once(key: bytes, safe: str) -> None:
     """Goal: a key is decoded once, whichever of its characters the client encoded."""
     assert decode_segment(quote(key, safe=safe)) == key
     assert decode_segment(quote(quote(key, safe=safe), safe=safe)) == quote(key, safe=safe).encode()
 
 
 @pytest.mark.parametrize("raw", ["%", "%4", "a%zz", "%%41", "%4g", "%\u00e9"])
-def test_bad_percent_encodings(raw: str) -> None:
+def test_an_invalid_percent_encoding_is_refused(raw: str) -> None:
     """Goal: an invalid % is refused, and the message says to write %25."""
     with pytest.raises(Invalid, match="%25") as refused:
         decode_segment(raw)
@@ -49,12 +49,12 @@ def test_bad_percent_encodings(raw: str) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.dictionaries(st.text(min_size=1, max_size=8), st.text(max_size=8), max_size=4))
-def test_queries(fields: dict[str, str]) -> None:
+def test_an_encoded_query_parses_to_its_fields(fields: dict[str, str]) -> None:
     """Goal: a parsed query equals the fields that the client encoded."""
     assert parse_query(urlencode(fields)) == fields
 
 
-def test_odd_queries() -> None:
+def test_empty_query_parts_are_ignored_and_repeated_names_refused() -> None:
     """Goal: empty parts of a query are ignored. A name given twice is refused, as it is unclear which value counts."""
     assert parse_query("") == parse_query("&&") == {}
     assert parse_query("a&b=&c=1=2&") == {"a": "", "b": "", "c": "1=2"}
@@ -65,7 +65,9 @@ def test_odd_queries() -> None:
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 60), st.integers(0, 70), st.none() | st.integers(0, 70), st.booleans())
-def test_ranges_are_slices(size: int, first: int, last: int | None, suffix: bool) -> None:
+def test_a_range_selects_the_same_bytes_as_a_slice(
+    size: int, first: int, last: int | None, suffix: bool
+) -> None:
     """Goal: a range selects the same bytes as the corresponding slice. One without any bytes is unsatisfiable, and one that
     ends before it begins is invalid."""
     body = bytes(range(size))
@@ -85,7 +87,7 @@ def test_ranges_are_slices(size: int, first: int, last: int | None, suffix: bool
         assert body[span.start : span.stop] == wanted
 
 
-def test_ranges_that_are_ignored() -> None:
+def test_no_range_or_an_unknown_unit_selects_the_whole_body() -> None:
     """Goal: without a range, or with one in an unknown unit, the whole body is sent."""
     for header in (None, "items=1-2", "seconds=3"):
         span = parse_range(header, 10)
@@ -94,7 +96,7 @@ def test_ranges_that_are_ignored() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.text("bytes=0123456789-, *a", max_size=14))
-def test_any_range_header(header: str) -> None:
+def test_any_range_header_gives_a_valid_span_or_400_or_416(header: str) -> None:
     """Goal: any header gives a range within the body, or an error with status 400 or 416."""
     try:
         span = parse_range(header, 50)
@@ -106,7 +108,9 @@ def test_any_range_header(header: str) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.tuples(TAGS, st.booleans()), min_size=1, max_size=4), st.sampled_from([",", ", ", " ,  "]))
-def test_etag_lists(tags: list[tuple[str, bool]], separator: str) -> None:
+def test_a_weak_etag_in_a_list_counts_only_for_if_none_match(
+    tags: list[tuple[str, bool]], separator: str
+) -> None:
     """Goal: a list of ETags is read as a set. A weak ETag counts only for If-None-Match, where comparison is weak."""
     header = separator.join(('W/"%s"' if weak else '"%s"') % tag for tag, weak in tags)
     assert parse_etags(header, "If-None-Match", weak=True) == {tag for tag, _ in tags}
@@ -115,7 +119,7 @@ def test_etag_lists(tags: list[tuple[str, bool]], separator: str) -> None:
     assert strong
 
 
-def test_odd_etags() -> None:
+def test_unquoted_etags_are_accepted_and_malformed_lists_refused() -> None:
     """Goal: * must stand alone. ETags without quotes are accepted, as some clients send them, and other malformed lists are
     refused."""
     assert parse_etags(None, "If-Match") == frozenset()
@@ -128,7 +132,7 @@ def test_odd_etags() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.text('"W/*, ab', max_size=10))
-def test_any_etag_header(header: str) -> None:
+def test_any_etag_header_is_parsed_or_refused_and_never_ignored(header: str) -> None:
     """Goal: any header is read as a condition or refused, and never ignored."""
     try:
         assert parse_etags(header, "If-Match")
@@ -136,7 +140,7 @@ def test_any_etag_header(header: str) -> None:
         pass
 
 
-def test_several_lines_are_one_list() -> None:
+def test_a_condition_in_several_header_lines_is_read_as_one_list() -> None:
     """Goal: a condition spread over several header lines is read whole."""
     headers = CIMultiDict([("If-None-Match", '"a"'), ("if-none-match", '"b"')])
     assert header_of(headers, "If-None-Match") == '"a", "b"'
@@ -160,7 +164,7 @@ HEAD = Head(1, "abc-1", 0, "", None, b"", 0, b"")
         ((), ("x",), HEAD, None), (("abc-1",), ("abc-1",), HEAD, 412), (("abc-1",), ("x",), HEAD, None),
     ],
 )  # fmt: skip
-def test_write_conditions(
+def test_a_write_whose_condition_fails_is_refused_with_404_or_412(
     if_match: tuple[str, ...], if_none_match: tuple[str, ...], current: Head | None, status: int | None
 ) -> None:
     """Goal: a conditional write gets the right status for each condition and current object."""
@@ -173,7 +177,7 @@ def test_write_conditions(
     st.none() | st.sampled_from(['"abc-1"', '"x"', "*"]), st.none() | st.sampled_from(['"abc-1"', '"x"', "*"]),
     st.none() | st.integers(-5, 5), st.none() | st.integers(-5, 5),
 )  # fmt: skip
-def test_read_precedence(
+def test_conditions_of_reads_are_evaluated_in_the_order_of_rfc_9110(
     match: str | None, none_match: str | None, modified: int | None, unmodified: int | None
 ) -> None:
     """Goal: conditions of reads are evaluated in the order of RFC 9110, section 13.2.2."""
@@ -216,7 +220,7 @@ def test_logs_show_no_secrets() -> None:
     assert without_secrets("/v1/buckets/s/objects/a?signed=xYz") == "/v1/buckets/s/objects/a?signed=..."
 
 
-def test_numbers() -> None:
+def test_a_number_must_be_ascii_digits_within_its_bounds() -> None:
     """Goal: only ASCII digits within the bounds are accepted as a number, and not everything that Python's `int` accepts."""
     assert parse_int("007", "limit", 0, 10) == 7
     for bad in ("", "-1", "+1", "1_0", " 1", "\u0661", "11", "9" * 5000):
@@ -224,7 +228,7 @@ def test_numbers() -> None:
             parse_int(bad, "limit", 0, 10)
 
 
-def test_metadata() -> None:
+def test_metadata_must_be_valid_text_of_at_most_2_kib() -> None:
     """Goal: metadata must be valid text and at most 2 KiB, names and values together. Repeated headers are joined to one
     value."""
     headers = CIMultiDict([("X-Atoll-Meta-A", "1"), ("x-atoll-meta-a", "2"), ("x-other", "3")])
@@ -245,7 +249,7 @@ def test_metadata() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.integers(0, 4_102_444_800_000_000))
-def test_times(us: int) -> None:
+def test_times_have_microseconds_in_json_and_seconds_in_headers(us: int) -> None:
     """Goal: times are in UTC, to the microsecond in JSON and to the second in headers."""
     assert int(datetime.fromisoformat(iso_time(us)).timestamp()) == us // 1_000_000
     assert iso_time(us)[-8:] == f".{us % 1_000_000:06d}Z"[-8:]
@@ -254,7 +258,7 @@ def test_times(us: int) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.text(min_size=1, max_size=20).filter(lambda s: not any("\ud800" <= c <= "\udfff" for c in s)))
-def test_dispositions(key: str) -> None:
+def test_no_key_can_inject_text_or_a_folder_into_content_disposition(key: str) -> None:
     """Goal: no key can inject other text into Content-Disposition, or name a folder in it."""
     header = disposition_of(key.encode())
     assert not any(ord(c) < 32 or ord(c) == 127 for c in header)
@@ -273,13 +277,13 @@ def test_dispositions(key: str) -> None:
         ('a\\"b\\\\c%22', 'a"b\\c%22'), ("a\\\\b", "a\\b"), ('\\";x=\\"', '";x="'),
     ],
 )  # fmt: skip
-def test_file_names_of_forms(sent: str, name: str) -> None:
+def test_quotes_and_backslashes_in_a_forms_file_name_are_decoded(sent: str, name: str) -> None:
     """Goal: a file's name is read correctly in every way in which clients write quotes and backslashes."""
     assert names_in(f'form-data; name="file"; filename="{sent}"') == ("file", name)
     assert names_in(f'form-data; filename="{sent}" ; name=file;') == ("file", name)
 
 
-def test_odd_dispositions() -> None:
+def test_filename_star_overrides_filename_and_a_malformed_header_gives_no_names() -> None:
     """Goal: `filename*` overrides `filename`. A malformed header gives no names."""
     assert names_in("form-data; name=file; filename=x; filename*=UTF-8''%C3%BC%22") == ("file", '\u00fc"')
     assert names_in("form-data; name=file; filename=x; filename*=odd") == ("file", "x")
@@ -296,13 +300,13 @@ def test_odd_dispositions() -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.text('a\\";=% \u00fc', max_size=12))
-def test_escaped_names_come_back(name: str) -> None:
+def test_file_names_escaped_as_by_curl_are_decoded(name: str) -> None:
     """Goal: names escaped by `curl --form-escape` are read correctly."""
     escaped = name.replace("\\", "\\\\").replace('"', '\\"')
     assert names_in(f'form-data; name="file"; filename="{escaped}"') == ("file", name)
 
 
-def test_errors_as_json() -> None:
+def test_an_error_is_valid_json_even_with_unprintable_characters() -> None:
     """Goal: an error has its four fields as JSON, also if its message has unprintable characters."""
     shown = json.loads(error_body(Unavailable("a \udcff \0 b"), "ab-1", {}))
     assert shown == {
@@ -323,7 +327,9 @@ def test_errors_call_peers_by_name() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.text(max_size=20), st.text(max_size=20), st.booleans(), st.sampled_from([None, {CUT: "a1"}]))
-def test_entries_of_listings(key: str, kind: str, with_metadata: bool, more: dict[str, str] | None) -> None:
+def test_a_listing_entry_is_valid_json_for_any_key_and_content_type(
+    key: str, kind: str, with_metadata: bool, more: dict[str, str] | None
+) -> None:
     """Goal: the entry of an object in a listing is valid JSON for any key and content type."""
     name = key.encode("utf-8", "replace")
     head = Head(5, "ab-1", 1_000_001, kind, {"x": key}, b"", 0, b"", more=more)
@@ -342,7 +348,9 @@ def test_entries_of_listings(key: str, kind: str, with_metadata: bool, more: dic
 @given(
     st.lists(st.binary(min_size=1, max_size=2), unique=True, max_size=9), st.integers(1, 9), st.integers(1, 9)
 )
-def test_pages_without_a_delimiter(keys: list[bytes], limit: int, batch: int) -> None:
+def test_adding_keys_in_batches_fills_a_page_like_adding_them_singly(
+    keys: list[bytes], limit: int, batch: int
+) -> None:
     """Goal: adding many keys at once fills a page exactly as adding them one by one."""
     keys.sort()
     env: Any = SimpleNamespace(now=lambda: 0.0)

@@ -326,7 +326,7 @@ def test_the_table_has_every_route() -> None:
 @pytest.mark.parametrize(
     "who", ["a stranger", "another tenant", "a colleague", "a narrowed key", "a viewer", "an operator"]
 )
-def test_routes_tell_nothing(scene: Scene, who: str) -> None:
+def test_no_route_reveals_or_changes_data_for_a_sender_without_access(scene: Scene, who: str) -> None:
     """Goal: a sender without access gets the same answer for existing and missing data, and changes nothing."""
     sender, before = scene.others[who], scene.state()
     wrong: list[object] = []
@@ -506,7 +506,7 @@ def s3_ask(
 
 
 @pytest.mark.parametrize("who", ["a stranger", "another tenant", "a narrowed key", "an operator"])
-def test_s3_tells_nothing(scene: Scene, who: str) -> None:
+def test_no_s3_operation_reveals_or_changes_data_for_a_sender_without_access(scene: Scene, who: str) -> None:
     """Goal: each S3 operation is denied in the same way whether the object exists or not, and changes nothing."""
     sender, before = scene.others[who], scene.state()
     wrong: list[object] = []
