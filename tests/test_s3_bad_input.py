@@ -209,7 +209,7 @@ def _text_in(answer: Answer, name: str) -> str:
 OPERATIONS = [*SERVICE, *BUCKET, *OBJECT]
 
 
-def test_keys_of_any_characters() -> None:
+def test_any_utf8_key_can_be_stored_listed_read_copied_and_deleted() -> None:
     """Goal: every key of 1 to 1,024 bytes of UTF-8 can be stored, listed, read, copied and deleted, and is never confused
     with another one. Other keys are refused."""
     characters = [
@@ -587,7 +587,7 @@ def check(places: Places, sent: Spoiled) -> None:
     assert failures.FAILURES.latest() == [], told
 
 
-def test_valid_requests(places: Places) -> None:
+def test_the_valid_request_of_each_operation_is_accepted(places: Places) -> None:
     """Goal: the valid request of each operation succeeds. The only exceptions are a setting that the bucket does not have,
     and encryption that is off."""
     for operation in OPERATIONS:
@@ -601,20 +601,24 @@ def test_valid_requests(places: Places) -> None:
 
 @settings(max_examples=150, derandomize=True, database=None, suppress_health_check=list(HealthCheck))
 @given(spoiled())
-def test_spoiled_requests(places: Places, sent: Spoiled) -> None:
-    """Goal: the port answers 150 spoiled requests correctly. They are the same in every run."""
+def test_spoiled_requests_get_s3_answers_and_refused_ones_change_nothing(
+    places: Places, sent: Spoiled
+) -> None:
+    """Goal: each of 150 spoiled requests gets an answer that S3 defines, and a refused one changes nothing. They are the
+    same in every run."""
     check(places, sent)
 
 
 @pytest.mark.full
 @settings(max_examples=5000, database=None, suppress_health_check=list(HealthCheck))
 @given(spoiled())
-def test_many_spoiled_requests(places: Places, sent: Spoiled) -> None:
-    """Goal: the port answers 5,000 spoiled requests correctly. They are different in every run."""
+def test_thousands_of_random_spoiled_requests_get_s3_answers(places: Places, sent: Spoiled) -> None:
+    """Goal: each of 5,000 spoiled requests gets an answer that S3 defines, and a refused one changes nothing. They are
+    different in every run."""
     check(places, sent)
 
 
-def test_odd_requests_that_random_changes_do_not_find() -> None:
+def test_odd_prefixes_deep_nesting_and_endless_fields_get_proper_answers() -> None:
     """Goal: a NUL at the end of a prefix, deep nesting, an empty part number and endless fields get their proper answers."""
     nested = b"<And>" * 2000 + b"</And>" * 2000
     rules = b"<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter>%b</Filter></Rule></LifecycleConfiguration>"

@@ -47,7 +47,7 @@ def ask(
 # --- CORS
 
 
-def test_programs_that_name_an_origin_make_buckets(s3: Any) -> None:
+def test_a_request_with_an_origin_header_can_create_a_bucket(s3: Any) -> None:
     """Goal: a request with an Origin header can create a bucket, although that has no CORS rules yet."""
     name = f"s3-browsers-{next(_numbers)}"
 
@@ -62,7 +62,9 @@ def test_programs_that_name_an_origin_make_buckets(s3: Any) -> None:
     assert s3.head_bucket(Bucket=name)["ResponseMetadata"]["HTTPStatusCode"] == 200
 
 
-def test_pages_of_other_sites(cluster: ClusterWorld, s3: Any, box: str) -> None:
+def test_answers_carry_the_cors_headers_of_the_first_matching_rule(
+    cluster: ClusterWorld, s3: Any, box: str
+) -> None:
     """Goal: answers carry the CORS headers of the first matching rule, also with errors and large objects. Other origins get
     none."""
     rules = [
@@ -158,7 +160,9 @@ def test_a_form_uploads_what_its_policy_allows(cluster: ClusterWorld, box: str, 
     assert s3.list_objects_v2(Bucket=box)["KeyCount"] == 1
 
 
-def test_forms_that_nobody_signed(cluster: ClusterWorld, s3: Any, box: str) -> None:
+def test_an_unsigned_form_uploads_only_to_a_publicly_writable_bucket(
+    cluster: ClusterWorld, s3: Any, box: str
+) -> None:
     """Goal: an unsigned form can upload only to a bucket that anyone may write to. A redirect names the stored object."""
     plain = form({"key": "a b"}, b"bytes")
     assert ask(cluster, "POST", f"/{box}", *plain).status == 403

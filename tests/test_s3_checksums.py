@@ -20,7 +20,7 @@ def digest(name: str, *pieces: bytes) -> str:
     return encoded(found)
 
 
-def test_known_values() -> None:
+def test_checksums_match_the_published_check_values() -> None:
     """Goal: the checksums of the text "123456789" are those that catalogues of algorithms list."""
     for name, value in (
         ("crc32", "cbf43926"),

@@ -33,7 +33,7 @@ LARGE_BYTES = (17 << 20) + 1  # more than one part
 PART_BYTES = 5 << 20
 
 
-def test_aws(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
+def test_the_aws_cli_syncs_lists_and_removes_a_tree(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     """Goal: `aws s3` makes a bucket, copies, synchronises both ways, lists and removes, each through another peer."""
     first, second, third = (aws(world, tmp_path, peer) for peer in range(3))
     first.run("s3", "mb", "s3://with-aws")
@@ -47,7 +47,9 @@ def test_aws(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     first.run("s3", "rb", "s3://with-aws")
 
 
-def test_rclone(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
+def test_rclone_syncs_a_tree_with_its_times_and_copies_it_back(
+    world: ClusterWorld, tree: Path, tmp_path: Path
+) -> None:
     """Goal: rclone synchronises a tree with its times, finds it unchanged, and brings it back."""
     first, second = (rclone(world, tmp_path, peer) for peer in range(2))
     first.run("sync", tree, "atoll:with-rclone/tree")
@@ -60,7 +62,7 @@ def test_rclone(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     first.run("purge", "atoll:with-rclone")
 
 
-def test_restic(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
+def test_restic_backs_up_checks_and_restores_a_tree(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     """Goal: restic makes a repository, backs up, checks it, and restores through another peer."""
     first, second = (restic(world, tmp_path, peer) for peer in range(2))
     first.run("init")
@@ -71,7 +73,9 @@ def test_restic(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("world", ["http", pytest.param("https", marks=pytest.mark.full)], indirect=True)
-def test_s3cmd(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
+def test_s3cmd_syncs_changes_headers_and_signs_a_link(
+    world: ClusterWorld, tree: Path, tmp_path: Path
+) -> None:
     """Goal: s3cmd synchronises both ways, changes headers, and makes a link that anybody can open."""
     client, boto3 = s3cmd(world, tmp_path), boto(world, 1)
     boto3.create_bucket(Bucket="with-s3cmd")
@@ -93,7 +97,7 @@ def minio(world: ClusterWorld, peer: int = 0) -> Minio:
     return Minio(host, access_key=access, secret_key=secret, secure=scheme == "https", http_client=pool)
 
 
-def test_minio_py(world: ClusterWorld) -> None:
+def test_minio_py_streams_composes_lists_and_removes_objects(world: ClusterWorld) -> None:
     """Goal: minio-py asks whether a bucket is there, streams an object of unknown length, composes, lists and removes."""
     first, second = (minio(world, peer) for peer in range(2))
     box, large = "with-minio", os.urandom(PART_BYTES + 1)
@@ -126,7 +130,7 @@ def object_store(world: ClusterWorld, box: str, peer: int = 0) -> S3Store:
     )  # fmt: skip
 
 
-def test_obstore(world: ClusterWorld) -> None:
+def test_obstore_writes_conditionally_and_in_parts_and_reads_ranges(world: ClusterWorld) -> None:
     """Goal: obstore writes in parts, reads ranges, renames and removes; of two programs that take a lock file at different
     peers, one gets it, and only its holder can change it."""
     boto(world).create_bucket(Bucket="with-obstore")
@@ -161,8 +165,8 @@ def test_obstore(world: ClusterWorld) -> None:
     boto(world).delete_bucket(Bucket="with-obstore")
 
 
-def test_requests_of_large_clients(cluster: ClusterWorld) -> None:
-    """Goal: requests as DuckDB, pyarrow and s3fs-fuse send them, and no other client of this suite, are answered."""
+def test_requests_as_duckdb_pyarrow_and_s3fs_fuse_send_them_succeed(cluster: ClusterWorld) -> None:
+    """Goal: the forms of requests that only DuckDB, pyarrow and s3fs-fuse send get 200."""
     boto(cluster).create_bucket(Bucket="recorded")
     port = cluster.place(0).port
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
@@ -193,7 +197,9 @@ def test_requests_of_large_clients(cluster: ClusterWorld) -> None:
     connection.close()
 
 
-def test_a_peer_dies_under_a_client(secured: ClusterWorld, tree: Path, tmp_path: Path) -> None:
+def test_a_tree_copied_while_a_peer_is_dead_is_served_by_it_after_its_return(
+    secured: ClusterWorld, tree: Path, tmp_path: Path
+) -> None:
     """Goal: rclone copies a tree while a peer is dead; that peer serves the whole tree once it is back."""
     client = rclone(secured, tmp_path)
     secured.kill(1)
@@ -264,7 +270,7 @@ TRIPS = (_aws_trip, _rclone_trip, _restic_trip, _boto_trip, _s3cmd_trip, _minio_
 
 @pytest.mark.full
 @pytest.mark.parametrize("trip", TRIPS)
-def test_peers_die_under_a_client(
+def test_each_client_copies_a_tree_and_back_while_other_peers_are_killed(
     trip: Callable[[ClusterWorld, Path, Path], Path], tree: Path, tmp_path: Path
 ) -> None:
     """Goal: each client copies a tree there and back without an error while other peers than its own are killed in turn."""

@@ -22,9 +22,9 @@ def _ask_for_encryption(request: Any, **_: Any) -> None:
     request.headers["x-amz-server-side-encryption"] = AES256
 
 
-def test_sse_s3(tmp_path: Path) -> None:
-    """Goal: S3 clients get what they ask for where a bucket is encrypted, and every answer says so; elsewhere, and for other
-    ways to encrypt, they are refused."""
+def test_sse_s3_is_accepted_and_reported_only_in_an_encrypted_bucket(tmp_path: Path) -> None:
+    """Goal: an encrypted bucket accepts requests for AES256, and its answers report the encryption. A bucket that is not
+    encrypted refuses them. Requests for KMS and for switching encryption off get 501."""
     key = tmp_path / "master"
     key.write_text(secrets.token_hex(32) + "\n")
     quick = {"ATOLL_ENCRYPTION_KEY_FILE": str(key)}

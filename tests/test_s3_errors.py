@@ -25,7 +25,7 @@ from peer.s3.errors import CODES, S3Error, error_response, translated
 ROOT = Path(__file__).resolve().parent.parent
 
 
-def test_an_answer() -> None:
+def test_an_error_is_xml_with_code_message_details_and_request_id() -> None:
     response = error_response(S3Error("NoSuchKey", Key="a<b"), "request-1", "GET")
     assert (response.status, response.headers["x-amz-request-id"]) == (404, "request-1")
     assert isinstance(response.body, bytes)
@@ -63,13 +63,15 @@ def test_the_answer_to_a_head_has_no_body() -> None:
         (RangeNotSatisfiable("bytes=9-", 5), 416, "InvalidRange", False),
     ],
 )
-def test_errors_of_the_engine(error: AtollError, status: int, code: str, retry: bool) -> None:
+def test_engine_errors_map_to_s3_status_code_and_retry_after(
+    error: AtollError, status: int, code: str, retry: bool
+) -> None:
     response = error_response(error, "request-1")
     assert (response.status, translated(error).code) == (status, code)
     assert ("Retry-After" in response.headers) == retry
 
 
-def test_the_size_of_an_object_without_such_a_range_is_told() -> None:
+def test_an_unsatisfiable_range_reports_the_objects_size() -> None:
     assert (
         error_response(RangeNotSatisfiable("bytes=9-", 5), "request-1").headers["Content-Range"]
         == "bytes */5"
@@ -87,7 +89,7 @@ def test_each_code_of_the_engine_has_a_translation() -> None:
                 assert translated(error).code != "InvalidRequest" or code in temporary, f"{path.name}: {code}"
 
 
-def test_statuses_are_of_http() -> None:
+def test_every_code_has_a_known_http_status_and_a_message() -> None:
     for code, (status, message) in CODES.items():
         assert status in (301, 400, 403, 404, 405, 409, 411, 412, 416, 500, 501, 503, 507), code
         assert message

@@ -33,7 +33,9 @@ from peer.s3.signature import USUAL_HEADERS
         ("x-amz-meta-anything", "", True),
     ],
 )
-def test_headers_that_change_nothing(name: str, value: str, obeyed: bool) -> None:
+def test_an_unsupported_header_is_accepted_only_if_it_changes_nothing(
+    name: str, value: str, obeyed: bool
+) -> None:
     """Goal: a header that an operation does not support is accepted only if it asks for what happens anyway. Otherwise it is
     refused, not ignored."""
     headers = CIMultiDict({name: value})
@@ -46,7 +48,8 @@ def test_headers_that_change_nothing(name: str, value: str, obeyed: bool) -> Non
 
 
 def test_frequent_headers_would_pass_the_checks_that_they_skip() -> None:
-    """Goal: no header that needs a signature, or that an operation may refuse, is in the sets that are accepted unseen."""
+    """Goal: the sets of frequent headers, which skip the checks, have no header that needs a signature or that an
+    operation may refuse."""
     assert not [name for name in USUAL_HEADERS if name == "host" or name.startswith("x-amz-")]
     check_headers(CIMultiDict(dict.fromkeys([*_FREQUENT, "a-rare-header"], "anything")), ())
 

@@ -50,7 +50,7 @@ def tables(world: ClusterWorld, home: Path, peer: int = 0) -> Callable[..., str]
     return lambda *words: program.run("-I", SCRIPT, *words)
 
 
-def test_s3fs(world: ClusterWorld, tmp_path: Path) -> None:
+def test_s3fs_writes_appends_copies_moves_and_removes_files(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: s3fs writes, appends, copies, moves, reads, finds and removes."""
     run = tables(world, tmp_path)
     run("make_bucket", "with-s3fs")
@@ -75,7 +75,7 @@ def duckdb(world: ClusterWorld, home: Path, command: str) -> str:
     return program.run(*options, "-c", f"{start}; {command}").split()[-1]
 
 
-def test_parquet(world: ClusterWorld, tmp_path: Path) -> None:
+def test_pyarrow_and_duckdb_read_each_others_parquet_files(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: pyarrow and DuckDB read the Parquet sets that the other one writes, through another peer."""
     run = tables(world, tmp_path)
     run("make_bucket", "tables")
@@ -89,7 +89,7 @@ def test_parquet(world: ClusterWorld, tmp_path: Path) -> None:
     assert int(run("sum_set", "s3://tables/duck")) == DAY_1
 
 
-def test_deltalake(world: ClusterWorld, tmp_path: Path) -> None:
+def test_two_concurrent_deltalake_writers_lose_no_commit(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: two writers commit to one table through two peers at once, and no commit is lost."""
     url, writers = "s3://delta/table", [tables(world, tmp_path, peer) for peer in range(2)]
     writers[0]("make_bucket", "delta")
@@ -99,7 +99,7 @@ def test_deltalake(world: ClusterWorld, tmp_path: Path) -> None:
     assert writers[0]("count", url).split() == ["21", "21"]
 
 
-def test_deltalake_while_peers_die(tmp_path: Path) -> None:
+def test_deltalake_loses_no_commit_while_peers_are_killed(tmp_path: Path) -> None:
     """Goal: no commit of two writers is lost while one peer after the other is killed and comes back."""
     with ClusterWorld(tmp_path / "cluster", 3) as world, ThreadPoolExecutor(2) as pool:
         run, url = tables(world, tmp_path), "s3://delta/table"
@@ -128,8 +128,10 @@ resource "terraform_data" "one" { input = var.name }
 """
 
 
-def test_terraform(world: ClusterWorld, tmp_path: Path) -> None:
-    """Goal: Terraform, or OpenTofu, keeps its state in a bucket; whoever finds it locked changes nothing."""
+def test_terraform_keeps_its_state_in_a_bucket_and_obeys_the_lock(
+    world: ClusterWorld, tmp_path: Path
+) -> None:
+    """Goal: Terraform, or OpenTofu, keeps its state in a bucket. A run that finds the state locked changes nothing."""
     name = "tofu" if found("tofu") else "terraform"
     first, second = (heavy(world, tmp_path, name, peer) for peer in range(2))
     s3, folder = boto(world), tmp_path / "plan"
@@ -174,7 +176,7 @@ def use_disk(disk: Path, tree: Path) -> None:
     assert [path.name for path in disk.iterdir()] == ["moved"]
 
 
-def test_rclone_mount(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
+def test_a_bucket_mounted_by_rclone_works_as_a_disk(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     """Goal: programs can copy, append to, move and remove files in a bucket that rclone has mounted."""
     boto(world).create_bucket(Bucket="rclone-disk")
     disk = tmp_path / "disk"
@@ -183,7 +185,9 @@ def test_rclone_mount(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
         use_disk(disk, tree)
 
 
-def test_s3fs_fuse(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
+def test_a_bucket_mounted_by_s3fs_fuse_works_as_a_disk(
+    world: ClusterWorld, tree: Path, tmp_path: Path
+) -> None:
     """Goal: programs can copy, append to, move and remove files in a bucket that s3fs-fuse has mounted. A folder with large
     files is moved, too, by copies in parts."""
     boto(world).create_bucket(Bucket="s3fs-disk")
@@ -197,7 +201,7 @@ def test_s3fs_fuse(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
         use_disk(disk, tree)
 
 
-def test_a_source_tree(cluster: ClusterWorld, tmp_path: Path) -> None:
+def test_thousands_of_files_are_copied_to_a_bucket_and_back(cluster: ClusterWorld, tmp_path: Path) -> None:
     """Goal: the standard library of Python, thousands of files, is copied to a bucket and back through other peers."""
     tree = tmp_path / "python"
     left_out = shutil.ignore_patterns("__pycache__", "site-packages", "test")
@@ -210,7 +214,7 @@ def test_a_source_tree(cluster: ClusterWorld, tmp_path: Path) -> None:
     assert same(tree, tmp_path / "back")
 
 
-def test_five_gigabytes(large_path: Path, tmp_path: Path) -> None:
+def test_the_aws_cli_copies_a_5_gib_file_to_a_bucket_and_back(large_path: Path, tmp_path: Path) -> None:
     """Goal: `aws s3 cp` sends a file of 5 GiB in parts, and brings it back through another peer."""
     chance, sent = random.Random(5), hashlib.sha256()
     with (large_path / "file").open("wb") as file:

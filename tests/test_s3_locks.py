@@ -29,7 +29,7 @@ def refusal(act: Any, **arguments: Any) -> tuple[int, str]:
     return code_of(refused)
 
 
-def test_settings_of_a_bucket(s3: Any) -> None:
+def test_object_lock_needs_versioning_and_gives_new_versions_the_default_retention(s3: Any) -> None:
     """Goal: a bucket with locks cannot suspend versioning, and new versions get its default retention."""
     told = s3.get_object_lock_configuration(Bucket="locked")["ObjectLockConfiguration"]
     assert told == {"ObjectLockEnabled": "Enabled"}
@@ -68,7 +68,9 @@ def test_settings_of_a_bucket(s3: Any) -> None:
         assert refusal(s3.put_object_lock_configuration, **wanted) == (400, code)
 
 
-def test_retention(cluster: ClusterWorld, s3: Any) -> None:
+def test_a_retained_version_cannot_be_deleted_except_by_a_governance_bypass(
+    cluster: ClusterWorld, s3: Any
+) -> None:
     """Goal: no peer removes a version before its retention ends, although a delete marker can hide it. Governance retention
     can be bypassed. Compliance retention can only be extended."""
     other = boto(cluster, 1)
@@ -126,7 +128,7 @@ def test_a_policy_forbids_the_bypass(s3: Any) -> None:
     assert "Errors" not in s3.delete_objects(**bulk)
 
 
-def test_legal_hold(s3: Any) -> None:
+def test_a_version_under_legal_hold_cannot_be_deleted_until_the_hold_is_removed(s3: Any) -> None:
     """Goal: a version with a legal hold stays until the hold is removed. A copy does not inherit the hold."""
     put = s3.put_object(Bucket="locked", Key="held", Body=b"x", ObjectLockLegalHoldStatus="ON")
     one = {"Bucket": "locked", "Key": "held", "VersionId": put["VersionId"]}
@@ -147,7 +149,7 @@ def test_legal_hold(s3: Any) -> None:
     assert s3.head_object(Bucket="locked", Key="parts")["ObjectLockLegalHoldStatus"] == "ON"
 
 
-def test_without_locks(s3: Any) -> None:
+def test_a_bucket_without_object_lock_refuses_lock_requests(s3: Any) -> None:
     """Goal: in a bucket without locks, requests with a lock are refused."""
     s3.create_bucket(Bucket="lockless")
     held = {"Bucket": "lockless", "Key": "a"}

@@ -24,7 +24,9 @@ def made(cluster: ClusterWorld, name: str, hook: Hook) -> None:
     hook.secret = answer.json["secret"]
 
 
-def test_a_webhook_gets_what_happens_to_objects(cluster: ClusterWorld, bucket: str) -> None:
+def test_a_webhook_gets_signed_events_in_order_for_rules_set_through_s3(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: rules set through S3 apply at once on every peer and port. The webhook gets signed events, in order for each
     key."""
     s3, name = boto(cluster), f"hooks-{bucket}"
@@ -76,7 +78,9 @@ def _rule(service: str, target: str, **more: Any) -> dict[str, Any]:
     return {f"{names[service]}Configurations": [rule | more]}
 
 
-def test_each_kind_of_rule_and_what_is_refused(cluster: ClusterWorld, bucket: str) -> None:
+def test_queue_topic_and_function_rules_are_stored_and_invalid_ones_refused(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: rules for queues, topics and functions all use webhooks, and are returned as they were set. Invalid rules are
     refused with S3's codes and change nothing."""
     s3, name = boto(cluster), f"kinds-{bucket}"
@@ -110,7 +114,7 @@ def test_each_kind_of_rule_and_what_is_refused(cluster: ClusterWorld, bucket: st
     assert cluster.call("DELETE", f"/v1/targets/{name}").status == 204
 
 
-def test_on_the_command_line(
+def test_targets_and_rules_can_be_managed_on_the_command_line(
     cluster: ClusterWorld, bucket: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: an operator can create and test a target, and add, replace, list and remove a rule for it."""

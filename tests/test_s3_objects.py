@@ -34,7 +34,9 @@ def box(s3: Any) -> str:
     return name
 
 
-def test_put_get_list_delete(cluster: ClusterWorld, s3: Any) -> None:
+def test_objects_stored_through_one_peer_are_read_listed_and_deleted_through_another(
+    cluster: ClusterWorld, s3: Any
+) -> None:
     """Goal: objects stored through one peer can be read, listed and deleted through another."""
     other = boto(cluster, 1)
     s3.create_bucket(Bucket="s3-first")
@@ -59,7 +61,9 @@ def test_put_get_list_delete(cluster: ClusterWorld, s3: Any) -> None:
     assert code_of(gone) == (404, "404")
 
 
-def test_a_repeated_request_is_one_change(cluster: ClusterWorld, s3: Any, box: str) -> None:
+def test_a_request_retried_by_the_sdk_succeeds_and_takes_effect_once(
+    cluster: ClusterWorld, s3: Any, box: str
+) -> None:
     """Goal: if an SDK repeats a request whose answer was lost, it gets success, and the change is made once."""
     clients = [boto(cluster, peer) for peer in (0, 1)]
     for client in clients:
@@ -78,7 +82,7 @@ def test_a_repeated_request_is_one_change(cluster: ClusterWorld, s3: Any, box: s
     assert code_of(refused) == (412, "PreconditionFailed")
 
 
-def test_delete_objects_tells_of_each_key(s3: Any, box: str) -> None:
+def test_delete_objects_gives_a_result_for_each_key(s3: Any, box: str) -> None:
     """Goal: if one key's condition fails, the other keys are still deleted, and each has its own result."""
     for key in ("a", "b", "ü &<"):
         s3.put_object(Bucket=box, Key=key, Body=b"x")
@@ -91,7 +95,7 @@ def test_delete_objects_tells_of_each_key(s3: Any, box: str) -> None:
     assert "Contents" not in s3.list_objects_v2(Bucket=box)
 
 
-def test_ranges_conditions_and_overrides(s3: Any, box: str) -> None:
+def test_a_get_obeys_ranges_conditions_and_header_overrides(s3: Any, box: str) -> None:
     """Goal: ranges, conditions and overridden headers work. A range comes without the checksum of the whole object."""
     data = bytes(range(200)) * 2000
     etag = s3.put_object(Bucket=box, Key="k", Body=data, ChecksumAlgorithm="SHA256")["ETag"]
@@ -110,7 +114,7 @@ def test_ranges_conditions_and_overrides(s3: Any, box: str) -> None:
         assert code_of(refused) == expected
 
 
-def test_versions(s3: Any, box: str) -> None:
+def test_an_overwritten_or_deleted_object_can_be_read_by_its_version_id(s3: Any, box: str) -> None:
     """Goal: versions of an overwritten or deleted object can be read by their ids."""
     s3.put_object(Bucket=box, Key="k", Body=b"before")
     s3.put_bucket_versioning(Bucket=box, VersioningConfiguration={"Status": "Enabled"})
@@ -154,7 +158,7 @@ def test_versions_are_listed(s3: Any, box: str) -> None:
     assert [one["Prefix"] for one in grouped["CommonPrefixes"]] == ["a/"]
 
 
-def test_tags(s3: Any, box: str) -> None:
+def test_tags_can_be_set_with_a_put_or_later_and_keep_the_etag(s3: Any, box: str) -> None:
     """Goal: tags can be set with a put or later, and do not change the ETag."""
     etag = s3.put_object(Bucket=box, Key="k", Body=b"x", Tagging="a=1&b%20c=%C3%BC")["ETag"]
     assert s3.get_object_tagging(Bucket=box, Key="k")["TagSet"] == [
@@ -178,7 +182,7 @@ def test_tags(s3: Any, box: str) -> None:
     assert s3.get_bucket_tagging(Bucket=box)["TagSet"] == [{"Key": "team", "Value": "a"}]
 
 
-def test_lifecycle_rules(cluster: ClusterWorld, s3: Any, box: str) -> None:
+def test_lifecycle_rules_are_returned_as_set_until_deleted(cluster: ClusterWorld, s3: Any, box: str) -> None:
     """Goal: lifecycle rules are returned as they were set, also by the HTTP API, until they are deleted."""
     rules = [
         {"ID": "old form", "Prefix": "logs/", "Status": "Enabled", "Expiration": {"Days": 30}},
@@ -244,7 +248,7 @@ def test_lifecycle_rules(cluster: ClusterWorld, s3: Any, box: str) -> None:
     assert cluster.call("GET", f"/v1/buckets/{box}/lifecycle").status == 404
 
 
-def test_what_is_not_there_is_501(s3: Any, box: str) -> None:
+def test_a_header_for_an_unsupported_feature_gets_501(s3: Any, box: str) -> None:
     """Goal: a header for a feature that Atoll lacks gets 501 and changes nothing. Settings that were never made have their
     default answers."""
     for wrong in ({"ServerSideEncryption": "AES256"}, {"GrantRead": "id=1"}, {"StorageClass": "GLACIER"}):
@@ -259,7 +263,7 @@ def test_what_is_not_there_is_501(s3: Any, box: str) -> None:
     assert s3.get_bucket_request_payment(Bucket=box)["Payer"] == "BucketOwner"
 
 
-def test_copies(s3: Any, box: str) -> None:
+def test_a_copy_keeps_everything_that_the_request_does_not_replace(s3: Any, box: str) -> None:
     """Goal: a copy keeps everything that the request does not replace. A copy onto itself must change something."""
     data = bytes(range(256)) * 1000
     put = s3.put_object(
@@ -290,7 +294,9 @@ def test_copies(s3: Any, box: str) -> None:
         assert code_of(refused) == expected
 
 
-def test_uploads_in_parts(cluster: ClusterWorld, s3: Any, box: str) -> None:
+def test_parts_sent_in_any_order_through_any_peer_become_one_object(
+    cluster: ClusterWorld, s3: Any, box: str
+) -> None:
     """Goal: parts can be sent in any order through any peer, a repeated Complete has the same answer, and single parts can
     be read."""
     other = boto(cluster, 1)
@@ -322,7 +328,7 @@ def test_uploads_in_parts(cluster: ClusterWorld, s3: Any, box: str) -> None:
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=box)
 
 
-def test_uploads_in_parts_that_fail(s3: Any, box: str) -> None:
+def test_wrong_parts_and_aborted_uploads_create_no_object(s3: Any, box: str) -> None:
     """Goal: wrong or too small parts and aborted uploads get S3's errors and create no object."""
     upload = s3.create_multipart_upload(Bucket=box, Key="k")["UploadId"]
     whose = {"Bucket": box, "Key": "k", "UploadId": upload}
@@ -344,7 +350,7 @@ def test_uploads_in_parts_that_fail(s3: Any, box: str) -> None:
     assert "Contents" not in s3.list_objects_v2(Bucket=box)
 
 
-def test_parts_from_other_objects(s3: Any, box: str) -> None:
+def test_an_upload_combines_copied_ranges_with_sent_parts(s3: Any, box: str) -> None:
     """Goal: an upload can combine ranges of other objects with parts that are sent."""
     data = bytes(range(256)) * 24_000
     s3.put_object(Bucket=box, Key="source", Body=data)
@@ -374,7 +380,9 @@ def with_usual_chunks(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]
 
 
 @pytest.mark.parametrize("as_part", [False, True], ids=["object", "part"])
-def test_hashes_of_a_body_of_several_chunks(with_usual_chunks: Any, as_part: bool) -> None:
+def test_a_body_of_several_chunks_gets_its_md5_as_etag_and_wrong_digests_are_refused(
+    with_usual_chunks: Any, as_part: bool
+) -> None:
     """Goal: a large body gets its MD5 as ETag. With a wrong MD5 or checksum it is refused, and replaces nothing."""
     s3 = with_usual_chunks
     data = random.Random(1).randbytes(9 * 2**20 + 1)
@@ -415,7 +423,7 @@ def test_a_copied_part_gets_the_checksum_that_its_upload_names(s3: Any, box: str
     assert part["ChecksumCRC32"] == done["ChecksumCRC32"] == crc
 
 
-def test_a_lifecycle_filter_names_each_tag_once(s3: Any, box: str) -> None:
+def test_a_lifecycle_filter_that_repeats_a_tag_key_is_refused(s3: Any, box: str) -> None:
     """Goal: a filter that no object can match is refused, not reduced to one that lets objects expire."""
     tags = [{"Key": "k", "Value": value} for value in "ab"]
     rule = {"Status": "Enabled", "Filter": {"And": {"Tags": tags}}, "Expiration": {"Days": 1}}

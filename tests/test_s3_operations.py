@@ -6,7 +6,7 @@ from tests.s3_operations import PAGE, table, written
 
 
 def test_the_page_says_what_the_router_does() -> None:
-    """Goal: each operation of S3 stands in the table with what the router answers."""
+    """Goal: the table lists each operation of S3 with the answer that the router gives."""
     page = PAGE.read_text()
     assert page == written(page), "run: python -m tests.s3_operations"
     work, unset, missing = table().splitlines()[4:7]

@@ -132,7 +132,7 @@ def received(wire: Wire) -> Got:
 
 @pytest.mark.parametrize("url", ["http://127.0.0.1:7400", "https://s3.example.com"])
 @pytest.mark.parametrize("size", [0, 1, 5000, 3_000_000])
-def test_bodies_of_boto3(url: str, size: int) -> None:
+def test_bodies_of_boto3_are_read_and_a_changed_byte_is_refused(url: str, size: int) -> None:
     """Goal: bodies of boto3 are read, with a hash over HTTP and in chunks with a trailer over HTTPS; a changed byte is
     refused."""
 
@@ -149,7 +149,7 @@ def test_bodies_of_boto3(url: str, size: int) -> None:
         assert raised.value.code in ("XAmzContentSHA256Mismatch", "BadDigest")
 
 
-def test_checksums_of_boto3() -> None:
+def test_checksums_of_boto3_are_read_from_headers_and_trailers() -> None:
     """Goal: each checksum algorithm of boto3 is understood, in a header and in a trailer."""
     for url in ("http://127.0.0.1:7400", "https://s3.example.com"):
         recorder = Recorder(url)
@@ -161,7 +161,7 @@ def test_checksums_of_boto3() -> None:
 
 
 @pytest.mark.parametrize("name", ["put object", "signed chunks", "signed chunks and trailer"])
-def test_published_examples(name: str) -> None:
+def test_example_bodies_of_aws_are_accepted_and_refused_once_changed(name: str) -> None:
     example = EXAMPLES[name]
     secrets = {s3_vectors.ACCESS_KEY: s3_vectors.SECRET_KEY}
 
@@ -192,7 +192,9 @@ forms: st.SearchStrategy[dict[str, Any]] = st.fixed_dictionaries(
 
 
 @given(st.binary(max_size=300), st.integers(1, 400), forms, st.lists(st.integers(0, 2000), max_size=5))
-def test_chunks_in_every_form(data: bytes, size: int, form: dict[str, Any], pieces: list[int]) -> None:
+def test_a_chunked_body_of_any_form_is_read_wherever_the_network_splits_it(
+    data: bytes, size: int, form: dict[str, Any], pieces: list[int]
+) -> None:
     """Goal: a body in chunks of any form is read correctly, wherever the network splits it."""
     payload, sealed = in_chunks(data, size, **form).read(pieces)
     assert payload == data
@@ -249,7 +251,9 @@ scraps = st.sampled_from(
     st.booleans(),
     st.booleans(),
 )
-def test_scraps_are_refused(sent: bytes, signed: bool, trailer: bool, tells_size: bool) -> None:
+def test_random_chunk_framing_raises_no_error_but_400_or_403(
+    sent: bytes, signed: bool, trailer: bool, tells_size: bool
+) -> None:
     said = Payload(chunked=True, trailer=trailer, seed=SEED if signed else None)
     headers = {"x-amz-decoded-content-length": "5"} if tells_size else {}
     try:
@@ -261,7 +265,7 @@ def test_scraps_are_refused(sent: bytes, signed: bool, trailer: bool, tells_size
 # --- what a client says
 
 
-def test_what_is_computed() -> None:
+def test_the_clients_checksum_algorithm_is_used_and_crc64nvme_by_default() -> None:
     """Goal: the checksum that the client sends is the one computed; without any it is CRC64NVME, as in S3."""
     assert set(plain(b"x").read().sealed.sums or ()) == {"crc64nvme"}
     sent = plain(b"x", x_amz_checksum_sha1=digest("sha1", b"x"))
@@ -269,7 +273,7 @@ def test_what_is_computed() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"hello", b"hello" * BATCH_BYTES], ids=["empty", "small", "large"])
-def test_each_promise_is_checked(data: bytes) -> None:
+def test_every_declared_digest_is_checked_against_the_body(data: bytes) -> None:
     right = {
         "Content-MD5": base64.b64encode(hashlib.md5(data).digest()).decode(),
         **{found.header: digest(name, data) for name, found in ALGORITHMS.items()},
@@ -308,11 +312,11 @@ def test_each_promise_is_checked(data: bytes) -> None:
         ),
     ],
 )  # fmt: skip
-def test_what_is_refused(case: Case, code: str) -> None:
+def test_malformed_digests_lengths_and_trailers_get_their_s3_codes(case: Case, code: str) -> None:
     assert case.error().code == code
 
 
-def test_what_follows_a_signed_body_is_signed() -> None:
+def test_the_trailer_of_a_signed_body_needs_a_valid_signature() -> None:
     case = in_chunks(b"hello", 5, signed=True, checksum="crc32")
     start, _, _ = case.sent.partition(b"x-amz-trailer-signature:")
     for end in (b"\r\n", b"x-amz-trailer-signature:" + b"0" * 64):
@@ -339,7 +343,7 @@ def test_a_body_that_has_not_been_read_cannot_be_sealed() -> None:
 
 @pytest.mark.parametrize("chunked", [False, True])
 def test_a_body_whose_length_is_not_given_has_the_same_limit(chunked: bool) -> None:
-    """Goal: what a request may store is counted where no header tells it."""
+    """Goal: a body without a declared length is counted while it is read, and gets EntityTooLarge beyond the limit."""
     pieces = [b"258\r\n" + b"x" * 600 + b"\r\n"] * 2 + [b"0\r\n\r\n"] if chunked else [b"x" * 600] * 2
 
     async def read(most: int) -> int:

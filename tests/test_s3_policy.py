@@ -34,7 +34,7 @@ def judge(
     return found.judge(RequestedAction(action, resource, frozenset(who), given.get))
 
 
-def test_patterns() -> None:
+def test_wildcards_match_as_in_s3_without_exponential_backtracking() -> None:
     """Goal: stars and question marks mean what they mean in S3, and no pattern takes long."""
     for text, fits, fails in (
         ("box/*", ("box/", "box/a\nb"), ("box", "xbox/a")),
@@ -47,7 +47,7 @@ def test_patterns() -> None:
     assert not Pattern("*a" * 500 + "b").matches("a" * 1024), "some readers of patterns need years for this"
 
 
-def test_statements() -> None:
+def test_deny_wins_and_a_statement_applies_only_to_its_principals_and_actions() -> None:
     """Goal: a denial wins over any permission, and a statement applies only to the principals and actions it names."""
     open_but_one = policy({}, {"Effect": "Deny", "Resource": ["arn:aws:s3:::box/secret/*"]})
     assert judge(open_but_one) == ALLOW
@@ -80,14 +80,16 @@ def test_statements() -> None:
         ({"StringEquals": {"s3:ExistingObjectTag/Of": "me"}}, {f"{TAG}Of": "me"}, {f"{TAG}of": "me"}),
     ],
 )  # fmt: skip
-def test_conditions(condition: dict[str, Any], fits: dict[str, str], fails: dict[str, str]) -> None:
+def test_a_statement_applies_only_if_its_condition_holds(
+    condition: dict[str, Any], fits: dict[str, str], fails: dict[str, str]
+) -> None:
     """Goal: a statement applies when its condition holds, and does not when it fails, for each kind of condition."""
     found = policy({"Condition": condition})
     assert judge(found, **fits) == ALLOW  # type: ignore[arg-type]
     assert judge(found, **fails) is None  # type: ignore[arg-type]
 
 
-def test_policies_for_some_networks_are_not_public() -> None:
+def test_a_policy_limited_to_a_narrow_source_network_is_not_public() -> None:
     """Goal: a policy for a private network is not public, one for every address is, as in S3."""
     networks = {"10.0.0.0/8": False, "0.0.0.0/0": True, "128.0.0.0/1": True, "0.0.0.0/0.0.0.0": True}
     networks |= {"2001:db8::/32": False, "fd00::/8": False, "2000::/3": True}
@@ -113,14 +115,16 @@ def test_policies_for_some_networks_are_not_public() -> None:
         ({"Resource": "arn:aws:s3:::box/${aws:username}/*"}, "NotImplemented"),
     ],
 )
-def test_what_is_not_understood_is_refused(statement: dict[str, Any], code: str) -> None:
+def test_a_policy_with_a_malformed_or_unsupported_part_is_refused(
+    statement: dict[str, Any], code: str
+) -> None:
     """Goal: a policy with a part that Atoll does not understand is refused, not applied without that part."""
     with pytest.raises(S3Error) as refused:
         policy(statement)
     assert refused.value.code == code
 
 
-def test_actions_that_no_store_has() -> None:
+def test_a_misspelt_action_is_refused_by_name() -> None:
     """Goal: a misspelt action is refused by name, since it would never apply; every action that Atoll checks is known."""
     asked = {
         f"s3:{operation.action}"
@@ -137,7 +141,7 @@ def test_actions_that_no_store_has() -> None:
 @pytest.mark.parametrize(
     "text", ["", "[]", "{}", "[" * 20_000, '{"Statement": []}', '{"Statement": ["a"]}', "{" * 30_000]
 )
-def test_malformed_documents(text: str) -> None:
+def test_a_malformed_document_raises_an_s3_error(text: str) -> None:
     """Goal: a malformed policy is answered with an S3 error, however deeply it is nested."""
     with pytest.raises(S3Error):
         names_in(text)

@@ -65,7 +65,7 @@ def refused(call: Any, **arguments: Any) -> tuple[int, str]:
     return code_of(error)
 
 
-def test_a_key_opens_what_its_user_has_until_it_is_revoked(cluster: ClusterWorld, box: str) -> None:
+def test_a_key_opens_only_its_users_buckets_until_it_is_revoked(cluster: ClusterWorld, box: str) -> None:
     """Goal: a user's key lists and opens only the user's own buckets. Once it is revoked, every peer refuses it."""
     name = f"user-of-{box}"
     assert cluster.call("POST", "/v1/users", json.dumps({"name": name}).encode()).status == 201
@@ -89,7 +89,9 @@ def test_a_key_opens_what_its_user_has_until_it_is_revoked(cluster: ClusterWorld
     wait_until(lambda: all(map(closed, clients)), "every peer refuses the key")
 
 
-def test_a_website_for_everybody(s3: Any, anybody: Any, box: str) -> None:
+def test_a_public_policy_opens_only_the_objects_it_names_until_it_is_deleted(
+    s3: Any, anybody: Any, box: str
+) -> None:
     """Goal: a policy opens exactly the objects it names, on every peer at once, until it is deleted."""
     one = {"Bucket": box, "Key": "site/a"}
     assert refused(anybody.get_object, **one) == DENIED
@@ -120,13 +122,15 @@ def test_a_website_for_everybody(s3: Any, anybody: Any, box: str) -> None:
 @pytest.mark.parametrize(
     "name", ["nobody", "arn:aws:iam::operators:user/nobody", "a" * 64 + "!", "\ud800", "x" * 5000]
 )
-def test_policies_for_nobody_are_refused(s3: Any, box: str, name: str) -> None:
+def test_a_policy_with_an_unknown_principal_is_refused(s3: Any, box: str, name: str) -> None:
     """Goal: a policy that names an unknown user or tenant is refused."""
     text = allowing(box, "s3:GetObject", Principal={"AWS": name})
     assert refused(s3.put_bucket_policy, Bucket=box, Policy=text) == (400, "MalformedPolicy")
 
 
-def test_a_policy_denies_its_owner(cluster: ClusterWorld, s3: Any, box: str) -> None:
+def test_a_deny_binds_the_owner_except_for_changing_the_policy(
+    cluster: ClusterWorld, s3: Any, box: str
+) -> None:
     """Goal: a Deny also applies to the bucket's owner, except for changes of the policy itself."""
     text = json.loads(allowing(box, "s3:DeleteObject*", "s3:*BucketPolicy"))
     text["Statement"][0]["Effect"] = "Deny"
@@ -138,14 +142,14 @@ def test_a_policy_denies_its_owner(cluster: ClusterWorld, s3: Any, box: str) -> 
     s3.delete_object(Bucket=box, Key="site/a")
 
 
-def test_those_who_may_list_learn_that_a_key_is_missing(s3: Any, anybody: Any, box: str) -> None:
+def test_a_missing_key_gets_404_if_the_client_may_list(s3: Any, anybody: Any, box: str) -> None:
     """Goal: a missing key gets 404 if the client may list the bucket, which mirrors and package managers need."""
     s3.put_bucket_policy(Bucket=box, Policy=allowing(box, "s3:GetObject", "s3:ListBucket"))
     assert refused(anybody.get_object, Bucket=box, Key="absent") == (404, "NoSuchKey")
     assert [one["Key"] for one in anybody.list_objects_v2(Bucket=box)["Contents"]] == ["site/a"]
 
 
-def test_acls(s3: Any, anybody: Any, box: str) -> None:
+def test_acls_open_an_object_or_a_bucket_and_are_not_copied(s3: Any, anybody: Any, box: str) -> None:
     """Goal: ACLs open single objects or a bucket. They can be set by a header or as XML, and are not copied with an
     object."""
     s3.put_object(Bucket=box, Key="open", Body=b"all", ACL="public-read")
@@ -184,7 +188,9 @@ def test_acls(s3: Any, anybody: Any, box: str) -> None:
     assert refused(anybody.list_objects, Bucket=box) == DENIED
 
 
-def test_the_public_access_block(s3: Any, anybody: Any, box: str) -> None:
+def test_the_public_access_block_refuses_new_grants_or_disables_existing_ones(
+    s3: Any, anybody: Any, box: str
+) -> None:
     """Goal: each setting of the public access block has its effect, also on access that was granted before."""
     s3.put_object(Bucket=box, Key="open", Body=b"all", ACL="public-read")
     text = allowing(box, "s3:GetObject", under="site/*")
@@ -208,7 +214,7 @@ def test_the_public_access_block(s3: Any, anybody: Any, box: str) -> None:
     assert anybody.get_object(Bucket=box, Key="site/a")["Body"].read() == b"page"
 
 
-def test_object_ownership(s3: Any, anybody: Any) -> None:
+def test_a_bucket_with_enforced_ownership_refuses_acls(s3: Any, anybody: Any) -> None:
     """Goal: a bucket with BucketOwnerEnforced refuses ACLs."""
     name = f"s3-public-{next(_numbers)}"
     s3.create_bucket(Bucket=name, ObjectOwnership="BucketOwnerEnforced")
@@ -222,7 +228,7 @@ def test_object_ownership(s3: Any, anybody: Any) -> None:
     s3.put_object(Bucket=name, Key="a", Body=b"", ACL="public-read")
 
 
-def test_from_the_command_line(
+def test_the_command_line_sets_public_access_cors_and_lifecycle_rules(
     cluster: ClusterWorld, anybody: Any, box: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: `atoll bucket` can open part of a bucket to everyone, close it, and set CORS and lifecycle rules."""
@@ -294,7 +300,7 @@ def test_a_copy_is_judged_by_the_version_that_it_names(cluster: ClusterWorld, s3
     assert other.get_object(Bucket=name, Key="copy")["Body"].read() == b"public-read"
 
 
-def test_a_copy_tells_a_missing_source_only_to_those_who_may_list(
+def test_a_copy_reveals_a_missing_source_only_to_clients_that_may_list(
     cluster: ClusterWorld, s3: Any, box: str
 ) -> None:
     """Goal: a copy or a copied part gets the same answer for a missing source as a GET of it (ACCESS-1)."""
@@ -382,7 +388,7 @@ def test_a_key_that_only_writes_cannot_publish_an_object(cluster: ClusterWorld, 
     assert refused(writer.put_object_acl, Bucket=box, Key="site/a", ACL="public-read") == DENIED
 
 
-def test_settings_are_changed_by_the_present_rights(
+def test_acl_changes_are_checked_against_current_rights_not_cached_ones(
     cluster: ClusterWorld, s3: Any, anybody: Any, box: str
 ) -> None:
     """Goal: a peer that has cached a bucket's rights obeys their change through another peer at once."""

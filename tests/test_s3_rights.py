@@ -12,7 +12,7 @@ from tests.s3_inside import Inside
 PUBLIC = {"x-amz-acl": "public-read"}
 
 
-def test_a_bucket_without_acls_is_not_public() -> None:
+def test_a_bucket_with_enforced_ownership_is_not_made_public_by_an_acl() -> None:
     """Goal: a bucket with BucketOwnerEnforced cannot be created with an ACL. One that has both, because earlier versions
     allowed that, is not public."""
     with Inside() as port:
@@ -25,7 +25,7 @@ def test_a_bucket_without_acls_is_not_public() -> None:
         assert b"false" in port.ask("GET", "/closed?policyStatus").body
 
 
-def test_a_put_during_a_change_of_rights_can_be_repeated() -> None:
+def test_a_put_during_a_change_of_rights_gets_a_retryable_503() -> None:
     """Goal: a put that has read its body when the rights of its bucket change is answered with 503, so that clients send it
     again. A second attempt by the server would find the body empty."""
     with Inside() as port:
@@ -55,7 +55,7 @@ def test_a_get_names_the_version_although_the_cached_bucket_is_outdated() -> Non
             assert port.ask(method, "/box/key").headers.get("x-amz-version-id") == version
 
 
-def test_an_outdated_bucket_refuses_no_lock() -> None:
+def test_a_put_can_lock_its_object_although_the_cached_bucket_is_outdated() -> None:
     """Goal: after object lock was switched on through another peer, already the first put can lock its object."""
     with Inside() as port:
         assert port.ask("PUT", "/box").status == 200

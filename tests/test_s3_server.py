@@ -20,7 +20,7 @@ from tests.cluster_world import ClusterWorld
 from tests.s3_world import boto
 
 
-def test_limits_hold_on_the_s3_port() -> None:
+def test_an_idle_connection_is_closed() -> None:
     """Goal: an idle connection is closed after `idle_connection_s`."""
 
     async def work() -> None:
@@ -45,8 +45,8 @@ def test_limits_hold_on_the_s3_port() -> None:
     asyncio.run(work())
 
 
-def test_requests_are_counted(cluster: ClusterWorld) -> None:
-    """Goal: /metrics counts the requests of the S3 port under the label `s3`."""
+def test_metrics_have_series_for_the_s3_port(cluster: ClusterWorld) -> None:
+    """Goal: /metrics has series for the requests of the S3 port, with the label `api="s3"`."""
     page = cluster.call("GET", "/metrics").body.decode()
     assert 'atoll_http_requests_in_flight{api="s3"}' in page
     assert 'atoll_http_request_duration_seconds_count{api="s3",operation="put_object"}' in page
@@ -68,7 +68,7 @@ def test_requests_are_counted(cluster: ClusterWorld) -> None:
         ("", ""),
     ],
 )
-def test_hosts_that_name_a_bucket(host: str, bucket: str) -> None:
+def test_only_a_subdomain_of_the_configured_domain_names_a_bucket(host: str, bucket: str) -> None:
     """Goal: the host BUCKET.DOMAIN names the bucket, in any spelling. With any other host the path does."""
     stand_in: Any = None
     context = S3Context(
@@ -80,7 +80,9 @@ def test_hosts_that_name_a_bucket(host: str, bucket: str) -> None:
     assert context.bucket_at(host) == ""
 
 
-def test_virtual_hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_boto3_can_name_the_bucket_in_the_host_or_the_path(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: with --domain, boto3 can name the bucket in the host, over TLS and in presigned URLs. Requests with the bucket
     in the path still work."""
     resolve = socket.getaddrinfo

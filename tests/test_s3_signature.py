@@ -53,7 +53,7 @@ def caught(example: Wire | Example, now: float | None = None) -> S3Error:
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_published_examples(name: str) -> None:
+def test_examples_of_aws_are_accepted_only_with_their_secret(name: str) -> None:
     example = EXAMPLES[name]
     secrets = {s3_vectors.ACCESS_KEY: s3_vectors.SECRET_KEY}
     call = call_of(example.method, example.target, example.headers)
@@ -63,7 +63,7 @@ def test_published_examples(name: str) -> None:
         authenticate(call, other.get, s3_vectors.NOW)
 
 
-def test_published_example_of_version_2() -> None:
+def test_the_version_2_example_of_aws_is_accepted_for_its_bucket_until_it_expires() -> None:
     example = s3_vectors.VERSION_2
     call = call_of(example.method, example.target, example.headers)
     secrets = {s3_vectors.ACCESS_KEY: s3_vectors.SECRET_KEY}
@@ -79,7 +79,7 @@ def test_published_example_of_version_2() -> None:
 
 
 @pytest.mark.parametrize("url", ["http://127.0.0.1:7400", "https://s3.example.com"])
-def test_requests_of_boto3(url: str) -> None:
+def test_requests_of_boto3_are_accepted_and_refused_once_changed(url: str) -> None:
     recorder = Recorder(url)
     for operation, arguments in REQUESTS:
         wire = recorder.send(operation, **arguments)
@@ -97,7 +97,7 @@ def presigned(recorder: Recorder, operation: str, arguments: dict[str, Any], met
 
 @pytest.mark.parametrize("version", ["s3", "s3v4"])
 @pytest.mark.parametrize("style", ["path", "virtual"])
-def test_presigned_urls_of_boto3(version: str, style: str) -> None:
+def test_presigned_urls_of_boto3_are_accepted_until_changed_or_expired(version: str, style: str) -> None:
     """Goal: presigned URLs of versions 2 and 4 are accepted, and refused once they are changed or expired."""
     recorder = Recorder("https://s3.example.com", signature_version=version, s3={"addressing_style": style})
     bucket = "photos" if style == "virtual" else ""
@@ -130,7 +130,7 @@ def test_presigned_urls_of_boto3(version: str, style: str) -> None:
             assert raised.value.status == 403, (operation, change)
 
 
-def test_headers_in_a_presigned_url() -> None:
+def test_a_header_signed_into_a_url_overrides_the_one_that_is_sent() -> None:
     """Goal: a header that the URL was signed with wins over the one that its user sends."""
     arguments = {
         "Bucket": "photos",
@@ -149,7 +149,7 @@ def test_headers_in_a_presigned_url() -> None:
     )
 
 
-def test_the_javascript_sdk_signs_the_checksum_of_nothing() -> None:
+def test_the_empty_body_checksum_in_a_url_of_the_javascript_sdk_is_ignored() -> None:
     """Goal: the checksum of an empty body, which that SDK puts into every presigned URL for uploads, is ignored."""
     target = sign(
         "PUT", "/photos/a?x-amz-checksum-crc32=AAAAAA%3D%3D&x-amz-sdk-checksum-algorithm=CRC32", url=True
@@ -159,7 +159,7 @@ def test_the_javascript_sdk_signs_the_checksum_of_nothing() -> None:
 
 
 @pytest.mark.parametrize("version", ["s3", "s3v4"])
-def test_forms_of_boto3(version: str) -> None:
+def test_forms_of_boto3_are_accepted_and_refused_once_changed(version: str) -> None:
     post = Recorder(signature_version=version).client.generate_presigned_post("photos", "a.jpg")
     fields = {name.lower(): value for name, value in post["fields"].items()}
     assert authenticate_form(fields, secret_of) == ACCESS_KEY
@@ -205,7 +205,7 @@ values = st.text(st.characters(min_codepoint=32, max_codepoint=126), max_size=20
 @given(
     texts, st.lists(st.tuples(texts, texts), max_size=4), st.lists(values, max_size=3), st.booleans(), texts
 )
-def test_whatever_is_signed_is_recognised(
+def test_a_signature_is_accepted_with_any_key_query_metadata_and_region(
     key: str, query: list[tuple[str, str]], metadata: list[str], url: bool, region: str
 ) -> None:
     """Goal: a signature is accepted with any key, query, metadata and region."""
@@ -234,7 +234,7 @@ def test_a_mismatch_tells_what_should_have_been_signed() -> None:
     assert str(error.fields["StringToSign"]).startswith("AWS4-HMAC-SHA256\n")
 
 
-def test_nobody_is_not_somebody() -> None:
+def test_an_unsigned_request_is_anonymous() -> None:
     for headers in ({}, {"Authorization": ""}):
         signed = authenticate(call_of("GET", "/photos/a?prefix=x", {"Host": "h"} | headers), secret_of, 0)
         assert signed.access_key is None
@@ -272,7 +272,7 @@ HEADERS = [
 
 
 @pytest.mark.parametrize(("headers", "code"), HEADERS)
-def test_headers_that_are_refused(headers: dict[str, str], code: str) -> None:
+def test_invalid_authorization_headers_get_their_s3_codes(headers: dict[str, str], code: str) -> None:
     now = datetime(2026, 1, 1, tzinfo=UTC).timestamp()
     assert caught(Example("GET", "/", {"Host": "h"} | headers), now).code == code
 
@@ -292,7 +292,7 @@ def test_the_clock_may_be_wrong_by_a_quarter_of_an_hour() -> None:
             assert caught(wire, now).code == "RequestTimeTooSkewed"
 
 
-def test_urls_that_are_refused() -> None:
+def test_invalid_presigned_urls_get_their_s3_codes() -> None:
     good = {
         "X-Amz-Algorithm": "AWS4-HMAC-SHA256",
         "X-Amz-Credential": f"{ACCESS_KEY}/20260101/r/s3/aws4_request",
@@ -362,8 +362,11 @@ scraps = st.lists(pieces | wild, max_size=12).map("".join)
 
 
 @given(scraps, scraps, scraps, scraps)
-def test_scraps_are_refused_or_nobody(target: str, header: str, date: str, payload: str) -> None:
-    """Goal: whatever is sent, the answer is an error of S3, and never somebody's rights."""
+def test_random_credentials_are_refused_or_anonymous(
+    target: str, header: str, date: str, payload: str
+) -> None:
+    """Goal: a request of random fragments gets an S3 error of 4xx or counts as anonymous. It is never taken for a key's
+    request."""
     now = datetime(2026, 1, 1, tzinfo=UTC).timestamp()
     headers = {"Host": "h", "Authorization": header, "x-amz-date": date, "x-amz-content-sha256": payload}
     for given_headers in (headers, {"Host": "h"}):

@@ -10,8 +10,8 @@ from tests.s3_suite.relay import HOST, relay
 from tests.s3_suite.run import FAILED, HERE, PASSED, Lists, problems
 
 
-def test_each_test_is_in_one_list() -> None:
-    """Goal: no test of the suite is expected to pass and to fail, and each that is left out has a reason."""
+def test_no_test_is_in_two_lists() -> None:
+    """Goal: no test of the suite is in more than one of the lists: expected to pass, expected to fail, excluded."""
     lists = Lists.read()
     assert lists.expected and lists.later and lists.excluded
     assert not lists.expected & lists.later and not (lists.expected | lists.later) & lists.excluded.keys()
@@ -24,14 +24,14 @@ def test_the_page_about_s3_has_the_counts() -> None:
     assert f" {len(lists.expected)} tests pass, and {len(lists.later)} are " in page
 
 
-def test_differences_are_told() -> None:
+def test_results_that_differ_from_the_lists_are_reported() -> None:
     """Goal: a test that begins to fail, one that begins to pass and one that is in no list are each reported."""
     lists = Lists({"good", "broken"}, {"done", "missing"}, {})
     found = {"good": PASSED, "broken": FAILED, "done": PASSED, "missing": FAILED, "new": PASSED}
     assert [line.split()[0] for line in problems(found, lists)] == ["broken", "done", "new"]
 
 
-def test_requests_on_one_connection_reach_all_peers(cluster: ClusterWorld) -> None:
+def test_the_relay_sends_each_request_of_a_connection_to_the_next_peer(cluster: ClusterWorld) -> None:
     """Goal: the relay sends each request to the next peer. A request's id begins with the id of the peer that answers."""
     answered_by = []
     with (

@@ -16,7 +16,7 @@ NAMESPACE = b'<Delete xmlns="http://s3.amazonaws.com/doc/2006-03-01/">'
 
 
 @given(st.text(st.characters(max_codepoint=0x10FFFF)))
-def test_any_text_can_be_told(text: str) -> None:
+def test_any_text_gives_well_formed_xml(text: str) -> None:
     """Goal: any text leaves an answer readable; only characters that XML cannot hold are replaced."""
     found = ElementTree.fromstring(document("A", element("Key", text))).findtext("{*}Key")
     assert found is not None
@@ -27,7 +27,7 @@ def test_any_text_can_be_told(text: str) -> None:
         )
 
 
-def test_what_answers_look_like() -> None:
+def test_an_answer_is_serialised_to_exactly_the_expected_bytes() -> None:
     """Goal: answers are these bytes exactly, because some clients search them with regular expressions."""
     answer = document(
         "ListBucketResult",
@@ -51,7 +51,7 @@ def test_what_answers_look_like() -> None:
 @pytest.mark.parametrize(
     "start", [b"<Delete>", NAMESPACE, b'<?xml version="1.0" encoding="UTF-8"?>\n' + NAMESPACE]
 )
-def test_requests_with_and_without_namespace(start: bytes) -> None:
+def test_a_request_is_parsed_with_or_without_a_namespace(start: bytes) -> None:
     body = (
         start
         + b"<!-- two --><Quiet>true</Quiet>\n <Object><Key>a&#13;&quot;b</Key></Object><Object/></Delete>"
@@ -87,7 +87,7 @@ def test_requests_with_and_without_namespace(start: bytes) -> None:
     ],
     ids=lambda body: html.escape(body[:20].decode("latin-1")),
 )
-def test_what_is_refused(body: bytes) -> None:
+def test_malformed_or_oversized_xml_and_doctypes_are_refused(body: bytes) -> None:
     with pytest.raises(Invalid) as raised:
         read(body, "Delete")
     assert raised.value.code == "MalformedXML"
@@ -99,7 +99,7 @@ scraps = st.sampled_from(
 
 
 @given(st.lists(scraps | st.binary(max_size=5), max_size=15).map(b"".join))
-def test_scraps_are_refused(body: bytes) -> None:
+def test_random_fragments_are_parsed_or_refused_as_malformed_xml(body: bytes) -> None:
     try:
         assert read(body, "Delete").name == "Delete"
     except Invalid as error:
