@@ -119,7 +119,7 @@ def healthy(world: ClusterWorld) -> bool:
     return bool(told["verdict"] == "healthy" and told["redundancy"]["whole"])
 
 
-def test_a_slow_disk(tmp_path: Path) -> None:
+def test_a_slow_disk_is_reported_while_requests_succeed(tmp_path: Path) -> None:
     """Goal: a peer that can write only once a second reports a slow disk, while requests through every peer succeed. Then it
     fetches the changes that it missed, and the flag is cleared."""
     with world_on_a_small_disk(tmp_path) as (world, disk):
@@ -147,7 +147,7 @@ def test_a_slow_disk(tmp_path: Path) -> None:
         load.read_all()
 
 
-def test_a_read_only_disk(tmp_path: Path) -> None:
+def test_a_peer_reports_a_read_only_disk_and_recovers_without_a_restart(tmp_path: Path) -> None:
     """Goal: a peer whose disk refuses writes stays up, reports that, and still forwards requests. With two such peers writes
     are refused with the reason, and reads go on. Once the disks accept writes, all recovers without a restart."""
     with world_on_a_small_disk(tmp_path) as (world, disk):
@@ -183,7 +183,7 @@ def test_a_read_only_disk(tmp_path: Path) -> None:
         load.read_all()
 
 
-def test_chunks_on_a_read_only_disk_of_their_own(tmp_path: Path) -> None:
+def test_a_read_only_segment_disk_is_reported_and_small_puts_succeed(tmp_path: Path) -> None:
     """Goal: if only the disk of the chunks refuses writes, the peer reports that disk until it accepts writes again. Small
     objects are still stored on all their owners."""
     with world_on_a_small_disk(tmp_path, "segments") as (world, disk):
@@ -248,7 +248,7 @@ def stopped_process(world: ClusterWorld, peer: int, seconds: float) -> Iterator[
 
 
 @pytest.mark.parametrize("how", ["blocked", "stopped"])
-def test_a_loop_that_does_not_turn(tmp_path: Path, how: str) -> None:
+def test_a_stalled_peer_reports_the_stall_and_suspects_no_other_peer(tmp_path: Path, how: str) -> None:
     """Goal: while a peer's event loop or process stands still, requests through the others succeed. Afterwards the peer
     reports for how long it stood still, suspects no other peer, and fetches what it missed. The flag is cleared later."""
     if how == "blocked" and shutil.which("strace") is None:

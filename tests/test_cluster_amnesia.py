@@ -123,7 +123,7 @@ def spoil_rows(path: Path) -> None:
 
 
 @pytest.mark.parametrize("lose", [delete, empty, truncate, garbage, spoil_rows])
-def test_a_lost_database(
+def test_a_peer_that_lost_its_database_rejoins_under_a_new_id_with_its_chunks(
     world: ClusterWorld, lose: Callable[[Path], None], record_property: Callable[[str, object], None]
 ) -> None:
     """Goal: if a peer's database is deleted, emptied, truncated or overwritten, the peer rejoins by itself under a new id
@@ -151,7 +151,7 @@ def test_a_lost_database(
     record_property("bytes fetched", fetched)
 
 
-def test_a_row_of_its_own_memory_rots(world: ClusterWorld) -> None:
+def test_a_peer_with_a_corrupt_promise_bound_rejoins_under_a_new_id(world: ClusterWorld) -> None:
     """Goal: if the bound of a peer's promises does not match its checksum, the peer can no longer keep them, and rejoins
     under a new id."""
     said, old = said_from_here(world, 2), node_of(world, "peer-3")["id"]
@@ -163,7 +163,7 @@ def test_a_row_of_its_own_memory_rots(world: ClusterWorld) -> None:
     assert "the bound of its promises" in said()
 
 
-def test_what_a_damaged_database_still_gives(world: ClusterWorld) -> None:
+def test_a_peer_with_a_damaged_database_stays_while_the_majority_needs_it(world: ClusterWorld) -> None:
     """Goal: a peer finds damaged pages in its database while another one is down. It stays a member, as its intact rows are
     needed for a majority, and rejoins under a new id once the other peer is back."""
     said, old = said_from_here(world, 1), node_of(world, "peer-2")["id"]
@@ -184,7 +184,7 @@ def test_what_a_damaged_database_still_gives(world: ClusterWorld) -> None:
     back(world, 1, old)
 
 
-def test_an_old_copy_of_the_directory(world: ClusterWorld, tmp_path: Path) -> None:
+def test_a_peer_restored_from_an_old_copy_rejoins_under_a_new_id(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: if a peer's directory is replaced by an older copy, the other peers detect it. The peer rejoins under a new id
     with the copy's chunks."""
     directory = world.place(1).directory
@@ -229,7 +229,9 @@ def test_a_copy_of_a_living_peer_is_refused(world: ClusterWorld, tmp_path: Path)
     check(world, 1)
 
 
-def test_a_disk_that_is_not_mounted(world: ClusterWorld, tmp_path: Path) -> None:
+def test_a_peer_on_an_empty_mount_point_exits_and_creates_no_files(
+    world: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal: a peer started on the empty mount point of its disk exits with 2 and creates no files there. With the disk
     mounted it starts under its former id."""
     directory = world.place(1).directory
@@ -249,7 +251,7 @@ def test_a_disk_that_is_not_mounted(world: ClusterWorld, tmp_path: Path) -> None
     assert node_of(world, "peer-2")["id"] == old
 
 
-def test_two_of_three_lose_their_memory(world: ClusterWorld) -> None:
+def test_two_of_three_peers_without_databases_wait_for_recover_epoch(world: ClusterWorld) -> None:
     """Goal: if two of three peers lose their databases, there is no majority: writes get 503, and both peers wait and name
     `atoll recover epoch`. After that command on the third peer they rejoin by themselves with their chunks."""
     said = [said_from_here(world, peer) for peer in range(3)]
@@ -285,7 +287,9 @@ def test_two_of_three_lose_their_memory(world: ClusterWorld) -> None:
     assert stored(world, 1)["append_bytes"] < stored(world, 1)["live_bytes"] / 4
 
 
-def test_the_lost_ones_return_after_an_override(world: ClusterWorld, tmp_path: Path) -> None:
+def test_peers_declared_lost_rejoin_under_new_ids_when_they_return(
+    world: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal: an operator declares two of three peers lost, and the third one goes on in a new generation. When the two
     return, they log the override and rejoin under new ids with their chunks. Their former registers are kept for `atoll
     recover export`."""

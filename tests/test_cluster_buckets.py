@@ -163,13 +163,17 @@ def deleted_under_load(world: ClusterWorld, times: int, figure: Figure) -> None:
     assert world.call("DELETE", PATH).status == 204
 
 
-def test_deleted_under_load(world: ClusterWorld, record_property: Figure) -> None:
+def test_deleting_a_bucket_under_load_loses_no_acknowledged_object(
+    world: ClusterWorld, record_property: Figure
+) -> None:
     """Goal: a bucket is deleted only while it holds no acknowledged object. The bucket created after it is empty and
     works."""
     deleted_under_load(world, 4, record_property)
 
 
 @pytest.mark.full
-def test_deleted_under_load_often(world: ClusterWorld, record_property: Figure) -> None:
+def test_fifty_bucket_deletions_under_load_lose_no_acknowledged_object(
+    world: ClusterWorld, record_property: Figure
+) -> None:
     """Goal: of fifty deletions of a bucket under load, each happens only while it holds no acknowledged object."""
     deleted_under_load(world, 50, record_property)

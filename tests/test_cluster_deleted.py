@@ -175,12 +175,15 @@ def lists_what_is_left(directory: Path, peers: int, deleted: int, versions: int,
         assert [one["latest"] for one in found[:2]] == [True, False]
 
 
-def test_lists_past_deleted_keys_and_old_versions(tmp_path: Path, record_property: Figure) -> None:
+def test_a_listing_skips_tombstones_and_old_versions_in_few_reads(
+    tmp_path: Path, record_property: Figure
+) -> None:
     """Goal: a listing skips thousands of tombstones in a few reads, and reads no old versions."""
     lists_what_is_left(tmp_path, 1, 24_000, 3_000, record_property)
 
 
 @pytest.mark.full
-def test_lists_past_a_million_deleted_keys(large_path: Path, record_property: Figure) -> None:
-    """Goal: a million tombstones and 100,000 old versions do not add reads to listings of other keys."""
+def test_a_listing_skips_a_million_tombstones_in_few_reads(large_path: Path, record_property: Figure) -> None:
+    """Goal: a million tombstones and 100,000 old versions add no reads to listings of other prefixes. A listing of all
+    keys skips the tombstones in few reads."""
     lists_what_is_left(large_path, 3, 1_000_000, 100_000, record_property)

@@ -99,7 +99,9 @@ def check_s3(world: ClusterWorld) -> None:
     s3.delete_object(Bucket="closed", Key="s3")
 
 
-def test_an_encrypted_bucket_from_its_creation_to_its_end(world: ClusterWorld, tmp_path: Path) -> None:
+def test_disks_hold_no_plaintext_of_an_encrypted_bucket_nor_its_key_after_deletion(
+    world: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal: a cluster founded with a master key encrypts new buckets, and no file contains their plain bytes. A peer without
     the key keeps copies, reports the missing key, and answers 503 for encrypted buckets until it gets the key. The master
     key can be replaced without rewriting data. After a bucket is deleted, no file contains its key, not even encrypted."""

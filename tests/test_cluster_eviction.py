@@ -28,7 +28,7 @@ def reasons(world: ClusterWorld) -> str:
     return " / ".join(reason["message"] for reason in world.json_of("/v1/cluster")["reasons"])
 
 
-def test_a_dead_peer_is_removed_by_itself(tmp_path: Path) -> None:
+def test_a_dead_peer_is_removed_automatically(tmp_path: Path) -> None:
     """Goal: a peer killed under load is removed automatically, after `status` announced it. The cluster is healthy again,
     and everything can be read with any further peer killed. When the removed peer returns, it joins under a new id."""
     with filled(tmp_path, 4, environment=LATER, first=4) as world:
@@ -54,7 +54,7 @@ def test_a_dead_peer_is_removed_by_itself(tmp_path: Path) -> None:
         audit(world, [0, 1, 2, 3])
 
 
-def test_a_join_that_waits_for_a_dead_peer_ends_by_itself(tmp_path: Path) -> None:
+def test_a_join_blocked_by_a_dead_peer_completes_without_an_operator(tmp_path: Path) -> None:
     """Goal: a dead peer is not removed while too few would be left, and `status` says so. When a fourth peer joins, the
     change first waits for the dead one, and is then repeated without it."""
     with filled(tmp_path, 4, environment=SOON) as world:
@@ -72,7 +72,7 @@ def test_a_join_that_waits_for_a_dead_peer_ends_by_itself(tmp_path: Path) -> Non
         audit(world, [0, 2, 3])
 
 
-def test_a_frozen_peer_that_was_removed_comes_back_by_itself(tmp_path: Path) -> None:
+def test_a_peer_removed_while_frozen_rejoins_without_a_restart(tmp_path: Path) -> None:
     """Goal: a peer that is frozen until it is removed joins again under a new id when it goes on, without a restart."""
     with filled(tmp_path, 4, environment=SOON, first=4) as world:
         old = node_of(world, "peer-2")["id"]

@@ -22,7 +22,7 @@ WRITES = 40
 DEADLINE_S = 60.0
 
 
-def test_a_peer_that_fails_inside_says_so_itself(tmp_path: Path) -> None:
+def test_internal_errors_are_logged_only_by_their_peer_and_shown_in_status(tmp_path: Path) -> None:
     """Goal: clients are still served, and `status` names the failing peer and the place in its code. That peer alone logs
     the error, with a traceback for each place and not for each failure."""
     broken = tmp_path / "broken"

@@ -91,7 +91,7 @@ def store_until_refused(world: ClusterWorld, stored: dict[str, bytes]) -> Answer
     raise AssertionError("a disk took twice its size")
 
 
-def test_a_full_disk(tmp_path: Path) -> None:
+def test_a_full_disk_refuses_puts_serves_reads_and_recovers_when_space_is_freed(tmp_path: Path) -> None:
     """Goal: near the end of the disk large objects get 507, while small ones are still stored. On a full disk only reads and
     deletions work, also after a restart. Without any space, not even for its reserve, the peer does not start and says so;
     with a few MiB it serves reads. When space is freed, everything works as before."""

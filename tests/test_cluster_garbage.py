@@ -31,7 +31,9 @@ def live(world: ClusterWorld) -> list[int]:
     return [storage(world, index)["live_bytes"] for index in range(3)]
 
 
-def test_space_comes_back(tmp_path: Path, record_property: Callable[[str, object], None]) -> None:
+def test_space_of_overwritten_and_deleted_objects_is_freed_despite_kills(
+    tmp_path: Path, record_property: Callable[[str, object], None]
+) -> None:
     """Goal: after objects are stored twice and deleted, while peers are killed and restarted, the disks hold as little as
     before. No read fails."""
     environment = {"ATOLL_GARBAGE_AFTER": "2s"}

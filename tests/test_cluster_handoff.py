@@ -38,7 +38,7 @@ def command(world: ClusterWorld, rest: str, peer: int = 0) -> Any:
     return answer.json
 
 
-def test_hints_alone_bring_back_what_was_missed(world: ClusterWorld) -> None:
+def test_a_returning_peer_catches_up_from_hints_alone(world: ClusterWorld) -> None:
     """Schedule 9 (a hint holder restarts without traffic): a returning peer gets every row and chunk that it missed from
     hints alone. Anti-entropy is paused, the peers with the hints were restarted, and there are no requests."""
 
@@ -85,7 +85,7 @@ def test_a_throttle_is_kept_over_restarts(world: ClusterWorld) -> None:
     assert command(world, "hints/throttle?per_second=0")["workers"][0]["per_second"] is None
 
 
-def test_a_command_names_the_peer_that_did_not_hear_it(world: ClusterWorld) -> None:
+def test_a_worker_command_names_the_peer_that_it_did_not_reach(world: ClusterWorld) -> None:
     """Goal: the answer to a command for all workers names the peers that it did not reach, and their workers are
     unchanged."""
     world.kill(2)
@@ -98,7 +98,7 @@ def test_a_command_names_the_peer_that_did_not_hear_it(world: ClusterWorld) -> N
     assert command(world, "anti-entropy/resume")["failed"] == []
 
 
-def test_an_upload_that_dies_half_way_and_is_retried_elsewhere(world: ClusterWorld) -> None:
+def test_a_put_whose_coordinator_dies_half_way_leaves_the_former_object(world: ClusterWorld) -> None:
     """Schedule 13: the coordinator of a large put dies when other peers have half of its chunks. Reads return the former
     object. After a put of another body through another peer, all peers return that body."""
     assert world.call("PUT", "/v1/buckets/halves").status == 201
@@ -134,7 +134,7 @@ def _so_many(done: list[int], wanted: int) -> bool:
     return len(done) >= wanted
 
 
-def test_killed_straight_after_acknowledgements(world: ClusterWorld) -> None:
+def test_acknowledged_puts_survive_an_immediate_kill_of_all_peers(world: ClusterWorld) -> None:
     """Schedule 14: all peers are killed as soon as puts are acknowledged, and every acknowledged object can be read after
     the restart. (test_cluster_syncs shows that it was synced before, and the simulator covers the loss of unsynced
     pages.)"""

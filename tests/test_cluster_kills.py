@@ -96,20 +96,24 @@ def kill_in_turn(world: ClusterWorld, bucket: str, rounds: int, figure: Figure) 
                 writer.check(client)
 
 
-def test_killed_in_the_middle_of_requests(world: ClusterWorld, record_property: Figure) -> None:
+def test_killing_each_peer_under_load_loses_no_write_and_fails_no_read(
+    world: ClusterWorld, record_property: Figure
+) -> None:
     """Goal: while each peer in turn is killed and restarted, the Python client reads no wrong byte and loses no acknowledged
     write."""
     kill_in_turn(world, "killed", 1, record_property)
 
 
 @pytest.mark.full
-def test_killed_over_and_over(world: ClusterWorld, record_property: Figure) -> None:
+def test_thirty_kills_under_load_lose_no_write_and_fail_no_read(
+    world: ClusterWorld, record_property: Figure
+) -> None:
     """Goal: while peers are killed and restarted thirty times, the Python client reads no wrong byte and loses no
     acknowledged write."""
     kill_in_turn(world, "killed-often", 10, record_property)
 
 
-def test_a_frozen_peer_holds_nobody_up(world: ClusterWorld) -> None:
+def test_a_frozen_peer_does_not_block_requests_to_the_others(world: ClusterWorld) -> None:
     """Goal: while a peer is frozen (SIGSTOP), the others answer every request within 15 s. When it goes on, it serves what
     was written in the meantime."""
     with world.client(0) as client:
@@ -143,7 +147,7 @@ def test_a_frozen_peer_holds_nobody_up(world: ClusterWorld) -> None:
     world.wait_all_alive()
 
 
-def test_a_lost_segment_is_not_a_copy(world: ClusterWorld) -> None:
+def test_chunks_of_deleted_segments_count_as_lost_and_are_stored_again(world: ClusterWorld) -> None:
     """Goal (P2): a peer whose segments were deleted while it was down starts and serves the others' copies. When the same
     bytes are put again it stores them, and does not count the lost ones as a copy."""
     body = content(77, 3 * MIB)
@@ -216,7 +220,7 @@ def wait_same(world: ClusterWorld, peers: Sequence[int]) -> None:
     wait_until(lambda: len({str(rows_and_chunks(world, peer)) for peer in peers}) == 1, "all hold the same")
 
 
-def test_counting_with_conditions(world: ClusterWorld) -> None:
+def test_concurrent_increments_with_if_match_lose_no_update(world: ClusterWorld) -> None:
     """Goal: clients at different peers read a number and replace it by the next one with If-Match, and no acknowledged
     addition is lost."""
     assert world.call("PUT", "/v1/buckets/counted").status == 201
@@ -242,7 +246,7 @@ def test_counting_with_conditions(world: ClusterWorld) -> None:
     assert sum(done for done, _ in told) <= total <= sum(done + doubt for done, doubt in told)
 
 
-def test_notifications_outlive_their_senders(world: ClusterWorld) -> None:
+def test_waiting_notifications_arrive_in_order_after_a_peer_is_killed(world: ClusterWorld) -> None:
     """Goal: a webhook refuses events while objects change through all peers, and a peer that has some of them is killed.
     When the webhook accepts events again it gets all of them, those of each key in order."""
     with ExitStack() as stack, Hook() as hook:

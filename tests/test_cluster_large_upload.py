@@ -25,7 +25,7 @@ def write(file: Path, size: int) -> bytes:
 
 
 @pytest.mark.full
-def test_five_gibibytes_while_gateways_die(large_path: Path) -> None:
+def test_a_put_of_5_gib_succeeds_while_two_peers_are_killed_in_turn(large_path: Path) -> None:
     """Goal: one `put` stores 5 GiB, although two peers are killed during it, one after the other."""
     size = 5 * 1024 * MIB
     sent = write(large_path / "file", size)

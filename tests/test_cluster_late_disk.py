@@ -66,7 +66,7 @@ def healthy(world: ClusterWorld) -> bool:
 
 
 @pytest.mark.parametrize("running", [False, True])
-def test_segments_that_appear_late(
+def test_a_peer_whose_segment_disk_is_mounted_late_loses_nothing(
     tmp_path: Path, running: bool, record_property: Callable[[str, object], None]
 ) -> None:
     """Schedule 10: a peer starts while the disk with its segments is missing. It fetches the missing chunks, and no peer
@@ -108,7 +108,7 @@ def test_segments_that_appear_late(
         record_property("bytes fetched", fetched)
 
 
-def test_no_segments_anywhere(tmp_path: Path) -> None:
+def test_starting_all_peers_without_their_segments_deletes_no_row(tmp_path: Path) -> None:
     """Schedule 10, the worst case: all peers start without their segments, twice, so that no copy exists. No row or
     reference is deleted. When the disks are mounted, everything can be read again."""
     with ClusterWorld(tmp_path, options=["--chunk-size", "1MiB"], environment=KEEN) as world:
@@ -132,7 +132,7 @@ def test_no_segments_anywhere(tmp_path: Path) -> None:
         assert [rows(world, peer) for peer in range(3)] == before
 
 
-def test_one_segment_that_appears_late(tmp_path: Path) -> None:
+def test_a_segment_missing_at_one_start_is_used_again_at_the_next(tmp_path: Path) -> None:
     """Schedule 10, part of a disk: one of several segments is missing at a start of all peers, and is back at the next."""
     with ClusterWorld(tmp_path, options=["--chunk-size", "1MiB"], environment=KEEN) as world:
         fill(world)

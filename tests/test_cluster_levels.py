@@ -28,7 +28,7 @@ def is_refused(world: ClusterWorld, peer: int, code: Path, why: str) -> None:
     assert why in " ".join(last_words(world.place(peer), 5)).replace("\n", " ")
 
 
-def test_joining_before_and_after_an_upgrade(tmp_path: Path) -> None:
+def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: Path) -> None:
     """Goal: in a ring of format level 1, peers of the earlier and the current version can join each other. The upgrade is
     refused while a member runs the earlier version. After it no peer of the earlier version can start, neither as a new
     member nor on its former directory."""

@@ -16,7 +16,7 @@ ROUTE = "/v1/buckets/{bucket}/lifecycle"
 RULES = {"rules": [{"id": "logs", "enabled": True, "filter": {"prefix": "logs/"}, "expire": {"days": 1}}]}
 
 
-def test_objects_expire(tmp_path: Path) -> None:
+def test_objects_expire_by_their_rules_while_a_peer_is_dead(tmp_path: Path) -> None:
     """Goal: rules set on the command line are shown by every peer, and objects expire also while a peer is dead. An invalid
     rule is refused by its name, and the former rules stay."""
     quick = {"ATOLL_LIFECYCLE_DAY": "1s", "ATOLL_UPKEEP_EVERY": "500ms"}

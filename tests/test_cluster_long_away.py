@@ -76,7 +76,9 @@ def check(world: ClusterWorld, peers: list[int]) -> None:
 
 
 @pytest.mark.parametrize("fate", ["it was removed meanwhile", "it is a member still"])
-def test_who_was_away_longer_than_everything_resurrects_nothing(tmp_path: Path, fate: str) -> None:
+def test_a_peer_that_returns_after_a_long_absence_resurrects_no_deleted_object(
+    tmp_path: Path, fate: str
+) -> None:
     """Goal: objects are deleted while a peer is dead, and their chunks are freed. If that peer was removed, tombstones are
     purged before it returns with its old rows and chunks. If it is still a member, they are kept until it has returned. In
     both cases no peer returns or lists a deleted object, and the disks are finally free of them."""

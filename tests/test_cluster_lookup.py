@@ -38,7 +38,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Any:
         yield running
 
 
-def test_an_object_and_its_chunks(world: ClusterWorld) -> None:
+def test_every_peer_lists_an_objects_chunks_and_their_copies_in_pages(world: ClusterWorld) -> None:
     """Goal: every peer lists all chunks of an object, a hundred at a time, with size, partition and their copies."""
     body = content(1, 130 * CHUNK + 5)
     put = world.call("PUT", f"{BUCKET}/objects/large", body)
@@ -66,7 +66,7 @@ def test_an_object_and_its_chunks(world: ClusterWorld) -> None:
     assert look(world, "large", more="&from=4000")["object"]["chunks"] == []
 
 
-def test_what_has_no_chunks(world: ClusterWorld) -> None:
+def test_a_small_object_has_no_chunks_and_a_missing_one_is_null(world: ClusterWorld) -> None:
     """Goal: a small object has no chunks, a missing one is null, and invalid parameters are refused."""
     assert world.call("PUT", f"{BUCKET}/objects/small", b"x").status == 200
     wait_until(lambda: all(owner["holds"] for owner in look(world, "small")["owners"]), "all have it")
@@ -81,7 +81,7 @@ def test_what_has_no_chunks(world: ClusterWorld) -> None:
     assert world.call("GET", f"{ROUTE}?bucket=nothing&key=small&chunks=true").code == "NoSuchBucket"
 
 
-def test_copies_that_are_missing(world: ClusterWorld) -> None:
+def test_a_dead_peers_copies_are_unknown_then_missing_until_it_fetches_them(world: ClusterWorld) -> None:
     """Goal: it is unknown what a dead peer holds, and the peer that keeps a chunk in its place is listed. When the dead peer
     returns, its missing copies are listed as missing until it has fetched them."""
     for worker in ("hints", "anti-entropy"):

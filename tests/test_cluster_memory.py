@@ -143,8 +143,8 @@ def measured(world: ClusterWorld, streams: int, mib: int, long_mib: int, figure:
     return {"idle": idle, "puts": puts, "gets": gets, "growth": rest - first, "after": max(of_all(world))}
 
 
-def test_memory_in_small(tmp_path: Path, record_property: Figure) -> None:
-    """Goal: with thirty streams at once, and with a long one, memory stays within the bounds for a hundred."""
+def test_memory_stays_bounded_under_thirty_streams(tmp_path: Path, record_property: Figure) -> None:
+    """Goal: memory stays below BUSY_MIB with thirty streams at once, and below IDLE_MIB before and afterwards."""
     with ClusterWorld(tmp_path, executed=True) as world:
         found = measured(world, 30, 16, 256, record_property)
     assert max(found["idle"], found["after"]) < IDLE_MIB
@@ -152,7 +152,9 @@ def test_memory_in_small(tmp_path: Path, record_property: Figure) -> None:
 
 
 @pytest.mark.full
-def test_memory(large_path: Path, record_property: Figure) -> None:
+def test_memory_stays_bounded_under_a_hundred_streams_and_one_of_4_gib(
+    large_path: Path, record_property: Figure
+) -> None:
     """Goal: memory stays within the bounds with a hundred streams of 256 MiB at once and with one of 4 GiB, and falls to the
     idle bound afterwards."""
     with ClusterWorld(large_path, executed=True) as world:

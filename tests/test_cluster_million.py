@@ -95,12 +95,16 @@ def starts_with(directory: Path, objects: int, figure: Figure) -> float:
         return min(took)
 
 
-def test_starts_with_many_objects(tmp_path: Path, record_property: Figure) -> None:
+def test_a_restarted_peer_serves_rows_written_directly_into_its_database(
+    tmp_path: Path, record_property: Figure
+) -> None:
     """Goal: objects whose rows were written directly into the database are served after a start."""
     starts_with(tmp_path, 20_000, record_property)
 
 
 @pytest.mark.full
-def test_starts_with_a_million_objects(large_path: Path, record_property: Figure) -> None:
+def test_a_peer_with_a_million_objects_starts_within_three_seconds(
+    large_path: Path, record_property: Figure
+) -> None:
     """Goal: with a million objects a peer gives its first right answer in less than three seconds."""
     assert starts_with(large_path, 1_000_000, record_property) < START_S

@@ -13,7 +13,7 @@ from tests.test_api_openapi import check
 from tests.waiting import wait_until
 
 
-def test_one_new_peer_among_old_ones(tmp_path: Path) -> None:
+def test_figures_that_older_peers_do_not_report_are_shown_as_unknown(tmp_path: Path) -> None:
     """Goal: views, logs, copies, rates and clocks that earlier versions do not report are shown as unknown, and all peers
     stay healthy."""
     earlier = earlier_code(tmp_path / "earlier", BEFORE_RELEASE)
@@ -67,7 +67,7 @@ def test_one_new_peer_among_old_ones(tmp_path: Path) -> None:
             assert world.json_of("/v1/cluster", peer=peer)["verdict"] == "healthy"
 
 
-def test_headers_of_an_object_among_old_peers(tmp_path: Path) -> None:
+def test_the_client_gets_an_objects_headers_also_through_an_older_peer(tmp_path: Path) -> None:
     """Goal: a peer of an earlier version returns the HTTP headers kept with an object as metadata. The client turns them
     back into headers."""
     path, sent = "/v1/buckets/photos/objects/packed", {"Content-Encoding": "gzip", "x-atoll-meta-a": "1"}

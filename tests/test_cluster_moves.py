@@ -50,7 +50,7 @@ def know_each_other(world: MovingWorld, at: list[str] | None = None) -> None:
         wait_until(lambda peer=peer, others=others: kept(peer) == others, f"peer {peer} knows {others}")  # type: ignore[misc]
 
 
-def test_one_after_the_other(world: MovingWorld) -> None:
+def test_peers_that_change_address_one_at_a_time_find_each_other(world: MovingWorld) -> None:
     """Goal: three peers are stopped and started at new addresses one after the other. The last one finds the others,
     although neither its seeds nor the ring have their addresses."""
     for peer in PEERS:
@@ -80,7 +80,9 @@ def refused(world: MovingWorld, copy: Path) -> None:
     assert (copy / "cluster.json").read_bytes() == kept
 
 
-def test_a_copy_beside_its_original(world: MovingWorld, tmp_path: Path) -> None:
+def test_a_copy_of_a_running_peer_exits_even_if_the_original_has_moved(
+    world: MovingWorld, tmp_path: Path
+) -> None:
     """Goal: a peer started on a copy of a running peer's directory exits, and the original goes on. This holds also if the
     original has moved since, so that only the other peers know its address."""
     know_each_other(world)
@@ -97,7 +99,7 @@ def test_a_copy_beside_its_original(world: MovingWorld, tmp_path: Path) -> None:
     assert "started as this peer" not in world.place(1).log.read_text()
 
 
-def test_all_at_once(world: MovingWorld) -> None:
+def test_peers_that_all_change_address_at_once_find_each_other(world: MovingWorld) -> None:
     """Goal: all peers are killed, two exchange their addresses, and the third starts at a new one. They find each other, and
     none is mistaken for the former peer at its address. Then they get host names, are killed and moved again, and find each
     other by the names alone."""

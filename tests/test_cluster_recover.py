@@ -111,7 +111,9 @@ def copies(world: ClusterWorld, target: Path, *peers: int) -> list[Path]:
     return found
 
 
-def test_export_from_one_disk(filled: ClusterWorld, tmp_path: Path) -> None:
+def test_one_disk_is_enough_to_export_every_object_and_stays_unchanged(
+    filled: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal: the disk of one of three peers is enough to export every object in its newest version. The disk is not
     changed."""
     (disk,) = copies(filled, tmp_path, 1)
@@ -180,7 +182,9 @@ def test_export_skips_delete_markers() -> None:
     assert not isinstance(found, str) and not found.head.is_marker
 
 
-def test_export_puts_together_what_is_left(filled: ClusterWorld, tmp_path: Path) -> None:
+def test_export_combines_rows_of_one_disk_with_segments_of_another(
+    filled: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal: the export takes names from a disk without segments and bytes from a disk without a database, where it finds the
     chunks by their headers."""
     names, data = copies(filled, tmp_path, 0, 2)
@@ -193,7 +197,9 @@ def test_export_puts_together_what_is_left(filled: ClusterWorld, tmp_path: Path)
     check_export(tmp_path / "out")
 
 
-def test_export_says_what_is_lost(filled: ClusterWorld, tmp_path: Path) -> None:
+def test_export_reports_a_damaged_object_as_lost_and_writes_the_others(
+    filled: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal (P5): an object with damaged bytes is reported as lost and not exported. All others are."""
     (disk,) = copies(filled, tmp_path, 0)
     for segment in (disk / "segments").iterdir():
@@ -208,7 +214,7 @@ def test_export_says_what_is_lost(filled: ClusterWorld, tmp_path: Path) -> None:
     assert [key for key, file in files.items() if file is None] == ["one chunk"]
 
 
-def test_export_refuses_what_is_no_peer(filled: ClusterWorld, tmp_path: Path) -> None:
+def test_export_refuses_a_directory_without_a_peers_data(filled: ClusterWorld, tmp_path: Path) -> None:
     """Goal: a directory without a peer's data is refused, and not exported as an empty cluster."""
     (tmp_path / "empty").mkdir()
     done = run(filled, "export", "--data", str(tmp_path / "empty"), str(tmp_path / "out"))
@@ -216,8 +222,8 @@ def test_export_refuses_what_is_no_peer(filled: ClusterWorld, tmp_path: Path) ->
     assert not (tmp_path / "out").exists()
 
 
-def test_a_ring_for_a_damaged_database(tmp_path: Path) -> None:
-    """Goal: damage that only the commit finds is raised."""
+def test_writing_a_ring_raises_corrupt_if_the_commit_finds_damage(tmp_path: Path) -> None:
+    """Goal: `write_ring` raises Corrupt if the database has damage that only the commit finds."""
     path, ring = tmp_path / "atoll.db", ring_of(member(1))
     asyncio.run(write_ring(path, ring, []))
     with closing(sqlite3.connect(path)) as database:
@@ -236,7 +242,7 @@ def planned(disk: Path, epoch: Epoch, *lost: str) -> Override:
     return plan(disk, lost)
 
 
-def test_a_plan_while_replicas_are_added(tmp_path: Path) -> None:
+def test_a_plan_in_a_joint_epoch_counts_the_loss_of_a_sole_previous_owner(tmp_path: Path) -> None:
     """Goal: in a joint epoch the loss of a partition's only previous owner counts, although most new owners survive."""
     three = ring_of(*map(member, (1, 2, 3)))
     one = replace(three, replicas=1, table=place(None, three.members, 1, three.partition_power))
@@ -246,7 +252,9 @@ def test_a_plan_while_replicas_are_added(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("lost", [("p2",), ("p2", "p3")])
-def test_a_plan_while_a_member_is_replaced(tmp_path: Path, lost: tuple[str, ...]) -> None:
+def test_a_plan_does_not_count_a_member_being_replaced_as_a_survivor(
+    tmp_path: Path, lost: tuple[str, ...]
+) -> None:
     """Goal: a dead member that a joint epoch replaces is no survivor, whether or not it is named as lost."""
     joint = joint_of(ring_of(*map(member, (1, 2, 3))), ring_of(*map(member, (1, 2, 4))))
     override = planned(tmp_path, joint, *lost)
@@ -254,7 +262,7 @@ def test_a_plan_while_a_member_is_replaced(tmp_path: Path, lost: tuple[str, ...]
     assert override.new.members == (member(1), member(4))
 
 
-def test_epoch_after_the_majority_is_lost(tmp_path: Path) -> None:
+def test_recover_epoch_lets_two_survivors_of_five_serve_their_data(tmp_path: Path) -> None:
     """Goal: three of five peers are lost for good. Nothing changes without the option --accept-data-loss. With it the two
     survivors merge their data, serve everything that either had, and accept writes. Their verdict only names the missing
     peers."""

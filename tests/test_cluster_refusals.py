@@ -100,7 +100,7 @@ def assert_works(world: ClusterWorld, key: str) -> None:
             assert world.call("GET", "/v1/buckets/kept/objects/before", peer=peer).body == b"kept"
 
 
-def test_a_strangers_key(
+def test_a_wrong_cluster_key_is_refused(
     world: ClusterWorld, other: ClusterWorld, nobody_answers: list[Future[Refusal]], tmp_path: Path
 ) -> None:
     """Goal: a random key and another cluster's key are refused. A later start with the right key is not hindered by the
@@ -116,7 +116,7 @@ def test_a_strangers_key(
     assert "has a peer named 'peer-1' already" in refusal
 
 
-def test_no_key_and_bad_key(world: ClusterWorld, tmp_path: Path) -> None:
+def test_a_missing_or_malformed_cluster_key_file_is_refused(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: the error says if the key file is missing or does not hold a key."""
     joining = ("--port", free_base(1), "--join", seed_of(world))
     assert "joining needs the cluster's key" in start(tmp_path / "a", *joining)
@@ -125,7 +125,7 @@ def test_no_key_and_bad_key(world: ClusterWorld, tmp_path: Path) -> None:
     assert "is not a cluster key" in start(tmp_path / "c", *joining, "--cluster-key-file", tmp_path / "short")
 
 
-def test_joining_under_a_name_that_is_taken(world: ClusterWorld, tmp_path: Path) -> None:
+def test_joining_under_a_members_name_is_refused(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: a peer with the name of a member is refused through every seed, and the ring stays as it was."""
     ring = world.call("GET", "/v1/cluster/ring").json
     key = world.place(0).directory / "cluster.key"
@@ -140,7 +140,9 @@ def test_joining_under_a_name_that_is_taken(world: ClusterWorld, tmp_path: Path)
     assert world.call("GET", "/v1/cluster/ring", peer=2).json == ring
 
 
-def test_a_copy_beside_the_original(world: ClusterWorld, tmp_path: Path) -> None:
+def test_if_a_running_peer_is_copied_and_started_one_of_the_two_exits(
+    world: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal: if a copy of a running peer's directory is started, one of the two processes exits with the reason, and the
     others go on. Usually the original exits. If the other peers first hear of its latest commits, which the copy lacks, the
     copy exits and the original goes on under a new id."""
@@ -182,7 +184,7 @@ def test_a_copy_beside_the_original(world: ClusterWorld, tmp_path: Path) -> None
     world.wait_all_alive()
 
 
-def test_a_directory_of_another_cluster(world: ClusterWorld, other: ClusterWorld) -> None:
+def test_a_peer_of_another_cluster_cannot_join(world: ClusterWorld, other: ClusterWorld) -> None:
     """Goal: a peer of another cluster cannot join with either cluster's key, and still works in its own cluster."""
     directory = other.place(0).directory
     before = files_below(directory).keys()
@@ -204,7 +206,7 @@ def test_a_directory_of_another_cluster(world: ClusterWorld, other: ClusterWorld
     other.kill(0)
 
 
-def test_a_directory_in_use(world: ClusterWorld) -> None:
+def test_a_second_peer_on_a_directory_in_use_exits_and_names_the_first(world: ClusterWorld) -> None:
     """Goal: a second peer on a running peer's directory exits and names that process, which goes on."""
     refusal = start(world.place(1).directory)
     assert refusal.code == 1
@@ -215,7 +217,7 @@ def test_a_directory_in_use(world: ClusterWorld) -> None:
     assert (world.place(1).directory / "peer.pid").read_text() == f"{world.pid(1)}\n"
 
 
-def test_a_port_in_use(world: ClusterWorld, tmp_path: Path) -> None:
+def test_a_port_in_use_is_named_and_no_directory_is_created(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: a port in use is named, and the data directory is not created."""
     refusal = start(tmp_path / "new", "--found", "--port", world.place(0).port)
     assert refusal.code == 1
@@ -223,7 +225,7 @@ def test_a_port_in_use(world: ClusterWorld, tmp_path: Path) -> None:
     assert not (tmp_path / "new").exists()
 
 
-def test_strangers_files(tmp_path: Path) -> None:
+def test_a_directory_with_foreign_files_is_refused_and_unchanged(tmp_path: Path) -> None:
     """Goal: a directory with other files is refused and not changed."""
     (tmp_path / "letter.txt").write_text("dear")
     assert "holds files that do not belong to a peer (letter.txt)" in start(
@@ -232,7 +234,7 @@ def test_strangers_files(tmp_path: Path) -> None:
     assert list(files_below(tmp_path)) == ["letter.txt"]
 
 
-def test_neither_founding_nor_joining(tmp_path: Path) -> None:
+def test_an_empty_directory_is_refused_without_found_or_join(tmp_path: Path) -> None:
     """Goal: an empty directory is refused without --found or --join, as it may be the mount point of a missing disk."""
     ran = forked.run(
         [sys.executable, "-m", "tools.cli", "peer", "--data", str(tmp_path)],
@@ -274,7 +276,7 @@ def test_an_old_copy_never_votes(world: ClusterWorld, tmp_path: Path) -> None:
     assert_works(world, "after-copy")
 
 
-def test_a_database_of_another_peer(world: ClusterWorld, tmp_path: Path) -> None:
+def test_a_database_of_another_peer_is_refused(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: a peer with another peer's database is refused, and both databases stay as they are."""
     place = world.place(2)
     world.stop(2)
@@ -291,7 +293,7 @@ def test_a_database_of_another_peer(world: ClusterWorld, tmp_path: Path) -> None
     assert_works(world, "with-its-own-database")
 
 
-def test_another_format(world: ClusterWorld) -> None:
+def test_a_database_of_an_older_format_is_refused_and_not_treated_as_lost(world: ClusterWorld) -> None:
     """Goal: a database of an older format is refused with what to do, and is neither changed nor treated as lost."""
     place = world.place(2)
     world.stop(2)
@@ -308,7 +310,7 @@ def test_another_format(world: ClusterWorld) -> None:
     assert_works(world, "with-its-format")
 
 
-def test_nobody_to_come_back_to(other: ClusterWorld) -> None:
+def test_a_sole_peer_that_lost_its_database_exits(other: ClusterWorld) -> None:
     """Goal: if the only peer of a cluster loses its database, it exits and says so, as no other peer has a copy."""
     directory = other.place(0).directory
     database = directory / "rows" / "atoll.db"
@@ -320,7 +322,9 @@ def test_nobody_to_come_back_to(other: ClusterWorld) -> None:
 
 
 @pytest.mark.parametrize("what", ["power", "replicas"])
-def test_another_ring_under_the_same_number(world: ClusterWorld, what: str) -> None:
+def test_a_peer_with_a_different_ring_under_the_same_epoch_number_is_refused(
+    world: ClusterWorld, what: str
+) -> None:
     """Schedule 11: a peer's own epoch has the cluster's number, but another partition power or number of replicas. The other
     peers refuse it, it exits and says what to do, and no row has changed. With its right epoch it works again."""
     place = world.place(2)
@@ -356,7 +360,7 @@ def rows_of(world: ClusterWorld, peer: int) -> list[tuple[bytes, bytes]]:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting read-only needs root")
-def test_a_read_only_directory(world: ClusterWorld) -> None:
+def test_a_read_only_directory_is_refused_and_named(world: ClusterWorld) -> None:
     """Goal: a data directory on a read-only mount is named in the error. Once it is writable, the peer starts."""
     directory = world.place(2).directory
     world.stop(2)
@@ -377,7 +381,9 @@ def test_a_read_only_directory(world: ClusterWorld) -> None:
     assert_works(world, "writable-again")
 
 
-def test_nobody_answers(world: ClusterWorld, nobody_answers: list[Future[Refusal]]) -> None:
+def test_joining_through_a_port_without_a_peer_exits_with_5(
+    world: ClusterWorld, nobody_answers: list[Future[Refusal]]
+) -> None:
     """Goal: joining through an unused port, or one that is not a peer's, ends after half a minute with exit code 5, which
     says that a retry may help."""
     wait_until(lambda: all(join.done() for join in nobody_answers), "the joins give up", REFUSED_S)

@@ -46,7 +46,7 @@ def test_a_peer_that_was_killed_a_moment_ago_is_removed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("worker", ["transition", "anti-entropy"])
-def test_a_peer_that_dies_while_it_leaves_is_out(tmp_path: Path, worker: str) -> None:
+def test_a_peer_that_dies_while_it_leaves_is_still_removed(tmp_path: Path, worker: str) -> None:
     """Goal: a peer that dies while it leaves is removed, whether it dies in the joint epoch or while the others fetch its
     chunks. Started again it exits, as it was told to leave. Started once more it joins under a new id."""
     with filled(tmp_path, 4, OBJECTS, first=4) as world:
@@ -75,7 +75,7 @@ def test_a_peer_that_dies_while_it_leaves_is_out(tmp_path: Path, worker: str) ->
 
 
 @pytest.mark.parametrize("instead", [False, True])
-def test_a_peer_that_dies_while_it_joins_is_given_up(tmp_path: Path, instead: bool) -> None:
+def test_a_join_is_undone_if_the_joining_peer_dies(tmp_path: Path, instead: bool) -> None:
     """Goal: if a peer dies while it joins or replaces a dead one, its join is undone automatically. The peer that then
     returns becomes a member."""
     with filled(tmp_path, 4, OBJECTS, environment=SOON) as world:
@@ -100,7 +100,7 @@ def test_a_peer_that_dies_while_it_joins_is_given_up(tmp_path: Path, instead: bo
         audit(world, there)
 
 
-def test_more_replicas_are_made_only_by_as_many_living_peers(tmp_path: Path) -> None:
+def test_adding_replicas_is_refused_or_undone_without_enough_live_peers(tmp_path: Path) -> None:
     """Goal: four replicas are refused while one of four peers is dead, and the message says which one to start. If a peer
     dies during the change, the change is undone, that peer is removed, and three replicas remain."""
     with filled(tmp_path, 4, OBJECTS, environment=LATER, first=4) as world:

@@ -41,7 +41,7 @@ def wait_for(world: ClusterWorld, peer: int, request_id: str, words: str) -> dic
     return found()[0]
 
 
-def test_a_put_is_found_on_every_peer(world: ClusterWorld) -> None:
+def test_coordinator_and_owners_log_a_put_with_its_request_id(world: ClusterWorld) -> None:
     """Goal: the coordinator logs a request and its result, and the owners log their messages and transfers for it, all with
     the request's id."""
     small, large = "quokka-1", "Root=1-67891233-abcdef012345678912345678"
@@ -63,9 +63,9 @@ def test_a_put_is_found_on_every_peer(world: ClusterWorld) -> None:
     assert not [line for peer in range(3) for line in lines(world, peer, small) if "bulk" in line["message"]]
 
 
-def test_background_work_is_for_nobody(world: ClusterWorld) -> None:
-    """Goal: the background work of peers is logged without a request id, although it uses the same connections as
-    requests."""
+def test_background_work_is_not_logged_with_a_clients_request_id(world: ClusterWorld) -> None:
+    """Goal: messages of background work are not logged with a client's request id, although they use the same connections
+    as requests."""
     assert world.call("GET", OBJECT + "small", headers={"x-request-id": "only-this"}, peer=2).status == 200
     wait_for(world, 2, "only-this", "GET ")
     for peer in range(3):
@@ -74,7 +74,7 @@ def test_background_work_is_for_nobody(world: ClusterWorld) -> None:
 
 
 @pytest.mark.parametrize("odd", ["two words", "", "x" * 65, "caf\xe9"])
-def test_an_id_that_cannot_be_shown_is_replaced(world: ClusterWorld, odd: str) -> None:
+def test_an_invalid_request_id_is_replaced(world: ClusterWorld, odd: str) -> None:
     """Goal: a request with an invalid id gets a new one, in the answer and in the logs."""
     answer = world.call("GET", OBJECT + "none", headers={"x-request-id": odd})
     assert answer.status == 404

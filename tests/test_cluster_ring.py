@@ -151,7 +151,7 @@ def test_a_peer_joins_a_filled_cluster_under_load(tmp_path: Path) -> None:
         assert [node["partitions"] for node in nodes] == [192] * 4
 
 
-def test_a_peer_drains_comes_back_and_leaves(tmp_path: Path) -> None:
+def test_draining_undraining_and_removing_a_peer_under_load_loses_no_data(tmp_path: Path) -> None:
     """Goal: under load, a peer is drained, made active again, and removed. It then exits with 0, and no data are lost."""
     with filled(tmp_path, 4, first=4) as world:
         plan = world.call("POST", "/v1/cluster/nodes/peer-2/drain?plan=true").json
@@ -221,7 +221,7 @@ def uptime_s(world: ClusterWorld, peer: int) -> float:
     return float(world.json_of("/v1/cluster", peer=peer)["peer"]["uptime_s"])
 
 
-def test_a_dead_peer_is_removed(tmp_path: Path) -> None:
+def test_a_dead_peer_removed_by_an_operator_rejoins_under_a_new_id(tmp_path: Path) -> None:
     """Goal: a dead peer is removed, and its data are copied to the others. When it returns, it joins under a new id."""
     with filled(tmp_path, 4, first=4) as world:
         old = node_of(world, "peer-2")["id"]
@@ -241,7 +241,7 @@ def test_a_dead_peer_is_removed(tmp_path: Path) -> None:
         audit(world, [0, 1, 2, 3])
 
 
-def test_a_dead_peer_is_replaced(tmp_path: Path) -> None:
+def test_a_join_completes_once_an_operator_removes_a_dead_peer(tmp_path: Path) -> None:
     """Goal: the join of a new peer waits for a dead one until an operator removes that one. Then all data are on their
     owners."""
     with filled(tmp_path, 4) as world:
@@ -257,7 +257,7 @@ def test_a_dead_peer_is_replaced(tmp_path: Path) -> None:
         audit(world, [0, 2, 3])
 
 
-def test_participants_die_during_a_change(tmp_path: Path) -> None:
+def test_a_join_completes_although_each_peer_is_killed_in_the_joint_epoch(tmp_path: Path) -> None:
     """Goal: a fourth peer joins under load, and the change is held in the joint epoch. The proposer, the joining peer and
     two owners are killed and restarted one after the other. The change completes, and no data are lost."""
     with filled(tmp_path, 4) as world:

@@ -38,7 +38,9 @@ def race(world: ClusterWorld, key: str, gateways: tuple[int, ...], size: int) ->
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_gateways_race_to_create_over_http(world: ClusterWorld, size: int) -> None:
+def test_at_most_one_of_racing_creations_through_several_peers_succeeds(
+    world: ClusterWorld, size: int
+) -> None:
     """Schedule 6: twelve clients create one key at once through three gateways, twenty times. At most one gets 200, the
     others 412 or 409, and every gateway returns the winner's bytes. The same holds through two gateways while the third is
     dead."""
@@ -62,7 +64,7 @@ def decided(world: ClusterWorld, key: str, gateways: tuple[int, ...], size: int)
     return 200 in told
 
 
-def test_nobody_creates_without_a_majority(world: ClusterWorld) -> None:
+def test_conditional_puts_without_a_majority_get_503_and_create_nothing(world: ClusterWorld) -> None:
     """Schedule 6, without a majority: every conditional put gets 503 with Retry-After, whether the key exists or not.
     Afterwards no new object exists."""
     world.call("PUT", "/v1/buckets/race/objects/there", b"kept")

@@ -77,7 +77,7 @@ def flip_within(world: ClusterWorld, index: int, body: bytes) -> None:
     assert flipped, f"peer {index} holds no copy"
 
 
-def test_rot_is_found_told_and_made_good(
+def test_damaged_chunks_are_found_reported_and_fetched_again(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     """Goal: flipped bits, a truncated segment and a deleted one are found on a running peer, and all chunks are fetched
@@ -183,7 +183,9 @@ ORDERS = {"rows": "asc", "side": "asc", "refs": "desc", "chunks": "asc"}
 """Damage references of other chunks than those with damaged rows: a chunk is restored with its references."""
 
 
-def test_rows_that_rot_are_made_good(tmp_path: Path, record_property: Callable[[str, object], None]) -> None:
+def test_damaged_rows_are_restored_from_the_other_owners(
+    tmp_path: Path, record_property: Callable[[str, object], None]
+) -> None:
     """Goal: damaged rows of every table, and deleted rows of chunks, are restored from the other owners. Bytes that no row
     refers to are freed, and no read fails."""
     with ClusterWorld(tmp_path, options=["--chunk-size", "1MiB"], environment=KEEN) as world:
@@ -225,7 +227,7 @@ def test_rows_that_rot_are_made_good(tmp_path: Path, record_property: Callable[[
         record_property("found bad", found)
 
 
-def test_chunks_without_rows_are_taken_over(
+def test_a_peer_that_lost_its_chunk_rows_reuses_the_chunks_in_its_segments(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     """Goal: a peer that lost its rows of chunks and references finds the chunks in its segments and gets the references from

@@ -93,7 +93,7 @@ def test_an_upload_under_way_is_stored(world: ClusterWorld) -> None:
 
 
 @pytest.mark.parametrize("world", ["", "auto"], ids=["plain", "tls"], indirect=True)
-def test_a_download_under_way_is_whole(world: ClusterWorld) -> None:
+def test_a_download_under_way_is_completed(world: ClusterWorld) -> None:
     """Goal: a download that has begun when its peer gets SIGTERM is completed by that peer."""
     assert world.call("PUT", "/v1/buckets/stop/objects/down", LARGE, peer=1).status == 200
     connection = world.connection(0, WAIT_S)
@@ -110,7 +110,7 @@ def test_a_download_under_way_is_whole(world: ClusterWorld) -> None:
 
 
 @pytest.mark.parametrize("again", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
-def test_a_further_signal_does_not_kill_a_peer_that_ends(world: ClusterWorld, again: signal.Signals) -> None:
+def test_a_further_signal_does_not_kill_a_stopping_peer(world: ClusterWorld, again: signal.Signals) -> None:
     """Goal: a peer that is stopping exits with 0 although it gets further SIGTERM, SIGINT or SIGHUP."""
     world.signal(0, signal.SIGTERM)
     pid_file = world.place(0).directory / "peer.pid"
@@ -122,7 +122,7 @@ def test_a_further_signal_does_not_kill_a_peer_that_ends(world: ClusterWorld, ag
     assert world.stop(0) == 0
 
 
-def test_what_does_not_end_is_cut(tmp_path: Path) -> None:
+def test_an_upload_that_outlasts_the_drain_time_is_cut_off(tmp_path: Path) -> None:
     """Goal: an upload that lasts longer than `--drain` is cut off. The peer exits with 0, and nothing is stored."""
     with ClusterWorld(tmp_path, environment={"ATOLL_DRAIN": "500ms"}) as world:
         assert world.call("PUT", "/v1/buckets/stop").status == 201
@@ -137,7 +137,7 @@ def test_what_does_not_end_is_cut(tmp_path: Path) -> None:
         assert world.call("HEAD", "/v1/buckets/stop/objects/endless", peer=1).status == 404
 
 
-def test_a_body_is_read_to_its_end_by_a_server_that_ends() -> None:
+def test_a_stopping_server_reads_the_rest_of_a_request_body() -> None:
     """Goal: a stopping server reads the rest of a request's body, although it has told all connections to close."""
 
     async def answer(request: web.BaseRequest) -> web.StreamResponse:
@@ -162,7 +162,7 @@ def test_a_body_is_read_to_its_end_by_a_server_that_ends() -> None:
     asyncio.run(asyncio.wait_for(scenario(), WAIT_S))
 
 
-def test_an_answer_that_does_not_end_is_waited_for_once() -> None:
+def test_a_stalled_download_is_cut_off_after_one_drain_time_not_two() -> None:
     """Goal: a slow download is cut off after the drain time, and not after twice that time."""
 
     async def answer(request: web.BaseRequest) -> web.StreamResponse:
@@ -205,7 +205,7 @@ async def serving(answer: Handler, drain_s: float = 60.0) -> tuple[HttpServer, w
     return server, runner
 
 
-def test_an_open_connection_is_ended_before_it_is_closed() -> None:
+def test_a_stopping_server_answers_once_more_with_connection_close() -> None:
     """Goal: a stopping server answers one more request on an open connection, with `Connection: close`, so that no request
     is lost on a connection that closes."""
 
@@ -234,7 +234,7 @@ def test_an_open_connection_is_ended_before_it_is_closed() -> None:
     asyncio.run(asyncio.wait_for(scenario(), WAIT_S))
 
 
-def test_peers_restarted_under_load(
+def test_a_rolling_restart_under_load_fails_no_request(
     world: ClusterWorld, record_property: Callable[[str, object], None]
 ) -> None:
     """Goal: while peers are restarted in turn, no read or write fails, and every conditional write has a known and right
@@ -265,7 +265,7 @@ def test_peers_restarted_under_load(
 
 
 @pytest.mark.parametrize("world", [""], ids=["plain"], indirect=True)
-def test_a_terminal_that_is_gone_ends_a_peer_in_order(world: ClusterWorld) -> None:
+def test_sighup_stops_a_peer_without_tls_cleanly(world: ClusterWorld) -> None:
     """Goal: without TLS, SIGHUP stops a peer like SIGTERM: it exits with 0, and the others go on."""
     world.signal(1, signal.SIGHUP)
     wait_until(lambda: not world.running(1), "it has ended")

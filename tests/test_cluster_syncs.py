@@ -199,7 +199,9 @@ def test_a_majority_syncs_before_the_answer(tmp_path: Path) -> None:
         ("no_directory_sync", "the directory of a new segment was not synced"),
     ],
 )
-def test_the_judge_objects_to_a_missing_sync(tmp_path: Path, switch: str, complaint: str) -> None:
+def test_the_trace_check_detects_a_sync_that_is_switched_off(
+    tmp_path: Path, switch: str, complaint: str
+) -> None:
     """Goal: if the sync of rows, segments or directories is switched off, the check finds it."""
     seen, complaints = traced(tmp_path, 1, 1, switch)
     assert seen == 12

@@ -57,7 +57,7 @@ def shown_by(world: ClusterWorld, peer: int = 0, port: int | None = None) -> dic
 # --- --tls auto
 
 
-def test_all_peers_are_of_one_authority(secured: ClusterWorld) -> None:
+def test_all_peers_have_certificates_of_one_authority(secured: ClusterWorld) -> None:
     """Goal: all peers have certificates of one authority, which DIR/ca.pem holds, for their names and on both ports. They
     report https:// addresses for all peers."""
     files = {(place.directory / "ca.pem").read_bytes() for place in secured.layout.places}
@@ -79,7 +79,7 @@ def test_all_peers_are_of_one_authority(secured: ClusterWorld) -> None:
     assert not key.exists()  # private keys are not written to disk
 
 
-def test_objects_of_every_size(secured: ClusterWorld) -> None:
+def test_both_clients_store_and_read_objects_over_tls(secured: ClusterWorld) -> None:
     """Goal: both clients store and read objects of every size over TLS, and learn the addresses of the other peers."""
     with secured.client(0) as client:
         for size in (0, 1, 70_000, 300_000, len(BIG)):
@@ -142,7 +142,7 @@ def test_stalled_readers_keep_no_buffers(secured: ClusterWorld) -> None:
         connection.close()
 
 
-def test_half_closed_and_cut_requests(secured: ClusterWorld) -> None:
+def test_a_request_cut_off_half_way_leaves_no_object_and_no_traceback(secured: ClusterWorld) -> None:
     """Goal: a client that ends TLS or disconnects in the middle of a request leaves no object and no traceback."""
     tls = secured.trust()
     assert tls is not None
@@ -165,7 +165,9 @@ def test_half_closed_and_cut_requests(secured: ClusterWorld) -> None:
     assert "Traceback" not in log and "has no effect when using ssl" not in log
 
 
-def test_who_is_not_trusted(secured: ClusterWorld, tmp_path: Path) -> None:
+def test_clients_fail_with_advice_on_a_wrong_authority_address_or_scheme(
+    secured: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal: with a wrong authority, a wrong name or the wrong scheme, both clients fail with an error that says what to
     do."""
     (tmp_path / "other.pem").write_bytes(new_authority().pem)
@@ -195,7 +197,7 @@ def test_who_is_not_trusted(secured: ClusterWorld, tmp_path: Path) -> None:
     assert refused.returncode == 5 and "--ca-file" in refused.stderr and "trying again" not in refused.stderr
 
 
-def test_plain_http_and_curl(secured: ClusterWorld) -> None:
+def test_plain_http_is_refused_and_curl_needs_only_the_ca_file(secured: ClusterWorld) -> None:
     """Goal: a plain HTTP request to a TLS port gets an error in the API's own form. curl needs only the file with the
     authority."""
     plain = http.client.HTTPConnection("127.0.0.1", secured.place(0).api_port, timeout=30)
@@ -216,7 +218,7 @@ def test_plain_http_and_curl(secured: ClusterWorld) -> None:
         assert json.loads(subprocess.run(command, capture_output=True, check=True).stdout) == {"status": "ok"}
 
 
-def test_profile_by_fingerprint(
+def test_a_profile_fetches_the_authority_only_with_the_right_fingerprint(
     secured: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: the fingerprint in a peer's log is enough to fetch the authority into a profile, which commands and programs
@@ -252,7 +254,7 @@ def test_profile_by_fingerprint(
         Client.from_profile("it")
 
 
-def test_the_bench_measures_tls(secured: ClusterWorld) -> None:
+def test_the_bench_stores_and_verifies_objects_over_tls(secured: ClusterWorld) -> None:
     """Goal: the bench stores and verifies objects over TLS."""
 
     async def story() -> tuple[int, LargeClient]:
@@ -310,7 +312,7 @@ def test_a_cluster_turns_tls_on_and_off(tmp_path: Path) -> None:
         assert world.call("GET", "/health").status == 200
 
 
-def test_among_peers_of_an_earlier_version(tmp_path: Path) -> None:
+def test_a_peer_with_tls_works_among_peers_of_an_earlier_version(tmp_path: Path) -> None:
     """Goal: a peer with TLS works among peers of an earlier version that have none, and they pass on its https://
     address."""
     earlier = earlier_code(tmp_path / "earlier", BEFORE_RELEASE)
@@ -361,7 +363,9 @@ def warning_of(world: ClusterWorld) -> str:
     return " ".join(one["message"] for one in found if one["code"] == "tls_certificate")
 
 
-def test_replaced_while_clients_work(given: ClusterWorld, tmp_path: Path, authority: TestAuthority) -> None:
+def test_new_certificate_files_are_loaded_without_interrupting_a_download(
+    given: ClusterWorld, tmp_path: Path, authority: TestAuthority
+) -> None:
     """Goal: a peer uses new certificate files by itself, and at once after SIGHUP. A running download is not interrupted."""
     with given.client() as client:
         client.create_bucket("box")
@@ -385,7 +389,9 @@ def test_replaced_while_clients_work(given: ClusterWorld, tmp_path: Path, author
     assert (node["tls"]["mode"], node["tls"]["authority"]) == ("files", None)
 
 
-def test_bad_files_change_nothing(given: ClusterWorld, tmp_path: Path, authority: TestAuthority) -> None:
+def test_a_mismatched_key_is_not_loaded_and_clients_refuse_an_expired_certificate(
+    given: ClusterWorld, tmp_path: Path, authority: TestAuthority
+) -> None:
     """Goal: if key and certificate do not match, a running peer keeps its former ones and reports the problem, and a start
     is refused. A peer with an expired certificate starts, and clients refuse it."""
     first = shown_by(given)["serialNumber"]
@@ -425,7 +431,9 @@ def _listens(world: ClusterWorld) -> bool:
     return True
 
 
-def test_names_of_a_given_certificate(given: ClusterWorld, tmp_path: Path, authority: TestAuthority) -> None:
+def test_clients_refuse_a_certificate_for_other_names(
+    given: ClusterWorld, tmp_path: Path, authority: TestAuthority
+) -> None:
     """Goal: clients refuse a certificate that is for other names, and the error says so."""
     put_pair(tmp_path, authority.issue("elsewhere.example.org"))
     before = given.json_of("/v1/cluster/nodes/self")["tls"]["fingerprint"]

@@ -43,7 +43,7 @@ def viewed(screen: str) -> str:
 
 
 @needs_tmux
-def test_peers_die_and_drain_before_the_operators_eyes(
+def test_top_shows_deaths_and_drains_and_moves_to_a_live_peer(
     tmp_path: Path, record_property: Callable[[str, object], None]
 ) -> None:
     """Goal: the view moves to another peer when its own dies. It shows the death, the return and a drain as they happen,

@@ -98,8 +98,10 @@ def outlives(world: ClusterWorld, tree: Path, scratch: Path, figure: Figure) -> 
         read_back(world, tree, scratch / "back", peer=0)
 
 
-def test_a_tree_outlives_every_peer(tmp_path: Path, record_property: Figure) -> None:
-    """Goal: the scenario succeeds for a few hundred files and one of many chunks."""
+def test_a_stored_tree_survives_the_kill_of_one_peer_and_then_of_all(
+    tmp_path: Path, record_property: Figure
+) -> None:
+    """Goal: a few hundred files and one of many chunks can be read after one peer is killed, and after all are."""
     tree = tmp_path / "tree"
     assert standard_library(tree, PACKAGES) > 200
     make_file(tree / "many-chunks", 40 * MIB + 4321)
@@ -108,8 +110,10 @@ def test_a_tree_outlives_every_peer(tmp_path: Path, record_property: Figure) -> 
 
 
 @pytest.mark.full
-def test_the_standard_library_and_four_gibibytes(large_path: Path, record_property: Figure) -> None:
-    """Goal: the scenario succeeds for Python's whole standard library and a file of 4 GiB."""
+def test_the_standard_library_and_a_4_gib_file_survive_the_kill_of_all_peers(
+    large_path: Path, record_property: Figure
+) -> None:
+    """Goal: Python's whole standard library and a file of 4 GiB can be read after one peer is killed, and after all are."""
     tree = large_path / "tree"
     assert standard_library(tree) > 1000
     make_file(tree / "four-gibibytes", 4096 * MIB)

@@ -77,7 +77,7 @@ def check_watch(watch: subprocess.Popen[bytes], out: Path) -> None:
     assert watch.stderr is not None and watch.stderr.read().strip() == b"atoll: interrupted"
 
 
-def test_upgraded_one_peer_at_a_time(
+def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, record_property: Callable[[str, object], None]
 ) -> None:
     """Goal: during the upgrade no request fails for good, no acknowledged write is lost, conditional writes are right, and

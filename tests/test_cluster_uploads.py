@@ -52,7 +52,9 @@ class Sender:
     [(12, MIB + 5), pytest.param(640, 8 * MIB, marks=pytest.mark.full)],
     ids=["12 MiB", "5 GiB"],
 )
-def test_the_gateway_of_an_upload_is_killed_twice(large_path: Path, parts: int, size: int) -> None:
+def test_an_upload_in_parts_succeeds_although_its_coordinator_is_killed_twice(
+    large_path: Path, parts: int, size: int
+) -> None:
     """Goal: an upload succeeds although its peer is killed while it receives parts, and again while it completes the upload.
     The object has every byte, a repeated completion gets the same answer, and no upload is left."""
     with ClusterWorld(large_path, options=["--chunk-size", "1MiB"]) as world:

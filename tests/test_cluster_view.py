@@ -90,13 +90,13 @@ def codes(told: dict[str, Any]) -> list[str]:
     return [reason["code"] for reason in told["reasons"]]
 
 
-def test_all_is_well() -> None:
+def test_three_sound_peers_are_healthy_and_tolerate_one_failure() -> None:
     """Goal: three sound peers are healthy and tolerate one failure."""
     told = Peers().told()
     assert (told["verdict"], codes(told), told["tolerates"]) == ("healthy", [], 1)
 
 
-def test_a_removed_peer_sends_whoever_asks_to_another_one() -> None:
+def test_a_removed_peer_refuses_views_and_is_not_ready() -> None:
     """Goal: a peer that was just removed answers views with 503, so that clients ask another peer."""
     peers = Peers()
     peers.replica.is_member = False
@@ -106,7 +106,7 @@ def test_a_removed_peer_sends_whoever_asks_to_another_one() -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_survivors_that_merge_do_not_vote(name: str) -> None:
+def test_recovering_survivors_do_not_count_towards_a_majority(name: str) -> None:
     """Goal: after `recover epoch` the verdict is unavailable while a survivor is missing, and says to start it. If only one
     of three peers still merges, the others have a majority."""
     peers = Peers()
@@ -122,7 +122,7 @@ def test_survivors_that_merge_do_not_vote(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_full_disk_is_told_by_whoever_is_asked(name: str) -> None:
+def test_a_full_disk_on_any_peer_degrades_the_verdict(name: str) -> None:
     """Goal: while a peer's disk is full the verdict is degraded, and names the peer, the cause and what to do."""
     peers = Peers()
     peers.infos[name]["full"] = "it takes no new chunks (9 MiB free is below the floor of 64 MiB)"
@@ -144,7 +144,7 @@ def test_a_full_disk_is_known_from_gossip() -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_lost_bytes_are_no_copy(name: str) -> None:
+def test_a_peer_with_damaged_chunks_does_not_count_as_a_full_copy(name: str) -> None:
     """Goal: a peer with lost or quarantined chunks does not count as a full copy, and the verdict gives their number."""
     peers = Peers()
     peers.infos[name]["healing"]["damaged"] = 7
@@ -155,7 +155,7 @@ def test_lost_bytes_are_no_copy(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_damaged_rows_are_no_copy(name: str) -> None:
+def test_a_peer_with_damaged_rows_does_not_count_as_a_full_copy(name: str) -> None:
     """Goal: a peer with damaged rows does not count as a full copy."""
     peers = Peers()
     peers.infos[name]["healing"]["damaged_rows"] = 1
@@ -165,7 +165,7 @@ def test_damaged_rows_are_no_copy(name: str) -> None:
 
 
 @pytest.mark.parametrize("state, word", [("dead", "dead"), ("left", "stopped")])
-def test_what_becomes_of_a_dead_peer_is_said(state: str, word: str) -> None:
+def test_the_reason_for_a_dead_peer_says_when_it_will_be_removed(state: str, word: str) -> None:
     """Goal: the reason for a dead or stopped peer says for how long it has been so and when it is removed, if that is
     known."""
     peers = Peers()
@@ -176,7 +176,7 @@ def test_what_becomes_of_a_dead_peer_is_said(state: str, word: str) -> None:
 
 
 @pytest.mark.parametrize("state", ["alive", "suspect"])
-def test_who_falls_silent_is_no_copy_whatever_it_said_before(state: str) -> None:
+def test_a_silent_peer_does_not_count_as_a_full_copy_despite_a_good_last_report(state: str) -> None:
     """Goal: a peer that does not answer does not count as a full copy, although gossip does not consider it dead and its
     last report was good."""
     peers = Peers()
@@ -188,7 +188,7 @@ def test_who_falls_silent_is_no_copy_whatever_it_said_before(state: str) -> None
     assert peers.told()["verdict"] == "healthy", "it was suspected in vain"
 
 
-def test_who_has_missed_changes_is_no_copy_of_them() -> None:
+def test_a_peer_with_undelivered_hints_does_not_count_as_a_full_copy() -> None:
     """Goal: a peer does not count as a full copy while others keep hints for it."""
     peers = Peers()
     peers.infos["three"]["healing"]["hints"] = {"two": 5}
@@ -197,7 +197,7 @@ def test_who_has_missed_changes_is_no_copy_of_them() -> None:
     assert told["partitions"]["full"] == 0 and told["partitions"]["unavailable"] == 0
 
 
-def test_who_asks_while_others_are_being_asked_hears_the_same() -> None:
+def test_concurrent_requests_for_the_verdict_ask_each_peer_once() -> None:
     """Goal: two requests for the verdict at once share one round of questions, and both wait for its answers."""
     peers = Peers()
     assert peers.told()["verdict"] == "healthy"
@@ -241,7 +241,7 @@ def test_suspects_that_do_not_answer_make_no_majority() -> None:
 
 
 @pytest.mark.parametrize("what", [*SICK, "silent", "suspect and silent", "dead", "left", "owed", "nothing"])
-def test_who_counts_as_a_copy(what: str) -> None:
+def test_a_node_is_whole_exactly_when_it_counts_as_a_full_copy(what: str) -> None:
     """Goal: `whole` of a node is true exactly when the verdict counts the peer as a full copy."""
     peers = Peers()
     peers.infos["two"] |= SICK.get(what, {})
@@ -258,7 +258,7 @@ def test_who_counts_as_a_copy(what: str) -> None:
     assert peers.told()["partitions"]["full"] == (4 if what == "nothing" else 0)
 
 
-def test_no_failure_is_tolerated() -> None:
+def test_a_warning_says_when_no_further_failure_is_tolerated() -> None:
     """Goal: a warning says when no further failure is tolerated. Once there is no majority, the verdict itself says so."""
     peers = Peers()
     assert peers.told()["warnings"] == []
@@ -271,7 +271,7 @@ def test_no_failure_is_tolerated() -> None:
     assert (told["verdict"], told["warnings"]) == ("unavailable", [])
 
 
-def test_a_peer_of_an_earlier_version_after_an_upgrade() -> None:
+def test_a_peer_that_cannot_read_the_format_level_is_reported_as_old() -> None:
     """Goal: a peer whose version cannot read the ring's format is named with that reason, besides being silent."""
     peers = Peers()
     peers.reads["two"], peers.silent = 1, {"two"}
@@ -280,7 +280,7 @@ def test_a_peer_of_an_earlier_version_after_an_upgrade() -> None:
     assert told["reasons"][0]["message"].startswith("two runs version 1, which cannot read")
 
 
-def test_whether_an_upgrade_is_possible() -> None:
+def test_an_upgrade_needs_a_final_ring_whose_members_all_read_the_new_level() -> None:
     """Goal: an upgrade of the format level is possible only in a final ring whose members, dead ones included, all said that
     they can read the new level. The others are named."""
     peers = Peers()
@@ -297,7 +297,7 @@ def test_whether_an_upgrade_is_possible() -> None:
     assert peers.view.members_below(2) == [f"two ({unheard})", f"three ({unheard})"]
 
 
-def test_a_clock_that_is_wrong() -> None:
+def test_a_warning_names_the_peer_whose_clock_differs_from_the_others() -> None:
     """Goal: the warning names the one clock that differs from the others by 5 s or more, also if it is the answering peer's
     own. The skew of a peer that does not report its time is unknown."""
     peers = Peers()
@@ -321,7 +321,7 @@ def test_a_clock_that_is_wrong() -> None:
     assert peers.nodes()["two"]["clock_skew_s"] is None, "what it said before it fell silent is no news"
 
 
-def test_an_answer_that_took_long_says_nothing_of_a_clock() -> None:
+def test_a_slow_answer_gives_no_clock_offset() -> None:
     """Goal: an answer that took long gives no clock offset, as this process may have stood still in the meantime."""
     assert offset_s(2_000_000, 1_000_000, 0.5) == 0.75
     assert offset_s(20_000_000, 1_000_000, 19.0) is None
@@ -338,7 +338,7 @@ def test_what_a_silent_or_dead_peer_uses_is_not_known() -> None:
     assert (peers.nodes()["two"]["used_bytes"], peers.view.used_bytes("two")) == (None, None)
 
 
-def test_views() -> None:
+def test_views_list_what_each_peer_believes_about_the_others() -> None:
     """Goal: `views` has each peer's beliefs about the others. They are None if the peer does not answer or its version does
     not report them."""
     peers = Peers()
@@ -354,7 +354,7 @@ def test_views() -> None:
     }
 
 
-def test_who_has_left_is_forgotten() -> None:
+def test_reports_and_clock_offsets_of_former_members_are_dropped() -> None:
     """Goal: reports and clock offsets are kept for current members alone."""
     peers = Peers()
     peers.told()
@@ -366,7 +366,7 @@ def test_who_has_left_is_forgotten() -> None:
     assert "three" not in peers.view._infos.offsets
 
 
-def test_who_is_only_out_of_reach_is_not_called_lost() -> None:
+def test_recover_epoch_is_advised_only_if_a_peer_lost_its_database() -> None:
     """Goal: if two of three peers are out of reach, the verdict gives their addresses and says to start them. It mentions
     `recover epoch` only if one of them has reported that it lost its database."""
     peers = Peers()
@@ -384,7 +384,7 @@ def test_who_is_only_out_of_reach_is_not_called_lost() -> None:
     )
 
 
-def test_ready_is_who_reaches_a_majority() -> None:
+def test_a_peer_is_ready_only_if_it_reaches_a_majority() -> None:
     """Goal: a peer is ready if it reaches a majority of the peers, itself included."""
     peers = Peers()
     peers.states["two"] = "dead"
