@@ -56,7 +56,7 @@ def defined(path: Path) -> frozenset[str]:
     return frozenset(found)
 
 
-def test_the_rooms_are_the_folders() -> None:
+def test_the_table_of_rooms_lists_exactly_the_folders_of_peer() -> None:
     """Goal: the table of rooms has one row for each folder of `peer/`."""
     told = re.findall(r"^\| `(\w+)/` \|", section("## Rooms"), re.MULTILINE)
     assert sorted(told) == sorted(path.parent.name for path in (ROOT / "peer").glob("*/__init__.py"))
@@ -76,7 +76,7 @@ def test_traced_functions_exist(heading: str) -> None:
 
 
 @pages
-def test_files_exist(page: Path) -> None:
+def test_files_that_a_page_names_exist(page: Path) -> None:
     """Goal: each source file and folder that a page names exists."""
     for span in SPAN.findall(page.read_text()):
         if re.fullmatch(r"[\w/]+\.py", span):
@@ -86,7 +86,7 @@ def test_files_exist(page: Path) -> None:
 
 
 @pages
-def test_rules_exist(page: Path) -> None:
+def test_rules_that_a_page_cites_are_defined(page: Path) -> None:
     """Goal: each rule that a page cites is defined in a docstring."""
     text = "\n".join(path.read_text() for path in SOURCES)
     for rule in RULE.findall(page.read_text()):
@@ -95,7 +95,7 @@ def test_rules_exist(page: Path) -> None:
         assert re.search(rf"^ *{rule}  \S", text, re.MULTILINE), f"{page.name}: {rule}"
 
 
-def test_flags_are_listed() -> None:
+def test_formats_md_lists_every_gossip_flag() -> None:
     """Goal: formats.md has a row for each flag that a member raises in gossip."""
     table = FORMATS.partition("| flag | raised while |")[2].partition("\n\n")[0]
     assert set(re.findall(r"^\| `([\w-]+)` \|", table, re.MULTILINE)) == {
@@ -105,14 +105,14 @@ def test_flags_are_listed() -> None:
     }
 
 
-def test_rows_of_meta_are_listed() -> None:
+def test_formats_md_lists_every_key_of_the_meta_table() -> None:
     """Goal: formats.md lists every key of the rows in which a peer keeps its own state."""
     table = FORMATS.partition("| key in `meta` | value |")[2].partition("\n\n")[0]
     told = {key for row in re.findall(r"^\| (.+?) \|", table, re.MULTILINE) for key in SPAN.findall(row)}
     assert told == {key.decode() for key in meta._WHAT}
 
 
-def test_versions_are_those_of_the_code() -> None:
+def test_formats_md_has_the_version_numbers_of_the_code() -> None:
     """Goal: formats.md has the version numbers that this code writes."""
     for row, version in {
         "hello": hello.VERSION,
@@ -124,7 +124,7 @@ def test_versions_are_those_of_the_code() -> None:
         assert f"| {row} | {version} |" in FORMATS
 
 
-def test_levels_are_those_of_the_code() -> None:
+def test_formats_md_has_the_format_levels_of_the_code() -> None:
     """Goal: formats.md lists every format level with the database and wire versions that it needs."""
     table = FORMATS.partition("| level | allows |")[2].partition("\n\n")[0]
     told = re.findall(r"^\| (\d+) \| .+ \| (\d+) \| (\w+) \|$", table, re.MULTILINE)

@@ -42,7 +42,7 @@ def made(files: dict[str, bytes]) -> bytes:
 
 @settings(max_examples=300, deadline=None)
 @given(st.lists(KEYS, unique=True, max_size=12))
-def test_every_disk_can_keep_the_names(keys: list[str]) -> None:
+def test_any_keys_become_distinct_names_that_every_file_system_accepts(keys: list[str]) -> None:
     """Goal: any keys become names that no file system refuses or mixes up, and that do not lead out of the folder where they
     are unpacked. Names without such problems stay as they are."""
     names = disk_names(keys)
@@ -93,7 +93,7 @@ def test_other_programs_read_an_archive(tmp_path: Path) -> None:
         subprocess.run(["unzip", "-tq", tmp_path / "a.zip"], check=True, capture_output=True)
 
 
-def test_an_archive_of_many_files() -> None:
+def test_an_archive_can_hold_more_than_65535_files() -> None:
     """Goal: an archive can have more than 65,535 files, the limit of the plain format, and also none."""
     whole = made({f"{number}": b"" for number in range(65_600)})
     with zipfile.ZipFile(io.BytesIO(whole)) as found:
@@ -102,7 +102,7 @@ def test_an_archive_of_many_files() -> None:
 
 
 @pytest.mark.full
-def test_an_archive_beyond_4_gib(tmp_path: Path) -> None:
+def test_file_sizes_and_offsets_can_exceed_4_gib(tmp_path: Path) -> None:
     """Goal: a file, and its position in the archive, may exceed 4 GiB, the limit of the plain format."""
     size, piece = 2**32 + 5, bytes(2**24)
     planned = plan([Member("large", size, TIME_US), Member("small", 3, TIME_US)])

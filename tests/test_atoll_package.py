@@ -16,7 +16,7 @@ from tools.devlayout import peer_environment
 SCRIPT = Path(sys.executable).with_name("atoll")
 
 
-def test_the_client_has_its_public_name() -> None:
+def test_every_public_name_of_the_client_can_be_imported_from_atoll() -> None:
     """Goal: every name that peer.client offers can be imported from atoll."""
     from atoll import AsyncClient as Asynchronous
     from atoll import Client as Blocking
@@ -33,7 +33,7 @@ def test_the_client_has_its_public_name() -> None:
 @pytest.mark.parametrize(
     "command", [[str(SCRIPT)], [sys.executable, "-m", "atoll"]], ids=["script", "module"]
 )
-def test_strangers_of_the_same_name(command: list[str], tmp_path: Path) -> None:
+def test_the_command_ignores_foreign_modules_named_like_its_own(command: list[str], tmp_path: Path) -> None:
     """Goal: the command ignores other modules named like its own, on PYTHONPATH or in the current directory."""
     environment = peer_environment()
     for place in (tmp_path / "on-path", tmp_path / "here"):
@@ -49,8 +49,8 @@ def test_strangers_of_the_same_name(command: list[str], tmp_path: Path) -> None:
     assert ran.returncode == 0 and "Usage: atoll ring lookup" in ran.stdout, ran.stderr
 
 
-def test_a_package_that_cannot_be_imported(tmp_path: Path) -> None:
-    """Goal: if a dependency is missing or broken, every command names it and says what to do, without a traceback."""
+def test_the_command_names_a_broken_dependency_without_a_traceback(tmp_path: Path) -> None:
+    """Goal: if a dependency cannot be imported, the command names it and says what to do, without a traceback."""
     (tmp_path / "msgpack.py").write_text("raise ImportError('libpack.so: cannot open', name='msgpack')")
     environment = peer_environment() | {"PYTHONPATH": str(tmp_path)}
     environment.pop("PYTHONSAFEPATH")
@@ -62,7 +62,7 @@ def test_a_package_that_cannot_be_imported(tmp_path: Path) -> None:
     assert "pip install -r requirements.txt" in ran.stderr
 
 
-def test_programs_keep_their_own_packages(tmp_path: Path) -> None:
+def test_a_program_that_imports_the_client_keeps_its_own_tools_module(tmp_path: Path) -> None:
     """Goal: a program that imports the client can have a module `tools` of its own."""
     (tmp_path / "tools.py").write_text("MINE = True")
     program = tmp_path / "program.py"
@@ -76,7 +76,7 @@ def test_programs_keep_their_own_packages(tmp_path: Path) -> None:
     assert ran.stdout == "Client True\n", ran.stderr
 
 
-def test_a_program_with_a_peer_of_its_own(tmp_path: Path) -> None:
+def test_the_import_error_names_a_peer_module_that_shadows_atolls(tmp_path: Path) -> None:
     """Goal: if a program's own module `peer` hides Atoll's, the error names that file and says to rename it."""
     (tmp_path / "peer.py").write_text("")
     program = tmp_path / "program.py"
@@ -86,7 +86,7 @@ def test_a_program_with_a_peer_of_its_own(tmp_path: Path) -> None:
     assert "rename it" in ran.stderr
 
 
-def test_a_program_without_a_package_that_atoll_needs() -> None:
+def test_the_import_error_names_a_missing_package_and_advises_no_renaming() -> None:
     """Goal: if a package is missing, the error names it, and does not say to rename anything."""
     for missing in ("peer", "blake3"):
         program = f"import sys; sys.modules[{missing!r}] = None; from atoll import Client"
@@ -94,7 +94,7 @@ def test_a_program_without_a_package_that_atoll_needs() -> None:
         assert f"ModuleNotFoundError: import of {missing} halted" in ran.stderr and "rename" not in ran.stderr
 
 
-def test_beside_a_checkout(tmp_path: Path) -> None:
+def test_a_local_folder_named_atoll_does_not_shadow_the_package(tmp_path: Path) -> None:
     """Goal: a folder named atoll in the current directory, such as a clone, does not hide the installed package."""
     (tmp_path / "atoll" / "docs").mkdir(parents=True)
     environment = peer_environment()

@@ -39,7 +39,7 @@ async def turns_until(condition: Callable[[], object]) -> None:
     raise AssertionError("the condition never came true")
 
 
-def test_layout() -> None:
+def test_a_buffer_is_page_aligned_with_room_for_header_chunk_and_seal() -> None:
     """A buffer begins at a page and has room for a record's header, a full chunk and the seal behind it."""
     buffer = Buffer(64 * KIB)
     assert ctypes.addressof(ctypes.c_char.from_buffer(buffer.record)) % PAGE_BYTES == 0
@@ -52,8 +52,8 @@ def test_layout() -> None:
         Buffer(5000)
 
 
-def test_bound_and_reuse() -> None:
-    """A pool creates no more buffers than its bound, and lends the buffer that came back last."""
+def test_a_pool_stays_within_its_bound_and_reuses_returned_buffers() -> None:
+    """A pool creates no more buffers than its bound, and lends a returned buffer again."""
     pool = small_pool(2)
     one, two = pool.try_take(), pool.try_take()
     assert one is not None and two is not None and one is not two
@@ -64,7 +64,7 @@ def test_bound_and_reuse() -> None:
     assert (stats.created, stats.lent, stats.bound) == (2, 2, 2)
 
 
-def test_given_back_twice_is_a_defect() -> None:
+def test_giving_a_buffer_back_twice_raises() -> None:
     """Giving a buffer back twice raises AssertionError, as two owners would share it."""
     pool = small_pool(1)
     buffer = pool.take_blocking(0)
@@ -97,7 +97,7 @@ def test_async_waiters_are_served_in_order() -> None:
     asyncio.run(main())
 
 
-def test_deadline() -> None:
+def test_a_waiter_that_times_out_gets_a_retryable_error() -> None:
     """A request that waited too long raises a retryable error that names the pool, and no longer waits."""
 
     async def main(pool: BufferPool) -> None:
@@ -115,7 +115,7 @@ def test_deadline() -> None:
     assert pool.stats.lent == 0
 
 
-def test_cancelled_waiter_loses_nothing() -> None:
+def test_cancelling_a_waiter_leaks_no_buffer() -> None:
     """If a task is cancelled before or while it gets its buffer, the buffer stays in the pool."""
 
     async def cancel_after(turns: int) -> None:
@@ -182,7 +182,7 @@ def test_waiter_of_a_closed_loop_is_skipped() -> None:
     task._log_destroy_pending = False  # type: ignore[attr-defined]  # it is abandoned on purpose
 
 
-def test_trim_forgets_what_was_not_needed() -> None:
+def test_trim_frees_only_buffers_unused_since_the_last_trim() -> None:
     """`trim` returns the memory of buffers that were not used since the last trim, and keeps the bytes of the others."""
     pool = small_pool(3)
     buffers = [pool.take_blocking(0) for _ in range(3)]

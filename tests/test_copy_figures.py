@@ -143,7 +143,7 @@ def compare(directory: Path, rows: int, buckets: int, figure: Figure) -> None:
 
 
 @pytest.mark.parametrize("buckets", [1, 500])
-def test_bytes_in_proportion_to_the_differences(
+def test_ten_differences_among_40000_rows_cost_few_bytes(
     tmp_path: Path, buckets: int, record_property: Figure
 ) -> None:
     """Goal: with ten differences among 40,000 rows, few bytes are exchanged."""
@@ -152,7 +152,7 @@ def test_bytes_in_proportion_to_the_differences(
 
 @pytest.mark.full
 @pytest.mark.parametrize("buckets", [1, 500])
-def test_bytes_in_proportion_with_a_million_rows(
+def test_ten_differences_among_a_million_rows_cost_few_bytes(
     large_path: Path, buckets: int, record_property: Figure
 ) -> None:
     """Goal: with ten differences among a million rows, few bytes are exchanged, in one bucket (whose rows are in 64

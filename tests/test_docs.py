@@ -209,7 +209,7 @@ def test_nothing_outside_the_project_is_named(path: Path) -> None:
         assert first in PATHS, f"{path.name}: /{first}"
 
 
-def test_python_blocks_are_sound() -> None:
+def test_python_blocks_parse_and_import_names_that_exist() -> None:
     """Goal: Python blocks can be parsed, and the names that they import exist."""
     for path in DOCUMENTS:
         for body in fences(path, "python"):
@@ -221,7 +221,7 @@ def test_python_blocks_are_sound() -> None:
                         assert hasattr(module, alias.name), f"{path.name}: {node.module}.{alias.name}"
 
 
-def test_message_numbers_are_the_codes() -> None:
+def test_documented_message_numbers_match_the_code() -> None:
     """Goal: formats.md lists all operations and statuses with the numbers that `peer/replication/messages.py` has."""
     rows = re.findall(
         r"^\| (\d+) ([A-Z_]+) \|", (ROOT / "docs" / "internals" / "formats.md").read_text(), re.MULTILINE
@@ -232,7 +232,7 @@ def test_message_numbers_are_the_codes() -> None:
     assert told == known
 
 
-def test_exit_codes_are_the_codes() -> None:
+def test_documented_exit_codes_match_the_code() -> None:
     """Goal: troubleshoot.md lists every exit code of the command line."""
     section = (ROOT / "docs" / "troubleshoot.md").read_text().partition("## Exit codes")[2]
     section = section.partition("| other commands |")[2].partition("\n## ")[0]
@@ -272,7 +272,7 @@ def test_named_tests_exist() -> None:
             assert list((ROOT / "tests").glob(f"{name}.py")), span
 
 
-def test_pictures_are_small_and_stand_alone() -> None:
+def test_pictures_are_small_and_the_svg_loads_nothing_external() -> None:
     """Goal: the pictures are small, and the SVG loads nothing from elsewhere."""
     assert (ROOT / "docs" / "control-room.png").stat().st_size < PICTURE_BYTES
     svg = (ROOT / "docs" / "atoll-top.svg").read_text()
@@ -281,7 +281,7 @@ def test_pictures_are_small_and_stand_alone() -> None:
 
 
 @documents
-def test_no_half_of_a_merge_is_left(path: Path) -> None:
+def test_no_document_has_merge_conflict_markers(path: Path) -> None:
     """Goal: no document contains the conflict markers of a merge."""
     assert re.findall(r"^(?:<{7}|>{7}|\|{7}) .*$", path.read_text(), re.MULTILINE) == []
 
@@ -305,7 +305,7 @@ def test_the_table_of_schedules_names_all_their_tests() -> None:
     assert {number for number, _ in named} >= set(range(1, 16))
 
 
-def test_the_tests_of_the_standard_are_there() -> None:
+def test_the_tests_that_asvs_md_names_exist() -> None:
     """Goal: docs/internals/asvs.md names tests that exist."""
     named = re.findall(r"`(test_\w+)\.(test_\w+)`", (ROOT / "docs" / "internals" / "asvs.md").read_text())
     assert len(named) > 20

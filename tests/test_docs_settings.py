@@ -72,7 +72,7 @@ def _elsewhere(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         monkeypatch.delenv(str(option.envvar), raising=False)
 
 
-def test_every_option_is_there_and_no_other() -> None:
+def test_the_table_lists_exactly_the_options_of_atoll_peer() -> None:
     """Goal: the table has one row for each option, with its variable and its key."""
     known = {}
     for param in command().params:
@@ -85,7 +85,7 @@ def test_every_option_is_there_and_no_other() -> None:
         assert row.key == ("–" if row.option == "--config" else row.option.removeprefix("--"))
 
 
-def test_defaults_are_the_defaults() -> None:
+def test_documented_defaults_match_the_code() -> None:
     """Goal: passing a documented default changes nothing. Where the table has none, the setting is empty."""
     bare = decided()
     for row in rows():
@@ -104,7 +104,7 @@ def test_defaults_are_the_defaults() -> None:
             assert not getattr(bare, field), row
 
 
-def test_limits_are_the_limits() -> None:
+def test_documented_limits_are_accepted_and_values_beyond_them_refused() -> None:
     """Goal: both ends of a documented range are accepted and values beyond them are refused, also for lengths of texts.
     Documented choices are complete."""
     seen = 0
@@ -130,7 +130,7 @@ def test_limits_are_the_limits() -> None:
     assert seen > 20
 
 
-def test_the_example_is_a_file_that_works(tmp_path: Path) -> None:
+def test_the_example_file_is_accepted_and_its_values_are_used(tmp_path: Path) -> None:
     """Goal: `atoll --config FILE peer` accepts the example and uses its values."""
     (example,) = fences(PAGE, "toml")
     file = tmp_path / "peer.toml"

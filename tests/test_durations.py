@@ -7,7 +7,7 @@ from peer.durations import DISK_S, LAG_S, REQUEST_S, Durations
 from peer.http.accounting import GONE, Requests
 
 
-def test_a_duration_is_in_its_class() -> None:
+def test_a_duration_equal_to_a_bound_counts_in_that_bounds_class() -> None:
     """Goal: a duration equal to a bound counts in that bound's class (`le`), longer ones in the last class. The sum is
     exact."""
     took = Durations((0.1, 1.0))
@@ -17,7 +17,7 @@ def test_a_duration_is_in_its_class() -> None:
     assert took.count == 5 and took.total_s == 8.85
 
 
-def test_bounds_rise() -> None:
+def test_histogram_bounds_are_strictly_increasing() -> None:
     """Goal: all sets of bounds are sorted, as the binary search needs."""
     for bounds in (REQUEST_S, DISK_S, LAG_S):
         assert list(bounds) == sorted(set(bounds))

@@ -27,7 +27,7 @@ def test_known_values_never_change() -> None:
 
 @settings(deadline=None, max_examples=60)
 @given(st.lists(st.binary(max_size=40), max_size=12), st.integers(1, 17))
-def test_pieces_equal_the_whole(pieces: list[bytes], chunk_bytes: int) -> None:
+def test_an_etag_computed_in_pieces_equals_that_of_the_whole(pieces: list[bytes], chunk_bytes: int) -> None:
     """Goal: the ETag does not depend on how a body is cut into pieces, or on earlier calls of `etag`."""
     hasher = EtagHasher(chunk_bytes)
     for piece in pieces:
@@ -39,7 +39,7 @@ def test_pieces_equal_the_whole(pieces: list[bytes], chunk_bytes: int) -> None:
     assert chunks_in(hasher.etag()) == -(-len(body) // chunk_bytes)
 
 
-def test_foreign_forms_are_told_apart() -> None:
+def test_md5_quoted_and_upper_case_etags_are_not_taken_for_atolls() -> None:
     """Goal: an MD5, a quoted or an upper-case ETag is not taken for one of Atoll's. Invalid digests are refused."""
     assert chunks_in("d41d8cd98f00b204e9800998ecf8427e") is None
     assert chunks_in('"af1349b9f5f9a1a6a0404dea36dcc949-0"') is None

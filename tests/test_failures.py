@@ -32,7 +32,9 @@ def fault(value: object = 7) -> Exception:
     raise AssertionError("it was to fail")
 
 
-def test_one_traceback_then_counts(clock: list[float], caplog: pytest.LogCaptureFixture) -> None:
+def test_a_repeated_error_logs_one_traceback_and_then_counts(
+    clock: list[float], caplog: pytest.LogCaptureFixture
+) -> None:
     """Goal: repeated errors at one place log one traceback, and then one line each AGAIN_S with their number."""
     here = Failures()
     for second in range(1000):
@@ -60,7 +62,7 @@ def test_refused_messages_are_counted_for_each_peer(
     assert here.faults == 0 and here.latest() == []
 
 
-def test_it_is_told_until_it_is_over(clock: list[float]) -> None:
+def test_an_error_is_reported_for_a_fixed_time_after_its_last_occurrence(clock: list[float]) -> None:
     """Goal: a place is reported until REPORTED_S after its last error, with the number of all its errors."""
     here = Failures()
     here.caught("one", fault())
@@ -72,7 +74,7 @@ def test_it_is_told_until_it_is_over(clock: list[float]) -> None:
     assert here.latest() == []
 
 
-def test_memory_is_bounded(caplog: pytest.LogCaptureFixture) -> None:
+def test_only_the_latest_error_locations_are_kept(caplog: pytest.LogCaptureFixture) -> None:
     """Goal: only the latest PLACES_MOST places are kept."""
     here = Failures()
     for number in range(3 * PLACES_MOST):
@@ -83,7 +85,7 @@ def test_memory_is_bounded(caplog: pytest.LogCaptureFixture) -> None:
     ]
 
 
-def test_what_is_no_fault_of_the_software_is_not_told(caplog: pytest.LogCaptureFixture) -> None:
+def test_expected_and_os_errors_are_not_reported_as_software_faults(caplog: pytest.LogCaptureFixture) -> None:
     """Goal: expected errors and those of the operating system are logged once, and not reported as errors of the
     software."""
     here = Failures()
@@ -92,7 +94,7 @@ def test_what_is_no_fault_of_the_software_is_not_told(caplog: pytest.LogCaptureF
     assert here.latest() == [] and here.faults == 0 and len(caplog.records) == 2
 
 
-def test_the_loop_reports_what_nobody_caught(caplog: pytest.LogCaptureFixture) -> None:
+def test_uncaught_errors_of_callbacks_and_tasks_are_recorded(caplog: pytest.LogCaptureFixture) -> None:
     """Goal: uncaught errors of callbacks and of tasks that were never awaited are recorded, too."""
     here = Failures()
 

@@ -40,20 +40,20 @@ def facts() -> dict[str, Any]:
 
 
 def test_ignored_signals_are_inherited(tmp_path: Path) -> None:
-    """Goal: a copied process ignores the signals that its parent ignores now, not those of the time when the process that is
-    copied was started."""
+    """Goal: a copied process ignores the signals that its parent ignores now, even if the parent ignored others when it
+    started its first copy."""
     forked.run([sys.executable, "-m", "tests.test_forked"], env=peer_environment(), capture_output=True)
     before = signal.getsignal(signal.SIGHUP)
     try:
         for handler in (signal.SIG_IGN, signal.SIG_DFL):
             signal.signal(signal.SIGHUP, handler)
-            test_as_if_it_were_executed(tmp_path, False)
+            test_a_copied_process_has_the_same_state_as_an_executed_one(tmp_path, False)
     finally:
         signal.signal(signal.SIGHUP, before)
 
 
 @pytest.mark.parametrize("session", [False, True])
-def test_as_if_it_were_executed(tmp_path: Path, session: bool) -> None:
+def test_a_copied_process_has_the_same_state_as_an_executed_one(tmp_path: Path, session: bool) -> None:
     """Goal: a copied process has the same arguments, environment, signals and exit code as an executed one."""
     words = [sys.executable, "-m", "tests.test_forked", "one", "two words"]
     told: list[tuple[Any, ...]] = []
@@ -68,20 +68,20 @@ def test_as_if_it_were_executed(tmp_path: Path, session: bool) -> None:
     assert told[0] == told[1] and told[0][0] == 7 and told[0][1] == "on stderr\n"
 
 
-def test_this_python_starts_processes_as_expected() -> None:
+def test_popen_has_the_private_signature_that_copying_relies_on() -> None:
     """Goal: `subprocess.Popen` passes the arguments that copies are made from. If this fails, adapt `forked.ARGUMENTS`."""
     assert tuple(inspect.signature(subprocess.Popen._execute_child).parameters) == forked.ARGUMENTS
     assert forked.IS_KNOWN
 
 
-def test_each_draws_other_numbers() -> None:
+def test_copied_processes_draw_different_random_numbers() -> None:
     """Goal: copied processes draw different random numbers."""
     program = [sys.executable, "-m", "tests.test_forked", "draw"]
     drawn = {forked.run(program, env=peer_environment(), capture_output=True).stdout for _ in range(3)}
     assert len(drawn) == 3
 
 
-def test_with_other_settings_of_python_it_is_executed() -> None:
+def test_settings_that_python_reads_at_its_start_take_effect() -> None:
     """Goal: settings that Python reads only at its start take effect, as such a process is executed and not copied."""
     told = forked.run(
         [sys.executable, "-m", "tests.test_forked"], env=peer_environment() | {"PYTHONWARNINGS": "error"},
@@ -90,7 +90,7 @@ def test_with_other_settings_of_python_it_is_executed() -> None:
     assert json.loads(told.stdout)["warnings"] == ["error"]
 
 
-def test_a_directory_that_is_missing(tmp_path: Path) -> None:
+def test_a_missing_working_directory_raises_file_not_found(tmp_path: Path) -> None:
     """Goal: a missing working directory raises FileNotFoundError, as with `subprocess`."""
     with pytest.raises(FileNotFoundError):
         forked.run([sys.executable, "-m", "tests.test_forked"], env=peer_environment(), cwd=tmp_path / "none")

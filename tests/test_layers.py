@@ -245,7 +245,7 @@ def test_no_circle_of_imports() -> None:
 
 
 @pytest.mark.parametrize("room", PURE)
-def test_pure_rooms_touch_no_world(room: str) -> None:
+def test_pure_packages_import_no_clock_randomness_or_io(room: str) -> None:
     """Goal: ring, gossip and replication import no module for clocks, random numbers, sockets, threads or processes. The
     first two also use no event loop."""
     banned = IMPURE_MODULES | ({"asyncio"} if room in LOOPLESS else set())
@@ -255,7 +255,7 @@ def test_pure_rooms_touch_no_world(room: str) -> None:
             assert name.split(".")[0] not in banned, f"{path.relative_to(ROOT)}:{line} imports {name}"
 
 
-def test_nothing_refers_to_the_workplace() -> None:
+def test_no_file_names_a_path_of_the_development_machine() -> None:
     """Goal: no file refers to the machine or the folders where the project is developed."""
     words = ("../" + "shared", "/wo" + "rk/", "/op" + "t/wheels")
     for path in sorted(ROOT.rglob("*")):
@@ -287,7 +287,7 @@ def within_ignored(path: Path) -> bool:
     ],
     ids=str,
 )
-def test_a_package_names_its_modules(package: str) -> None:
+def test_a_package_docstring_lists_exactly_its_modules(package: str) -> None:
     """Goal: the table in a package's docstring lists exactly the modules and packages in it."""
     folder = ROOT / package
     text = ast.get_docstring(ast.parse((folder / "__init__.py").read_text())) or ""

@@ -49,7 +49,7 @@ def request(request_id: str) -> Iterator[None]:
         CURRENT.reset(token)
 
 
-def test_a_line_of_json_says_all() -> None:
+def test_a_json_line_has_level_logger_peer_request_and_traceback() -> None:
     """Goal: each line is one JSON object with level, logger, peer, request and traceback, whatever the message contains."""
     stream, who = io.StringIO(), logs.LoggingPeer()
     with logging_to(stream, "auto", who):
@@ -72,7 +72,7 @@ def test_a_line_of_json_says_all() -> None:
     assert "request_id" not in failed and "ValueError: no\nway" in failed["exception"]
 
 
-def test_text_is_for_people() -> None:
+def test_lines_are_text_on_a_terminal_or_when_configured() -> None:
     """Goal: lines are text on a terminal or if the format is "text", with the request's id at the end."""
     for stream, form in ((Terminal(), "auto"), (io.StringIO(), "text")):
         with logging_to(stream, form), request("r-1"):
@@ -85,24 +85,24 @@ def test_text_is_for_people() -> None:
 
 
 @pytest.mark.parametrize("text", ["a", "9f-2", "Root=1-67891233-abcdef012345678912345678", "~" * 64, '"}{'])
-def test_sane_ids_are_taken(text: str) -> None:
+def test_request_ids_of_up_to_64_printable_characters_are_accepted(text: str) -> None:
     """Goal: a client's request id of up to 64 printable ASCII characters is accepted."""
     assert is_sane(text) and id_in_message(text) == text
 
 
 @pytest.mark.parametrize("text", ["", "a b", "a\n", "\x7f", "é", "~" * 65, "a\tb", "x\r\ny: z"])
-def test_others_are_not(text: str) -> None:
+def test_empty_overlong_or_unprintable_request_ids_are_refused(text: str) -> None:
     """Goal: an id with spaces, control or other characters, or one that is too long, is refused."""
     assert not is_sane(text)
 
 
 @pytest.mark.parametrize("value", [None, 7, b"bytes", ["a"], "~" * 65, "a\nb"])
-def test_what_peers_tell_is_judged_too(value: object) -> None:
+def test_an_invalid_request_id_from_a_peer_is_treated_as_none(value: object) -> None:
     """Goal: an invalid request id in a peer's message is treated as none."""
     assert id_in_message(value) == ""
 
 
-def test_nobody_waits_for_a_log_that_cannot_be_written(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logging_does_not_block_while_the_log_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: logging never blocks, although the log may be on a disk that hangs. A bounded number of lines waits, and is
     written in order."""
     monkeypatch.setattr(logs, "LINES_KEPT", 5)
@@ -130,7 +130,7 @@ def test_nobody_waits_for_a_log_that_cannot_be_written(monkeypatch: pytest.Monke
         answers.set()
 
 
-def test_the_end_of_a_process_waits_once_for_its_log(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_flush_has_one_deadline_for_queueing_and_writing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: `flush` returns after LAST_LINES_S at most, also if that time passes partly before the queue has room."""
     now_s, waits = [0.0], list[float]()
 

@@ -45,7 +45,7 @@ def number(found: Series, name: str, **labels: str) -> float:
     return found.get((name, frozenset(labels.items())), 0.0)
 
 
-def test_metrics_need_the_key(cluster: ClusterWorld) -> None:
+def test_metrics_need_credentials_and_come_in_both_formats(cluster: ClusterWorld) -> None:
     """Goal: /metrics answers 401 without credentials, 403 with wrong ones, and the root key gets it in both of its
     formats."""
     assert cluster.call("GET", "/metrics", authorised=False).status == 401
@@ -62,7 +62,7 @@ def test_metrics_need_the_key(cluster: ClusterWorld) -> None:
     assert cluster.call("GET", "/metrics?name=x").code == "InvalidArgument"
 
 
-def test_metrics_may_be_public(tmp_path: Path) -> None:
+def test_metrics_public_opens_only_the_metrics_path(tmp_path: Path) -> None:
     """Goal: `--metrics-public` opens /metrics and no other path to requests without credentials, also after a restart."""
     with ClusterWorld(tmp_path, 1, options=["--metrics-public"]) as world:
         for _ in range(2):
@@ -75,7 +75,7 @@ def test_metrics_may_be_public(tmp_path: Path) -> None:
             world.wait_ready(0)
 
 
-def test_names_follow_the_rules(cluster: ClusterWorld) -> None:
+def test_metric_names_follow_the_prometheus_conventions(cluster: ClusterWorld) -> None:
     """Goal: every metric has the prefix `atoll_`, a base unit and a description. Counters end in `_total`, histograms in
     `_seconds`."""
     for family in families(cluster):
@@ -101,7 +101,7 @@ def test_every_metric_is_documented(cluster: ClusterWorld) -> None:
     assert told == named
 
 
-def test_requests_are_told(cluster: ClusterWorld, bucket: str) -> None:
+def test_requests_are_counted_by_operation_and_status(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: each request of a client is counted by operation and status, with its duration and the bytes of its body."""
     path, body = f"/v1/buckets/{bucket}/objects/some", b"x" * 300_000
     before = series(cluster)
@@ -134,9 +134,9 @@ def test_requests_are_told(cluster: ClusterWorld, bucket: str) -> None:
     assert commits > 0
 
 
-def test_the_cluster_is_told(cluster: ClusterWorld) -> None:
-    """Goal: members, partitions, verdict and workers agree with the HTTP API's cluster views. States that are empty have
-    samples of 0."""
+def test_cluster_metrics_agree_with_the_cluster_views(cluster: ClusterWorld) -> None:
+    """Goal: the metrics of members, partitions, epoch and workers agree with the HTTP API's cluster views. Exactly one
+    verdict has the value 1."""
     found = series(cluster, peer=1)
     members = {state: number(found, "atoll_gossip_members", state=state) for state in STATES}
     assert members == dict.fromkeys(STATES, 0.0) | {"alive": 3.0}
@@ -174,7 +174,7 @@ def flood(cluster: ClusterWorld, bucket: str, word: str) -> None:
             assert raw.recv(4096).startswith(b"HTTP/1.")
 
 
-def test_no_flood_adds_series(cluster: ClusterWorld, bucket: str) -> None:
+def test_arbitrary_paths_methods_and_keys_add_no_series(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: unusual paths, methods and keys add no series. A second flood with another word adds none to those after the
     first, every label has a value of a closed set, and no text of a client appears."""
     flood(cluster, bucket, "quokka")
@@ -196,14 +196,14 @@ def test_no_flood_adds_series(cluster: ClusterWorld, bucket: str) -> None:
     assert len(twice) < 1500
 
 
-def test_numbers_are_numbers(cluster: ClusterWorld) -> None:
+def test_no_value_is_negative_or_unexpectedly_nan(cluster: ClusterWorld) -> None:
     """Goal: no value is negative, and only the age of a comparison that has not happened yet is NaN."""
     for (name, _), value in series(cluster, peer=2).items():
         assert value >= 0 or (math.isnan(value) and name == "atoll_repair_compared_age_seconds"), name
 
 
 @pytest.mark.parametrize("peer", [1, 2])
-def test_who_it_is(cluster: ClusterWorld, peer: int) -> None:
+def test_peer_info_has_the_peers_id_name_and_zone(cluster: ClusterWorld, peer: int) -> None:
     """Goal: `atoll_peer_info` names the peer's id, name and zone in one sample, so that other series need no such labels."""
     about = [dict(labels) for name, labels in series(cluster, peer) if name == "atoll_peer_info"]
     nodes = cluster.json_of("/v1/cluster/nodes", peer=peer)["nodes"]

@@ -99,7 +99,7 @@ def expressions() -> Iterator[tuple[str, str]]:
         yield annotation["name"], annotation["expr"]
 
 
-def test_what_they_name_exists(told: dict[str, set[str]]) -> None:
+def test_a_peer_exports_every_metric_that_alerts_and_panels_read(told: dict[str, set[str]]) -> None:
     """Goal: a live peer exports every metric that alerts and panels read, with the labels and values that they select by."""
     seen = set()
     for where, expression in expressions():
@@ -125,9 +125,9 @@ def chosen(sample: Sample, matchers: str) -> bool:
     return True
 
 
-def test_what_they_choose_is_there_from_the_start(page: list[Metric]) -> None:
-    """Goal: each selector matches a sample of a peer to which nothing has happened yet. If a counter appeared only with its
-    first event, Prometheus would see no increase and the alert would stay silent."""
+def test_selectors_match_a_sample_before_any_event_has_happened(page: list[Metric]) -> None:
+    """Goal: each selector, except those of LATER, matches a sample of a peer to which nothing has happened yet. If a
+    counter appeared only with its first event, Prometheus would see no increase and the alert would stay silent."""
     samples = [sample for family in page for sample in family.samples]
     for where, expression in expressions():
         for name, matchers in SELECTOR.findall(expression):
@@ -135,7 +135,7 @@ def test_what_they_choose_is_there_from_the_start(page: list[Metric]) -> None:
             assert name.startswith(LATER) or any(taken), f"{where}: {name}{{{matchers}}} has no sample"
 
 
-def test_what_is_added_up_has_the_labels(told: dict[str, set[str]]) -> None:
+def test_groupings_and_legends_use_only_existing_labels(told: dict[str, set[str]]) -> None:
     """Goal: expressions group by, and legends show, only labels that the samples have."""
     for where, expression in expressions():
         labels = set().union(*(told[name] for name, _ in SELECTOR.findall(expression)), OUTSIDE)
@@ -174,7 +174,7 @@ def test_alerts_are_documented() -> None:
     assert told == known
 
 
-def test_the_dashboard_is_sane() -> None:
+def test_dashboard_panels_are_complete_and_do_not_overlap() -> None:
     """Goal: the dashboard is valid Grafana JSON: unique ids, panels that fit the page without overlap, and a data source, a
     unit and queries for each panel."""
     dashboard = json.loads(DASHBOARD.read_text())
@@ -207,7 +207,7 @@ def test_the_dashboard_is_sane() -> None:
     assert len(titles) > 30
 
 
-def test_the_example_fits() -> None:
+def test_the_example_configuration_matches_the_rules_and_job_name() -> None:
     """Goal: the example scrapes /metrics with a bearer token, loads the rules beside it, and uses the job name that the
     expressions select."""
     example = yaml.safe_load(EXAMPLE.read_text())
@@ -218,7 +218,7 @@ def test_the_example_fits() -> None:
     assert named <= {job["job_name"]}
 
 
-def test_prometheus_takes_them(tmp_path: Path) -> None:
+def test_promtool_accepts_the_rules_and_the_example(tmp_path: Path) -> None:
     """Goal: `promtool` accepts the rules and the example."""
     promtool = shutil.which("promtool")
     if promtool is None:

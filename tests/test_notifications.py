@@ -183,7 +183,7 @@ def test_events_are_sent_once_and_in_order() -> None:
 
 
 @pytest.mark.parametrize("seed", (1, 2, 8, 13, 31))
-def test_no_event_is_lost_whatever_dies(seed: int) -> None:
+def test_no_event_is_lost_when_peers_crash_and_messages_are_dropped(seed: int) -> None:
     """Goal (EVENT-1 to EVENT-3, NOTIFY-1, NOTIFY-2): clients put and delete through all gateways while peers crash and
     messages get lost. Every acknowledged put has an event and no refused one has. Each key's events first arrive in the
     order of their places, and the last one matches the object that the key holds."""
@@ -235,7 +235,7 @@ def test_no_event_is_lost_whatever_dies(seed: int) -> None:
     simulate(scenario)
 
 
-def test_a_target_that_refuses_holds_up_nobody_else() -> None:
+def test_a_refusing_target_does_not_delay_other_targets() -> None:
     """Goal (NOTIFY-2, NOTIFY-4): while one target refuses for two minutes, the other one gets its events. Peers report since
     when the first one refuses and how many events wait. Then it gets all of them, in order."""
 
@@ -258,7 +258,7 @@ def test_a_target_that_refuses_holds_up_nobody_else() -> None:
     simulate(scenario, Rule("a", "hooks", ALL, "a"), Rule("b", "other", ALL, "b"))
 
 
-def test_events_outlive_peers() -> None:
+def test_another_peer_sends_the_events_of_a_dead_sender() -> None:
     """Goal: if the peer that sends events dies, another peer sends the waiting events and those of later changes."""
 
     async def scenario(world: World, it: Sending) -> None:
@@ -280,7 +280,7 @@ def test_events_outlive_peers() -> None:
     simulate(scenario)
 
 
-def test_what_a_dead_gateway_announced_is_settled_and_then_sent() -> None:
+def test_an_event_left_in_doubt_is_sent_only_if_its_change_happened() -> None:
     """Goal (NOTIFY-5): a gateway announces a change and then falls silent. Events of later changes wait until it is known
     whether that change happened. Its event is sent only if it did."""
 
@@ -310,7 +310,7 @@ def test_what_a_dead_gateway_announced_is_settled_and_then_sent() -> None:
     simulate(scenario)
 
 
-def test_deleted_rows_are_passed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_events_are_found_behind_many_tombstones(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: events are found behind more tombstones than an owner skips in one message."""
     monkeypatch.setattr(scan, "WALK_ROWS", 8)
     monkeypatch.setattr(sender, "WHOLE_S", 0.0)
@@ -326,7 +326,7 @@ def test_deleted_rows_are_passed(monkeypatch: pytest.MonkeyPatch) -> None:
     simulate(scenario)
 
 
-def test_a_repeated_change_is_told_in_its_place() -> None:
+def test_the_event_of_a_retried_put_is_ordered_by_when_the_put_took_effect() -> None:
     """Goal (NOTIFY-2): a client's first try announces a put and gets no further, another put follows, then the client
     retries. The events have the order in which the puts happened, so the last one matches the object that the key holds."""
 
@@ -344,7 +344,7 @@ def test_a_repeated_change_is_told_in_its_place() -> None:
     simulate(scenario)
 
 
-def test_requests_are_answered_while_deleted_rows_are_passed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_sender_yields_to_the_loop_between_pages_of_tombstones(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: the sender yields to the event loop between two pages of tombstones, of which there may be a million."""
 
     async def scenario(world: World, it: Sending) -> None:
@@ -364,7 +364,7 @@ def test_requests_are_answered_while_deleted_rows_are_passed(monkeypatch: pytest
     simulate(scenario)
 
 
-def test_a_target_that_is_made_anew_gets_the_next_event() -> None:
+def test_a_recreated_target_gets_only_later_events() -> None:
     """Goal: events of a deleted target are dropped. Once a target of that name exists again, it gets all later events."""
 
     async def scenario(world: World, it: Sending) -> None:
@@ -380,7 +380,9 @@ def test_a_target_that_is_made_anew_gets_the_next_event() -> None:
     simulate(scenario)
 
 
-def test_what_waits_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waiting_events_are_dropped_if_too_many_too_old_or_without_a_target(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Goal (NOTIFY-3): events that wait for a target are dropped and counted: the oldest ones beyond LANE_MOST, and all that
     are older than KEPT_S or whose target was deleted."""
     monkeypatch.setattr(sender, "LANE_MOST", 5)
@@ -413,7 +415,7 @@ def test_what_waits_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 # --- targets
 
 
-def test_targets() -> None:
+def test_targets_are_managed_through_any_peer_and_restricted_to_their_tenant() -> None:
     """Goal: targets can be created, listed and deleted through any peer. A rule may name only targets that its bucket's
     tenant may use."""
 
@@ -448,7 +450,7 @@ NONE = (
 
 
 @pytest.mark.parametrize("address", [*PLAIN, *LOCAL, *NONE])
-def test_addresses_that_targets_may_have(address: str) -> None:
+def test_local_addresses_need_the_local_option_and_some_are_always_refused(address: str) -> None:
     """Goal: loopback and link-local addresses are allowed only with `local`, and some addresses never, in whatever notation.
     The test connects to none of them."""
     assert (refusal(address, local=False) == "") is (address in PLAIN)
@@ -464,7 +466,7 @@ def test_addresses_that_targets_may_have(address: str) -> None:
         "https://hooks.example/" + "x" * 2048,
     ],
 )
-def test_what_is_no_url_of_a_webhook(url: str) -> None:
+def test_an_invalid_webhook_url_is_refused(url: str) -> None:
     with pytest.raises(Invalid):
         check_url(url)
     assert check_url("https://[fd12::1]/x?y") == ("fd12::1", 443)
@@ -480,7 +482,7 @@ def test_the_signature_is_that_of_standard_webhooks() -> None:
     assert signed == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
 
 
-def test_the_body_is_that_of_s3() -> None:
+def test_an_event_body_has_the_format_of_s3() -> None:
     kind, key = "s3:ObjectCreated:CompleteMultipartUpload", "a b/é+.jpg"
     event = Event(
         DONE, kind, b"", 1_767_323_045_678_901, "photos", b"b" * 8, b"", key.encode(), "v1", 12, "0" * 32 + "-03",
@@ -505,7 +507,7 @@ def test_the_body_is_that_of_s3() -> None:
     assert Event.decode(event.encode()) == event
 
 
-def test_the_id_is_that_of_the_change() -> None:
+def test_retries_of_a_change_share_an_event_id_and_other_changes_do_not() -> None:
     """Goal: all events of one put, also of its retries, have the same id. Other changes have other ids."""
     put = Event(
         DONE, "s3:ObjectCreated:Put", b"once", 1, "b", b"b" * 8, b"", b"k", "", 1, "", "", "r", b"", ""
@@ -521,7 +523,7 @@ def test_the_id_is_that_of_the_change() -> None:
     assert len(set(ids)) == 6
 
 
-def test_a_real_webhook() -> None:
+def test_a_loopback_webhook_gets_the_signed_body_only_with_the_local_option() -> None:
     """Goal: a server on loopback gets the signed body if `local` allows it. Redirects are not followed. Without `local`, a
     name that now resolves to loopback is not connected to (GUARD-1)."""
     got: list[tuple[str, dict[str, str], bytes]] = []
@@ -563,7 +565,7 @@ def test_a_real_webhook() -> None:
     assert headers["webhook-signature"] == signature(secret, "evt_1", int(headers["webhook-timestamp"]), body)
 
 
-def test_a_problem_does_not_tell_the_url() -> None:
+def test_a_delivery_error_does_not_reveal_the_url() -> None:
     """Goal: if a webhook does not speak HTTP, the reported problem says so and does not contain the URL, which may be a
     secret."""
 
@@ -581,7 +583,7 @@ def test_a_problem_does_not_tell_the_url() -> None:
     assert "not HTTP" in problem and "token" not in problem
 
 
-def test_versions_are_told_by_id() -> None:
+def test_events_in_a_versioned_bucket_carry_the_version_id() -> None:
     async def scenario(world: World, it: Sending) -> None:
         await it.a.buckets.set_versioning("bucket", ENABLED)
         version = await it.put(it.b)

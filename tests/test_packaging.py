@@ -68,7 +68,7 @@ def is_option(variable: str) -> bool:
 # --- compose
 
 
-def test_variables_are_options() -> None:
+def test_every_compose_variable_is_an_option_of_a_command() -> None:
     """Goal: every ATOLL_ variable in the compose files is an option of some command, so that a misspelt one is noticed."""
     for name in ("compose.yaml", "compose.dev.yaml"):
         for service in compose(name)["services"].values():
@@ -77,7 +77,7 @@ def test_variables_are_options() -> None:
 
 
 @pytest.mark.parametrize("name", PEERS)
-def test_peers_take_their_options(name: str, tmp_path: Path) -> None:
+def test_compose_peers_are_configured_to_join_under_their_names_with_tls(name: str, tmp_path: Path) -> None:
     """Goal: with its environment each peer joins the cluster under its own name, with TLS, and none founds one.
     compose.dev.yaml adds the log level."""
     service = compose()["services"][name]
@@ -91,7 +91,7 @@ def test_peers_take_their_options(name: str, tmp_path: Path) -> None:
     assert printed_config(service["environment"] | debugged, tmp_path)["log_level"] == "debug"
 
 
-def test_only_the_job_founds() -> None:
+def test_only_the_init_job_founds_the_cluster() -> None:
     """Goal: only the job `init` founds the cluster. It can write to the volumes of the keys and of the first peer, and only
     read those of the others. Peers start once it has succeeded, and can only read the keys."""
     told = compose()
@@ -114,7 +114,7 @@ def test_only_the_job_founds() -> None:
     assert job["environment"].items() <= founder.items(), "the founding epoch has the founder's address"
 
 
-def test_containers_are_checked_and_confined() -> None:
+def test_containers_have_health_checks_no_extra_rights_and_loopback_ports() -> None:
     """Goal: health checks are valid commands, containers get enough time to stop, have no extra rights, and publish ports on
     loopback only."""
     ports = []
@@ -131,7 +131,7 @@ def test_containers_are_checked_and_confined() -> None:
     assert {int(port.split(":")[2]) for port in ports} == {DEFAULT_PORT, DEFAULT_PORT + 1}
 
 
-def test_the_override_overrides() -> None:
+def test_the_dev_compose_file_changes_only_environment_and_restart_policy() -> None:
     """Goal: compose.dev.yaml changes only the environment and the restart policy of services that compose.yaml has."""
     override = compose("compose.dev.yaml")["services"]
     assert override.keys() == compose()["services"].keys()
@@ -154,7 +154,7 @@ def values(name: str) -> list[str]:
     return [value for instruction, value in instructions() if instruction == name]
 
 
-def test_the_image_is_built_of_what_is_there() -> None:
+def test_the_dockerfile_copies_everything_that_the_project_installs() -> None:
     """Goal: the Dockerfile copies everything that the project installs, all of it exists, and .dockerignore excludes none of
     it."""
     sources = {
@@ -175,7 +175,7 @@ def test_the_image_is_built_of_what_is_there() -> None:
             assert not hidden or "__pycache__" in path.parts, path
 
 
-def test_the_image_runs_a_peer_as_somebody_without_rights() -> None:
+def test_the_image_runs_a_peer_as_a_non_root_user() -> None:
     """Goal: the image's commands and variables are valid, its user is numeric and not root, and its base images have fixed
     versions."""
     assert (values("ENTRYPOINT"), values("CMD")) == (['["atoll"]'], ['["peer"]'])
@@ -192,7 +192,7 @@ def test_the_image_runs_a_peer_as_somebody_without_rights() -> None:
     assert ports == {DEFAULT_PORT, DEFAULT_PORT + 1, DEFAULT_PORT + 2}
 
 
-def test_a_peer_is_a_good_first_process(tmp_path: Path) -> None:
+def test_a_peer_that_is_process_1_exits_with_0_on_sigterm(tmp_path: Path) -> None:
     """Goal: a peer that is process 1 of a container ends with 0 at SIGTERM. The kernel gives process 1 only signals that it
     handles."""
     port = free_base(1)
@@ -249,7 +249,7 @@ def test_the_unit_runs_a_peer() -> None:
     assert {USAGE, 70} == {int(code) for code in told["RestartPreventExitStatus"][0].split()}
 
 
-def test_systemd_knows_what_the_unit_says(tmp_path: Path) -> None:
+def test_systemd_analyze_accepts_the_unit_and_rates_its_exposure_low(tmp_path: Path) -> None:
     """Goal: `systemd-analyze` finds no mistake in the unit, and rates its exposure at most 20."""
     if shutil.which("systemd-analyze") is None:
         pytest.skip(NO_SYSTEMD)
@@ -316,7 +316,7 @@ def test_a_peer_works_as_the_unit_confines_it(tmp_path: Path, cluster: ClusterWo
         assert world.stop(1) == 0
 
 
-def test_the_judge_of_commands_objects() -> None:
+def test_the_check_of_commands_refuses_an_unknown_option() -> None:
     """Goal: the check of commands in these tests refuses an unknown option."""
     with pytest.raises(click.UsageError):
         parse(["peer", "--frobnicate"])

@@ -72,7 +72,7 @@ async def held(gateway: Limited) -> tuple[int, int]:
     return await gateway.holds(bucket_label(bucket.id))
 
 
-def test_a_limit_is_a_limit() -> None:
+def test_objects_fit_up_to_the_exact_limit_and_one_byte_more_is_refused() -> None:
     """Goal: objects fit up to the exact limit, and one byte more is refused with advice. Deletions always work and make room
     at once."""
 
@@ -91,7 +91,7 @@ def test_a_limit_is_a_limit() -> None:
     simulate(scenario, Limits(bytes=1000))
 
 
-def test_three_gateways_at_once_near_the_limit() -> None:
+def test_concurrent_puts_near_the_limit_never_exceed_it() -> None:
     """Goal (QUOTA-1): with 100 bytes left, three gateways begin puts of 90 bytes at once. At most one succeeds, and the
     limit is never exceeded."""
 
@@ -110,7 +110,7 @@ def test_three_gateways_at_once_near_the_limit() -> None:
 
 
 @pytest.mark.parametrize("limits", [Limits(bytes=60_000), Limits(objects=60)], ids=["bytes", "objects"])
-def test_many_writes_fill_it_to_the_brim(limits: Limits) -> None:
+def test_concurrent_puts_fill_a_bucket_exactly_to_its_limit(limits: Limits) -> None:
     """Goal: concurrent puts through all gateways fill a bucket exactly up to its limit."""
 
     async def scenario(world: World, *gateways: Limited) -> None:
@@ -130,7 +130,7 @@ def test_many_writes_fill_it_to_the_brim(limits: Limits) -> None:
     simulate(scenario, limits)
 
 
-def test_steady_writes_settle() -> None:
+def test_reservations_expire_while_writes_go_on() -> None:
     """Goal (QUOTA-2): while writes go on without a pause, each stays reserved for SETTLE_S and little longer."""
     ledger = Ledger()
     for number in range(1, 500):
@@ -141,7 +141,7 @@ def test_steady_writes_settle() -> None:
         assert len(ledger._settling) <= 6
 
 
-def test_bodies_of_unknown_length_and_parts() -> None:
+def test_streamed_bodies_parts_and_copies_count_towards_the_limit() -> None:
     """Goal: a body of unknown length is refused at the limit and leaves nothing. Parts count when they are sent, and
     completing an upload or moving an object needs no more room."""
 
@@ -165,7 +165,7 @@ def test_bodies_of_unknown_length_and_parts() -> None:
     simulate(scenario, Limits(bytes=MIB))
 
 
-def test_a_gateway_that_dies_or_falls_silent() -> None:
+def test_reservations_count_while_a_gateway_is_silent_and_are_freed_when_it_dies() -> None:
     """Goal (QUOTA-3): the reservations of a dead gateway are freed. A silent gateway counts as if it had reserved a block,
     so that others refuse too early rather than too late."""
 
@@ -241,7 +241,7 @@ def test_new_limits_are_obeyed_at_once() -> None:
     simulate(scenario)
 
 
-def test_blocks_save_questions() -> None:
+def test_far_from_the_limit_a_gateway_rarely_asks_the_others() -> None:
     """Goal: far from the limit a gateway asks the others at most twice for fifty puts, as it reserves room in blocks."""
 
     async def scenario(world: World, a: Limited, b: Limited, c: Limited) -> None:

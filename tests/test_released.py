@@ -64,7 +64,7 @@ def old_peer(tmp_path: Path) -> Iterator[ClusterWorld]:
         yield world
 
 
-def test_released_data_opens(old_peer: ClusterWorld) -> None:
+def test_this_version_reads_the_data_of_the_first_release(old_peer: ClusterWorld) -> None:
     """Goal: the present version starts on the data of the first release and reads all of its objects."""
     kept_data.start(old_peer)
     assert runs(old_peer, 0, None)
@@ -72,7 +72,7 @@ def test_released_data_opens(old_peer: ClusterWorld) -> None:
         kept_data.check(client)
 
 
-def test_the_released_version_opens_data_that_today_s_has_changed(
+def test_the_released_version_reads_data_that_this_version_has_written(
     old_peer: ClusterWorld, tmp_path: Path
 ) -> None:
     """Goal: a downgrade works: the released version reads its own objects and those that the present version has added."""

@@ -16,7 +16,7 @@ def sources() -> list[Path]:
     return [path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))]
 
 
-def test_no_blanket_handlers() -> None:
+def test_no_except_is_bare_or_swallows_base_exception() -> None:
     """Goal: there is no bare `except`, and each `except BaseException` raises an exception again."""
     for path in sources():
         for node in ast.walk(ast.parse(path.read_text())):

@@ -28,7 +28,7 @@ SAVED: dict[str, Callable[[str], bytes]] = {
 
 
 @pytest.mark.parametrize("how", SAVED)
-def test_every_reader_takes_what_editors_save(
+def test_every_reader_accepts_byte_order_marks_and_windows_line_ends(
     how: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: options, credentials, secrets, keys, profiles and certificates can be read however an editor saved them."""
@@ -69,13 +69,15 @@ def test_every_reader_takes_what_editors_save(
         ("a = 1".encode("utf-32"), "UTF-32"),
     ],
 )
-def test_another_encoding_is_named(content: bytes, said: str) -> None:
+def test_text_that_is_not_utf8_is_refused_with_its_probable_encoding(content: bytes, said: str) -> None:
     """Goal: text that is not UTF-8 is refused; the message names the probable encoding, the line and the remedy."""
     with pytest.raises(Invalid, match=f"^FILE.*{said}.*save it as UTF-8"):
         text_of(content, "FILE")
 
 
-def test_every_reader_names_another_encoding(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_reader_refuses_utf16_and_names_the_encoding(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: each kind of file in another encoding is refused with a message that names the encoding."""
     atoll = Atoll(tmp_path, monkeypatch)
     odd = tmp_path / "odd"
@@ -97,7 +99,7 @@ def test_every_reader_names_another_encoding(tmp_path: Path, monkeypatch: pytest
     assert "UTF-16" in atoll("profile", "list").err and "UTF-16" in atoll("profile", "use", "x").err
 
 
-def test_a_missing_file_is_not_an_encoding(tmp_path: Path) -> None:
+def test_a_missing_file_raises_file_not_found(tmp_path: Path) -> None:
     """Goal: a missing file raises FileNotFoundError, not an error about its encoding."""
     with pytest.raises(FileNotFoundError):
         read_text(tmp_path / "none")

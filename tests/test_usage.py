@@ -111,9 +111,11 @@ async def recounted(gateway: Gateway) -> Amount:
 
 @settings(max_examples=25, deadline=None)
 @given(st.lists(STEPS, min_size=1, max_size=14), st.booleans())
-def test_the_sums_are_a_recount(steps: list[tuple[object, ...]], at_once: bool) -> None:
+def test_sums_equal_a_recount_after_any_sequence_of_changes(
+    steps: list[tuple[object, ...]], at_once: bool
+) -> None:
     """Goal (SUM-1, SUM-2, USAGE-1): after any sequence of changes through several gateways, also concurrent ones, each
-    owner's sums agree with its rows, and the total with the listings."""
+    owner's sums agree with its rows. Without versioning the total also agrees with the listings."""
 
     async def scenario(world: World, *gateways: Gateway) -> None:
         client = Client(gateways)
@@ -179,7 +181,7 @@ def test_each_partition_is_counted_once() -> None:
     simulate_gateways(scenario)
 
 
-def test_large_and_uncounted() -> None:
+def test_an_upload_completed_during_the_first_count_is_counted_once() -> None:
     """Goal (SUM-2): a row that is committed while the rows are being counted counts once."""
 
     async def scenario(world: World, a: Gateway, b: Gateway, c: Gateway) -> None:
