@@ -218,3 +218,37 @@ def test_wrong_keys_and_addresses(atoll: Atoll, cluster: ClusterWorld) -> None:
         itself = atoll("import", *buckets, "--from", url, "--from-credentials-file", "keys.json")
         assert itself.code == 2 and "this cluster itself" in itself.err, itself.err
     assert cluster.call("GET", "/v1/buckets/nowhere").status == 404
+
+
+@pytest.mark.parametrize(
+    ("source", "into"),
+    [
+        ("moved", "renamed/old/"),
+        ("moved/a/", "s3://renamed/b/"),
+        ("moved/a/b/", "renamed/a/"),
+        ("", "renamed"),
+    ],
+)
+def test_an_into_that_cannot_be_followed_is_refused_before_anything_is_written(
+    cluster: ClusterWorld, atoll: Atoll, store: Any, source: str, into: str
+) -> None:
+    """Goal: an import keeps the keys, so it refuses an INTO with another prefix than the source's. It also refuses an
+    INTO after an empty BUCKET, which would mean all buckets."""
+    store.create_bucket(Bucket="moved")
+    store.put_object(Bucket="moved", Key="a/b/k", Body=b"x")
+    for more in (["--dry-run"], []):
+        refused = taken(atoll, store, source, into, *more)
+        assert refused.code == 2 and "INTO" in refused.err.splitlines()[-1], refused.err
+    assert [cluster.call("GET", f"/v1/buckets/{name}").status for name in ("moved", "renamed")] == [404, 404]
+
+
+def test_into_may_repeat_the_prefix_of_the_source(cluster: ClusterWorld, atoll: Atoll, store: Any) -> None:
+    """Goal: INTO may end in a slash, or in the source's prefix with or without its final slash. The keys stay the same."""
+    store.create_bucket(Bucket="years")
+    for key in ("2025/k", "2026/k"):
+        store.put_object(Bucket="years", Key=key, Body=b"x")
+    assert taken(atoll, store, "years/2026/", "one-year/2026/").code == 0
+    assert [one["Key"] for one in boto(cluster).list_objects_v2(Bucket="one-year")["Contents"]] == ["2026/k"]
+    for into in ("s3://one-year/", "one-year/2026"):
+        (planned,) = taken(atoll, store, "years/2026/", into, "--dry-run").lines[1:]
+        assert planned.split()[:2] == ["years", "1"] and "one-year" in planned

@@ -54,7 +54,7 @@ def import_(
     dry_run: bool, follow: bool, jobs: int,
 ) -> int:  # fmt: skip
     """Copy all buckets of MinIO, Garage, AWS or any other S3 store, or one BUCKET, which is named INTO here if that is
-    given.
+    given. With a PREFIX, only the keys that begin with it are copied. Objects keep their whole keys.
 
     \b
       atoll import --from http://minio:9000 --dry-run
@@ -69,12 +69,13 @@ def import_(
     from tools.importing.places import Place
     from tools.importing.plan import need_another, plan
 
+    named = _named(source, into)
     access, secret = keys_in(keys) if keys is not None else (None, None)
     there = Place([normal_url(url)], access, secret, jobs=jobs, ca_file=ca_file, name=normal_url(url))
     profile, addresses = s3_access("import ...")
     here = Place(addresses, profile.access_key, profile.secret_key, jobs=jobs, ca_file=profile.ca_file)
     with terminable(), closing(Import(there, here, jobs, versions)) as work:
-        wanted = _named(source, into) if source else _all(there)
+        wanted = named or _all(there)
         need_another(there, here, wanted)
         planned = plan(there, here, wanted, jobs)
         if dry_run:
@@ -85,7 +86,7 @@ def import_(
         while follow:
             time.sleep(EVERY_S)
             try:
-                code, silent = work.run(wanted if source else _all(there)), False
+                code, silent = work.run(named or _all(there)), False
             except Unavailable as error:  # a store is down: the next pass copies what this one missed
                 if not silent:
                     note(clean(f"waiting until the store answers again: {error}"))
@@ -97,11 +98,25 @@ Wanted = Sequence[tuple[str, str, str]]
 """The buckets to copy: the name at the source, the name here, and the prefix of the keys."""
 
 
-def _named(source: str, into: str | None) -> Wanted:
-    """The one bucket to copy, from the arguments BUCKET[/PREFIX] and INTO. Without `into` it keeps its name. Anything
-    after a `/` in `into` is ignored."""
+def _named(source: str | None, into: str | None) -> Wanted:
+    """The one bucket to copy, from the arguments BUCKET[/PREFIX] and INTO; [] if neither is given. Without `into` the
+    bucket keeps its name.
+
+    Raises UsageError for an `into` without a bucket to copy. Also raises it if `into` has another prefix than `source`,
+    apart from a final slash: keys are not changed, as the copied policy and lifecycle rules refer to them.
+    """
+    if not source:
+        if into:
+            raise click.UsageError("BUCKET is empty; name the bucket that is to be copied into INTO")
+        return []
     name, prefix = split_target(source)
-    return [(name, split_target(into)[0] if into else name, prefix)]
+    target, below = split_target(into) if into else (name, "")
+    if below and below.removesuffix("/") != prefix.removesuffix("/"):
+        raise click.UsageError(
+            f"an import keeps the keys, so it cannot put objects below {below!r}; give only a bucket as INTO, and move "
+            "them afterwards with `atoll mv -r`"
+        )
+    return [(name, target, prefix)]
 
 
 def _all(there: Place) -> Wanted:
