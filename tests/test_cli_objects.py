@@ -73,6 +73,16 @@ def test_buckets(atoll: Atoll) -> None:
     assert atoll("rb", "photos").code == 0
 
 
+def test_ls_applies_limit_and_after_to_buckets(atoll: Atoll) -> None:
+    """Goal: without a bucket, --after and --limit select among the names of the buckets."""
+    for name in ("ccc", "aaa", "bbb"):
+        atoll("mb", name)
+    assert atoll("ls", "--limit", "2", "-o", "name").lines == ["aaa", "bbb"]
+    assert atoll("ls", "--after", "aaa", "-o", "name").lines == ["bbb", "ccc"]
+    assert atoll("ls", "--after", "b", "--limit", "1", "-o", "name").lines == ["bbb"]
+    assert atoll("ls", "--after", "ccc", "-o", "json").json == []
+
+
 def test_single_objects(atoll: Atoll, tmp_path: Path) -> None:
     """Goal: put, stat, cat, get and rm work for one object, with files, folders and streams."""
     atoll("mb", "box")

@@ -45,28 +45,29 @@ def rb(bucket: str) -> None:
 @click.argument("target", metavar="[BUCKET[/PREFIX]]", required=False, shell_complete=objects)
 @click.option("-r", "--recursive", is_flag=True, help="List every key, not only one level of folders.")
 @click.option("--limit", type=click.IntRange(min=1), help="List at most so many.")
-@click.option("--after", metavar="KEY", help="Start after this key.")
+@click.option("--after", metavar="KEY", help="Start after this key, or this bucket.")
 @lists
 @connects
 def ls(target: str | None, recursive: bool, limit: int | None, after: str | None) -> None:
     """List buckets, or the objects whose keys begin with PREFIX."""
     with connect() as client:
         if not target:
-            _buckets(client)
+            _buckets(client, after, limit)
         else:
             bucket, prefix = split_target(target)
             found = _entries(client, bucket, prefix, None if recursive else "/", after, limit)
             _print(found)
 
 
-def _buckets(client: Client) -> None:
-    """Print the list of buckets."""
+def _buckets(client: Client, after: str | None, limit: int | None) -> None:
+    """Print up to `limit` buckets whose names sort after `after`. None: no such restriction."""
+    found = [bucket for bucket in client.buckets() if after is None or bucket.name > after][:limit]
     columns = [
         Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
         Column("SHARDS", lambda row: str(row["shards"]), right=True),
         Column("NAME", lambda row: row["name"]),
     ]
-    emit((bucket.to_json() for bucket in client.buckets()), columns, lambda row: str(row["name"]))
+    emit((bucket.to_json() for bucket in found), columns, lambda row: str(row["name"]))
 
 
 def _entries(
