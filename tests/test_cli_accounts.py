@@ -121,3 +121,12 @@ def test_s3_clients_of_a_user(atoll: Atoll, cluster: ClusterWorld, monkeypatch: 
     assert told["AWS_ACCESS_KEY_ID"] == key.json["access_key"]
     atoll.use_real(cluster, 1)
     assert told["AWS_ENDPOINT_URL"] == atoll("env", "-o", "json").json["AWS_ENDPOINT_URL"]
+
+
+@pytest.mark.parametrize("command", ["doctor", "env"])
+def test_a_secret_key_on_stdin_is_read_only_once(atoll: Atoll, cluster: ClusterWorld, command: str) -> None:
+    """Goal: `--secret-key-file -` works for commands that need both the profile and a client."""
+    access, secret = cluster.credentials
+    keys = ("--access-key", access, "--secret-key-file", "-")
+    ran = atoll(command, "--endpoint", cluster.api_url(0), *keys, stdin=secret.encode())
+    assert "is empty" not in ran.out + ran.err and ("API" if command == "doctor" else access) in ran.out

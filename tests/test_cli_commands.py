@@ -204,6 +204,21 @@ def test_credentials(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.Mon
     assert atoll("ls", *endpoint).code == 4
 
 
+def test_keys_on_the_command_line_override_a_credentials_file_from_elsewhere(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: --access-key overrides a credentials file that the environment or the settings file names, but not
+    --credentials-file."""
+    (atoll.home / "wrong.json").write_text('{"access_key": "A", "secret_key": "B"}')
+    (atoll.home / "options.toml").write_text('credentials_file = "wrong.json"\n')
+    monkeypatch.setenv("ATOLL_SECRET_KEY", SECRET_KEY)
+    ls = ("ls", "--endpoint", cluster.urls[0], "--access-key", ACCESS_KEY)
+    assert atoll(*ls, "--config", "options.toml").code == 0
+    monkeypatch.setenv("ATOLL_CREDENTIALS_FILE", "wrong.json")
+    assert atoll(*ls).code == 0
+    assert atoll(*ls, "--credentials-file", "wrong.json").code == 4
+
+
 def test_precedence(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: an option overrides its variable, and the variable overrides the settings file. An unknown key in the file is an
     error that suggests the right name."""

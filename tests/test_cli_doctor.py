@@ -177,3 +177,15 @@ def test_a_peer_that_runs(atoll: Atoll, cluster: ClusterWorld) -> None:
     """Goal: the directory of a running peer is enough to check its whole cluster."""
     told = found(atoll("doctor", "--data", str(cluster.place(0).directory), "-o", "json"))
     assert told["directory"] == told["ports"] == told["reach"] == told["API"] == [OK], told
+
+
+def test_keys_on_the_command_line_override_the_root_key_of_the_directory(
+    atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: --access-key is used instead of the directory's root.json. Keys that are only in the environment, and may be
+    those of another cluster, are not."""
+    doctor = ("doctor", "--data", str(cluster.place(0).directory), "-o", "json")
+    monkeypatch.setenv("ATOLL_SECRET_KEY", "wrong")
+    assert "give the keys of this cluster" in atoll(*doctor, "--access-key", "AKOTHER").json[-1]["message"]
+    monkeypatch.setenv("ATOLL_ACCESS_KEY", "AKOTHER")
+    assert found(atoll(*doctor))["API"] == [OK]

@@ -21,7 +21,7 @@ from tools.cli.common_options import Settings, connects, current, lists
 from tools.cli.exits import DEGRADED, DOWN, remedy, sentence
 from tools.cli.output import Records, clean, count_text, write
 from tools.cli.peer_command import Choice, need_key, peer_options
-from tools.cli.session import connect, note, resolve
+from tools.cli.session import client_of, note, resolve
 from tools.devowner import owner_of
 
 SHOWN = frozenset({"data", "host", "port", "join"})
@@ -103,7 +103,8 @@ def _findings(options: dict[str, Any]) -> Iterator[Finding]:
 
 def _of_peer(config: PeerConfig, settings: Settings) -> Settings:
     """A copy of `settings` with the local peer as its endpoint. The root.json and ca.pem in the peer's directory fill
-    in for a missing --credentials-file and --ca-file."""
+    in for a missing --credentials-file and --ca-file. Keys on the command line override that root.json
+    (`given_keys`)."""
     host = "127.0.0.1" if is_wildcard(config.host) else config.host
     shown = f"[{host}]" if ":" in host else host
     endpoint = f"{'https' if config.serves_tls else 'http'}://{shown}:{config.api_port}"
@@ -127,7 +128,7 @@ def _cluster(settings: Settings) -> Iterator[Finding]:
     try:
         profile = resolve(settings)
         tls = profile.tls_context()
-        client = connect(settings)
+        client = client_of(profile, settings)
     except AtollError as problem:
         if problem.code == "NoSuchProfile" and settings.profile is None:
             way = "start one with `atoll dev`, or name one with --endpoint URL"

@@ -15,7 +15,7 @@ from peer.client.profile import Profile
 from peer.errors import Denied, Invalid, Unavailable
 from tools.cli.common_options import connects, current, lists
 from tools.cli.output import write
-from tools.cli.session import connect, resolve
+from tools.cli.session import client_of, resolve
 
 REGION = "us-east-1"
 
@@ -65,7 +65,7 @@ def s3_access(command: str) -> tuple[Profile, list[str]]:
             "S3 clients need an access key, and none is given: create one with `atoll key create -o json > key.json`, "
             f"then run `atoll --credentials-file key.json {command}`"
         )
-    with connect() as client:
+    with client_of(profile, current()) as client:
         try:
             nodes = client.nodes()
         except Denied:  # only operators may list the nodes

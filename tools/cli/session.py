@@ -52,11 +52,16 @@ def connect(settings: Settings | None = None) -> Client:
     """A client for the cluster that the options name.
 
     With `--endpoint` it uses only that peer; otherwise a profile says where the cluster is. Keys come from
-    --credentials-file, then from --access-key or ATOLL_ACCESS_KEY with its secret, then from the profile. Raises
-    NotFound (code NoSuchProfile) if there is neither an endpoint nor a profile, Invalid for options that are not valid.
+    the options (`given_keys`), or else from the profile. Raises NotFound (code NoSuchProfile) if there is neither an
+    endpoint nor a profile, Invalid for options that are not valid.
     """
     settings = settings or current()
-    profile = resolve(settings)
+    return client_of(resolve(settings), settings)
+
+
+def client_of(profile: Profile, settings: Settings) -> Client:
+    """A client for the profile that `resolve(settings)` has returned. Use it instead of `connect` after `resolve`, as a
+    secret key on stdin can be read only once."""
     patience_s = PATIENCE_S if settings.patience is None else settings.patience
     client = Client.from_profile(profile, pin=settings.endpoint is not None, patience_s=patience_s)
     client.on_trouble(note)
@@ -154,9 +159,13 @@ def _host(url: str) -> str:
 
 def given_keys(settings: Settings) -> tuple[str, str] | None:
     """The access key and the secret key from --credentials-file, or else from --access-key with --secret-key-file or
-    ATOLL_SECRET_KEY. None if none of the three options is set. Raises Invalid if only one key is found, or a file
-    cannot be read."""
-    if settings.credentials_file is not None:
+    ATOLL_SECRET_KEY. A credentials file that is not named on the command line is ignored if one of the other two options
+    is. None if none of the three options is set. Raises Invalid if only one key is found, or a file cannot be read."""
+    flagged = settings.flagged
+    overridden = "credentials_file" not in flagged and not flagged.isdisjoint(
+        ("access_key", "secret_key_file")
+    )
+    if settings.credentials_file is not None and not overridden:
         return keys_in(settings.credentials_file)
     secret = os.environ.get("ATOLL_SECRET_KEY")
     if settings.secret_key_file is not None:
