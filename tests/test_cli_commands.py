@@ -422,6 +422,34 @@ def test_aborting_uploads_gives_up(
     assert (ran.code, ran.err.count("gave up"), len(tried)) == (5, 1, HOPELESS)
 
 
+@pytest.mark.parametrize(
+    ("options", "left"),
+    [
+        ("", ""),
+        ("--to a", "4"),
+        ("--to a --suffix .jpg", "134"),
+        ("--prefix in/", "12"),
+        ("--prefix out/", "1234"),
+    ],
+)
+def test_removing_notification_rules_keeps_those_that_the_options_do_not_name(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, options: str, left: str
+) -> None:
+    """Goal: `bucket notify --remove` removes only the rules with the given --to, --prefix and --suffix."""
+    atoll.use(cluster)
+    rules = [
+        {"id": "1", "target": "a"},
+        {"id": "2", "target": "a", "suffix": ".jpg"},
+        {"id": "3", "target": "a", "prefix": "in/"},
+        {"id": "4", "target": "b", "prefix": "in/", "suffix": ".jpg"},
+    ]
+    stored = {"rules": rules}
+    monkeypatch.setattr(Client, "notifications", lambda client, bucket: stored)
+    monkeypatch.setattr(Client, "set_notifications", lambda client, bucket, wanted: stored.update(wanted))
+    assert atoll("bucket", "notify", "box", "--remove", *options.split()).code == 0
+    assert "".join(rule["id"] for rule in stored["rules"]) == left
+
+
 def test_sim_hides_the_warnings_of_its_peers() -> None:
     """Goal: `atoll sim` does not print what the simulated peers log about the simulated faults."""
     script = (

@@ -200,7 +200,7 @@ EVENTS = {"put": "s3:ObjectCreated:*", "delete": "s3:ObjectRemoved:*", "expire":
 )  # fmt: skip
 @click.option("--prefix", default="", help="Only for objects whose keys begin with this.")
 @click.option("--suffix", default="", help="Only for objects whose keys end with this.")
-@click.option("--remove", is_flag=True, help="Remove all rules, or those of --to.")
+@click.option("--remove", is_flag=True, help="Remove all rules, or those with this --to, --prefix, --suffix.")
 @lists
 @connects
 def notify(name: str, target: str | None, events: str, prefix: str, suffix: str, remove: bool) -> None:
@@ -215,7 +215,9 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
     with connect() as client:
         rules = client.notifications(name)["rules"]
         if remove:
-            left = [rule for rule in rules if target is not None and rule["target"] != target]
+            given = {"target": target, "prefix": prefix or None, "suffix": suffix or None}
+            wanted = {part: value for part, value in given.items() if value is not None}
+            left = [rule for rule in rules if wanted != {part: rule.get(part) for part in wanted}]
             client.set_notifications(name, {"rules": left})
             note(f"{len(rules) - len(left)} of {len(rules)} rules of {name} removed")
             return
