@@ -5,6 +5,9 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 import pyotp
 import pytest
@@ -18,7 +21,7 @@ from peer.accounts.records import ACTIVE, DISABLED, NEW, User
 from peer.accounts.registration import CONFIRM, OPEN
 from peer.accounts.service import Accounts
 from peer.accounts.throttles import PRESSURE, WINDOW_S
-from peer.accounts.users import NewUser
+from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
 from peer.errors import AtollError, Denied
 from peer.objects.callers import OPERATORS, Caller
 from tests.accounts_world import PASSWORD, Letterbox, accounts_of, code_in
@@ -185,12 +188,101 @@ def test_exactly_so_many_guesses() -> None:
             assert sorted(error.code for error in lost) == ["InvalidCredentials"] * 6 + ["TooManyTries"] * 6
         assert (await error_of(every[0].signin.login("ann", PASSWORD, AWAY))).status == 429
         assert (await every[1].signin.login("ann@example.org", PASSWORD, HOME)).token
-        for peer in peers:
-            peer.env.wall_us = lambda was=peer.env.wall_us: was() + (WINDOW_S + 1) * 1_000_000  # type: ignore[method-assign]
+        pass_time(peers, WINDOW_S + 1)
         assert (await every[2].signin.login("ann", PASSWORD, AWAY)).token
         # A new password, which an operator may have set, opens the account at once.
         await every[1].users.set_password(await every[1].users.find("ann"), "a new password")
         await every[2].signin.login("ann", "a new password", HOME)
+
+    simulate(scenario)
+
+
+def pass_time(peers: Sequence[Peer], seconds: float) -> None:
+    """Put the wall clocks of these peers forward."""
+    for peer in peers:
+        peer.env.wall_us = lambda was=peer.env.wall_us: was() + int(seconds * 1_000_000)  # type: ignore[method-assign]
+
+
+@pytest.mark.parametrize(("passed_s", "minutes"), [(10, 60), (WINDOW_S - 90, 2), (WINDOW_S - 10, 1)])
+def test_a_throttled_user_can_sign_in_after_the_wait_that_the_error_names(
+    passed_s: int, minutes: int
+) -> None:
+    """Goal: the minutes in the error TooManyTries are rounded up."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        accounts = accounts_of(peers[0], sign_in_tries=1)
+        await accounts.users.create(ANN)
+        await error_of(accounts.signin.login("ann", "wrong", HOME))
+        pass_time(peers, passed_s)
+        assert str(await error_of(accounts.signin.login("ann", PASSWORD, HOME))).endswith(
+            f"wait {minutes} min"
+        )
+        pass_time(peers, minutes * 60)
+        assert (await accounts.signin.login("ann", PASSWORD, HOME)).token
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize(
+    "purpose", ["sign-in", "sign-in, sent again", "factor", "reset", "address", "registered again"]
+)
+@pytest.mark.parametrize("in_time", [True, False])
+def test_a_mailed_code_lasts_as_long_as_its_mail_says(purpose: str, in_time: bool) -> None:
+    """Goal: each kind of mailed code works shortly before the time that its mail names, and not shortly after it."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        box = Letterbox()
+        accounts = accounts_of(peers[0], box, registration=CONFIRM)
+        user = await accounts.users.create(ANN)
+        use: Callable[[str], Awaitable[object]]
+        if purpose == "factor":
+            await accounts.factors.begin(user, EMAIL, HOME)
+            use = partial(accounts.factors.confirm, user, EMAIL)
+        elif purpose == "reset":
+            await accounts.signin.ask_reset("ann", HOME)
+            use = partial(accounts.signin.reset, password="another one", origin=HOME)
+        elif purpose == "address":
+            await accounts.registration.ask_email(user, "new@example.org", HOME)
+            use = partial(accounts.registration.confirm, origin=HOME)
+        elif purpose == "registered again":
+            await accounts.users.create(NewUser("bob", password=PASSWORD), activate=False)
+            pass_time(peers, 20 * 3600 - 10)
+            await accounts.registration.register("bob", "bob@example.org", PASSWORD, HOME)
+            use = partial(accounts.registration.confirm, origin=HOME)
+        else:
+            challenge = (await accounts.factors.ask(user, [EMAIL], HOME)).challenge
+            use = partial(accounts.signin.code, challenge, origin=HOME)
+            if purpose == "sign-in, sent again":
+                await box.code()
+                box.mails.clear()
+                pass_time(peers, 170)
+                await accounts.factors.send(challenge, EMAIL, HOME)
+        code = await box.code()
+        ((number, unit),) = re.findall(r"([0-9]+) (minute|hour)", box.mails[0][1].text)
+        pass_time(peers, int(number) * (60 if unit == "minute" else 3600) + (-5 if in_time else 60))
+        if in_time:
+            await use(code)
+        else:
+            assert (await error_of(use(code))).code == "CodeExpired"
+
+    simulate(scenario)
+
+
+def test_no_code_is_mailed_for_an_account_that_can_no_longer_be_confirmed() -> None:
+    """Goal (USER-3): after NEW_FOR_S, registering again is refused until the name is free, as a code would not work."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        box = Letterbox()
+        registration = accounts_of(peers[0], box, registration=CONFIRM).registration
+        register = partial(registration.register, "ann", "ann@example.org", PASSWORD, HOME)
+        await register()
+        await box.code()
+        pass_time(peers, NEW_FOR_S + 1)
+        error = await error_of(register())
+        assert error.code == "NameTaken" and "not confirmed in time" in str(error)
+        pass_time(peers, SLACK_S)
+        await register()
+        assert (await registration.confirm(await box.code(2), HOME)).state == ACTIVE
 
     simulate(scenario)
 

@@ -32,6 +32,9 @@ from peer.times import SECOND_US
 EMAIL, TOTP, HOOK = "email", "totp", "hook"
 KINDS: Final = (EMAIL, TOTP, HOOK)
 CODE_S: Final = 300
+"""A sign-in waits this long for its code. Sending another code does not extend that."""
+SETUP_S: Final = 600
+"""A factor that is being switched on waits this long for its code."""
 STEP_S: Final = 30
 STEPS: Final = (0, -1, 1)
 """Time steps whose codes are accepted, relative to the present one: clocks differ, and typing takes time."""
@@ -85,7 +88,7 @@ class Factors:
         sent = () if TOTP in kinds else kinds
         code = await self._new_code(user, origin) if sent else ""
         ticket = await self._proofs.begin(user, SIGN_IN, CODE_S, code=code, about=" ".join(kinds))
-        self._send(user, sent, code)
+        self._send(user, sent, code, CODE_S)
         return SecondFactorRequired(ticket, kinds)
 
     async def send(self, ticket: str, kind: str, origin: Origin) -> None:
@@ -96,7 +99,7 @@ class Factors:
             raise Invalid(f"no code can be sent by {kind[:20]!r} here", code="InvalidArgument")
         code = await self._new_code(user, origin)
         await self._proofs.change_code(proof, code)
-        self._send(user, [kind], code)
+        self._send(user, [kind], code, (proof.until_us - self._env.wall_us()) / SECOND_US)
 
     async def waiting(self, ticket: str) -> tuple[Proof, User]:
         """Return a sign-in that waits for a code, and its user. Raises Denied, also if the user's sessions were all
@@ -151,10 +154,11 @@ class Factors:
         await self._throttles.take("sent", _throttled(user, origin), SENT_MOST)
         return f"{secrets.randbelow(1_000_000):06d}"
 
-    def _send(self, user: User, kinds: Sequence[str], code: str) -> None:
-        """Queue a code for sending by mail and by the hook, each if it is among `kinds`."""
+    def _send(self, user: User, kinds: Sequence[str], code: str, life_s: float) -> None:
+        """Queue a code for sending by mail and by the hook, each if it is among `kinds`. The mail says that the code is
+        valid for `life_s`."""
         if EMAIL in kinds:
-            self._outbox.mail(user.email, self._mails.code(code, CODE_S // 60))
+            self._outbox.mail(user.email, self._mails.code(code, life_s))
         if HOOK in kinds:
             self._outbox.code(user, code)
 
@@ -165,12 +169,12 @@ class Factors:
         a code and return None. Raises Invalid, Denied, Unavailable."""
         self._check_kind(user, kind)
         proof = Proof(
-            user.id, SETUP, kind.encode(), until_us=self._env.wall_us() + 2 * CODE_S * SECOND_US, generation=user.generation
+            user.id, SETUP, kind.encode(), until_us=self._env.wall_us() + SETUP_S * SECOND_US, generation=user.generation
         )  # fmt: skip
         if kind != TOTP:
             code = await self._new_code(user, origin)
             await self._proofs.put(self._proofs.with_code(proof, code))
-            self._send(user, [kind], code)
+            self._send(user, [kind], code, SETUP_S)
             return None
         secret = pyotp.random_base32()
         await self._proofs.put(proof._replace(sealed=self._sealer.seal(secret.encode(), proof.key)))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -23,20 +24,20 @@ class Mails:
         self._url = public_url
         self._host = urlsplit(public_url).netloc or "Atoll"
 
-    def code(self, code: str, minutes: int) -> Mail:
-        """Compose the mail with a one-time code that is valid for `minutes`."""
+    def code(self, code: str, life_s: float) -> Mail:
+        """Compose the mail with a one-time code that is valid for `life_s`."""
         return self._mail(
             f"{code} is your code for {self._host}",
-            f"Your code is {code}. It is good for {minutes} minutes, once.",
+            f"Your code is {code}. It is good for {_duration(life_s)}, once.",
             NOT_YOU,
         )
 
-    def confirm(self, name: str, code: str, hours: int) -> Mail:
-        """Compose the mail that asks to confirm the address of the account `name` within `hours`."""
+    def confirm(self, name: str, code: str, life_s: float) -> Mail:
+        """Compose the mail that asks to confirm the address of the account `name` within `life_s`."""
         return self._mail(
             f"Confirm your address for {self._host}",
-            f"Somebody has given this address for the account {name}. If that was you, confirm it within {hours} hours"
-            f" {self._how_to_use('confirm', code)}",
+            f"Somebody has given this address for the account {name}. If that was you, confirm it within"
+            f" {_duration(life_s)} {self._how_to_use('confirm', code)}",
             "If this was not you, do nothing.",
         )
 
@@ -50,11 +51,11 @@ class Mails:
             "If this was not you, do nothing.",
         )
 
-    def reset(self, name: str, code: str, minutes: int) -> Mail:
-        """Compose the mail with a password-reset code that is valid for `minutes`."""
+    def reset(self, name: str, code: str, life_s: float) -> Mail:
+        """Compose the mail with a password-reset code that is valid for `life_s`."""
         return self._mail(
             f"A new password for {self._host}",
-            f"Somebody has asked for a new password for your account {name}. Set it within {minutes} minutes"
+            f"Somebody has asked for a new password for your account {name}. Set it within {_duration(life_s)}"
             f" {self._how_to_use('reset', code)}",
             "If this was not you, do nothing: your password stays.",
         )
@@ -74,3 +75,13 @@ class Mails:
     def _mail(self, subject: str, *paragraphs: str) -> Mail:
         """Compose a mail of these paragraphs, with the cluster's URL as the last one."""
         return Mail(subject, "\n\n".join([*paragraphs, self._url]) + "\n")
+
+
+def _duration(seconds: float) -> str:
+    """A time in words, such as "5 minutes". It is rounded down to its unit, so that a code lasts as long as its mail
+    says. A second that has begun counts as whole."""
+    whole_s = max(0, math.ceil(seconds))
+    for unit_s, units in ((3600, "hours"), (60, "minutes")):
+        if whole_s >= 2 * unit_s:
+            return f"{whole_s // unit_s} {units}"
+    return "1 second" if whole_s == 1 else f"{whole_s} seconds"

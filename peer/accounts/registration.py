@@ -26,7 +26,7 @@ from peer.accounts.proofs import CONFIRM as CONFIRMATION
 from peer.accounts.proofs import Proofs, expired
 from peer.accounts.records import ACTIVE, DISABLED, NEW, User
 from peer.accounts.throttles import Throttles
-from peer.accounts.users import NEW_FOR_S, NewUser, Users
+from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser, Users
 from peer.errors import Conflict, Denied, Invalid, NotFound
 
 OFF, CONFIRM, OPEN = "off", "confirm", "open"
@@ -98,8 +98,8 @@ class Registration:
 
     async def _begin(self, new: NewUser, origin: Origin) -> User:
         """Make a NEW account, and mail a code to its address. If a NEW account has this name and password already, mail
-        another code and return that account. Raises Conflict if the name is taken otherwise, and Denied after
-        REGISTERED_MOST."""
+        another code and return that account. Raises Conflict if the name is taken otherwise, or if it is too late to
+        confirm that account (USER-3); Denied after REGISTERED_MOST."""
         await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
         try:
             user = await self._users.create(new._replace(email=""), activate=False)
@@ -111,6 +111,13 @@ class Registration:
                 or not await self._users.hasher.matches(found.password, new.password)
             ):
                 raise
+            if self._users.confirmable_s(found) <= 0:
+                raise Conflict(
+                    f"the account {found.name!r} was not confirmed in time; choose another name, or register again in "
+                    f"{SLACK_S // 60} minutes",
+                    code="NameTaken",
+                    status=409,
+                ) from None
             user = found  # the password is right: the same person asks for another mail
         self._outbox.begin("a mail for a registration", partial(self._mail, user, new.email))
         return user
@@ -123,7 +130,9 @@ class Registration:
         if owner is not None and owner.state != NEW:
             return self._outbox.mail(email, self._mails.known(owner.name))
         ticket = await self._proofs.begin(user, CONFIRMATION, NEW_FOR_S, about=email)
-        return self._outbox.mail(email, self._mails.confirm(user.name, ticket, NEW_FOR_S // 3600))
+        return self._outbox.mail(
+            email, self._mails.confirm(user.name, ticket, self._users.confirmable_s(user))
+        )
 
     async def confirm(self, code: str, origin: Origin) -> User:
         """Give a user the address that a mailed code confirms, and activate a NEW user. Return the user; a DISABLED one

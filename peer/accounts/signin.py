@@ -188,7 +188,7 @@ class SignIn:
         """Mail a user the link to set another password. Raises Denied after RESETS_MOST mails within an hour."""
         await self._throttles.take("resets", user.id, RESETS_MOST)
         ticket = await self._proofs.begin(user, RESET, RESET_S)
-        self._outbox.mail(user.email, self._mails.reset(user.name, ticket, RESET_S // 60))
+        self._outbox.mail(user.email, self._mails.reset(user.name, ticket, RESET_S))
 
     async def reset(self, code: str, password: str, origin: Origin) -> None:
         """Set a new password with a code from a mail, and notify the user by mail; all sessions end. The code is void

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
 from typing import Final
 
 from peer.accounts.records import Tries, User
@@ -53,7 +54,7 @@ class Throttles:
         def judge(known: Tries | None) -> Tries | Denied:
             count, until_us = _current(known, now_us)
             if count >= most:
-                minutes = max(1, (until_us - now_us) // SECOND_US // 60)
+                minutes = math.ceil((until_us - now_us) / (60 * SECOND_US))
                 return Denied(
                     f"there were too many tries; wait {minutes} min", code="TooManyTries", status=429
                 )

@@ -188,6 +188,12 @@ class Users:
 
         return await self.change(user, judge)
 
+    def confirmable_s(self, user: User) -> float:
+        """For how long from now a user can confirm an e-mail address: NEW_FOR_S, or for a NEW user what is left of that
+        time since its creation (USER-3). 0 or less if it is over."""
+        passed_us = self._env.wall_us() - user.created_us if user.state == NEW else 0
+        return NEW_FOR_S - passed_us / SECOND_US
+
     def is_stale(self, user: User) -> bool:
         """Whether a user was not activated in time, so that others may take its names (USER-3)."""
         return user.state == NEW and self._env.wall_us() > user.created_us + (NEW_FOR_S + SLACK_S) * SECOND_US
