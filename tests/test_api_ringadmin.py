@@ -13,7 +13,7 @@ from peer.api.ringadmin import SUSPECT_S, RingAdmin
 from peer.errors import AtollError, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.replication.agreement.proposals import RingRefused
 from peer.status.cluster import ClusterView
-from ring.changes import joined, revised
+from ring.changes import aborted, completed, joined, revised
 from ring.members import ACTIVE, LEAVING, Member
 from tests.replication_world import Peer, World, error_of, member, simulate
 from tests.test_replication_eviction import Healed
@@ -184,6 +184,45 @@ def test_a_removal_that_another_change_overtakes_says_so() -> None:
         error = await error_of(admin.remove("p4", plan=False))
         assert isinstance(error, RingRefused) and error.code == "ChangeUnderWay" and "try again" in str(error)
         assert state_of(a, d) == ACTIVE
+
+    simulate(scenario, 4)
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "refusal"),
+    [
+        ("nothing", None),
+        ("aborted", None),
+        ("aborted, then another change", None),
+        ("completed", "NoChangeUnderWay"),
+        ("completed, then another change", "ChangeUnderWay"),
+    ],
+)
+def test_an_abort_is_applied_only_if_the_change_was_given_up(meanwhile: str, refusal: str | None) -> None:
+    """Goal: an abort is refused if the change completes first, and succeeds if another peer aborts it first. It never
+    gives up a later change."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        admin, gossip = admin_of(a)
+        await admin.drain("p4", plan=False)
+        joint = a.replica.epoch
+
+        async def overtaken() -> None:
+            if meanwhile != "nothing":
+                end = aborted if meanwhile.startswith("aborted") else completed
+                await b.replica.change_ring(lambda base: end(base) if base == joint else base)
+            if meanwhile.endswith("another change"):
+                await b.replica.change_ring(lambda base: joined(base, member(9)))
+            await until(lambda: a.replica.tag == b.replica.tag)
+
+        gossip.refresh = overtaken  # type: ignore[method-assign]
+        if refusal is None:
+            assert (await admin.abort())["applied"] and state_of(a, d) == ACTIVE
+        else:
+            error = await error_of(admin.abort())
+            assert isinstance(error, RingRefused) and error.code == refusal and state_of(a, d) == "draining"
+        assert (a.replica.epoch.kind == "joint") == meanwhile.endswith("another change")
 
     simulate(scenario, 4)
 

@@ -20,6 +20,7 @@ from ring.changes import (
     aborted,
     drained,
     revised,
+    same_owners,
     undrained,
     upgraded,
     with_replicas,
@@ -108,11 +109,11 @@ class RingAdmin:
 
     async def abort(self) -> dict[str, Any]:
         """Give up the change of the ring that is under way, so that the ring stays as it was before. Raises RingRefused if
-        there is none. If the epoch changes during this call, nothing is given up, although the result has `applied`."""
-        epoch = self._replica.epoch
-        if epoch.kind != "joint":
+        there is none, or if it completes first. It is no error if another peer gives it up first. A later change is never
+        given up."""
+        if self._replica.epoch.kind != "joint":
             raise RingRefused("no change of the ring is under way", code="NoChangeUnderWay")
-        return await self._run("abort", lambda base: aborted(base) if base == epoch else base, False)
+        return await self._run("abort", aborted, False, self._abort)
 
     # --- inside
 
@@ -157,6 +158,17 @@ class RingAdmin:
             raise RingRefused(
                 f"the ring was changed meanwhile, and {node.name} is still in it; try again",
                 code="ChangeUnderWay",
+            )
+        return stands
+
+    async def _abort(self, joint: Epoch) -> Epoch:
+        """Give up the change of the epoch `joint`, and return the epoch that is then in force. Raises RingRefused unless the
+        partitions have their former owners again; a later change that is still under way does not count."""
+        stands = await self._replica.change_ring(lambda base: aborted(base) if base == joint else base)
+        if not same_owners(_before(stands).table, _before(joint).table):
+            raise RingRefused(
+                "the change of the ring has ended meanwhile, and the ring is not as it was before; see `atoll status`",
+                code="ChangeUnderWay" if stands.kind == "joint" else "NoChangeUnderWay",
             )
         return stands
 
