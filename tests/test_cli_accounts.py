@@ -21,7 +21,9 @@ def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
     return Atoll(tmp_path, monkeypatch)
 
 
-def test_a_session_lives_in_the_profile(atoll: Atoll, cluster: ClusterWorld) -> None:
+def test_commands_use_the_session_in_the_profile_from_login_to_logout(
+    atoll: Atoll, cluster: ClusterWorld
+) -> None:
     """Goal: after `login` every command acts for the user. After `logout` the profile has its former keys again. Operators
     see both in the audit log."""
     name = f"ann-{secrets.token_hex(4)}"
@@ -54,7 +56,9 @@ def test_a_session_lives_in_the_profile(atoll: Atoll, cluster: ClusterWorld) -> 
     assert not atoll("audit", "--user", name, "--until", "2020-01-01", "-o", "name").out
 
 
-def test_a_new_profile(atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_login_with_only_an_endpoint_creates_a_default_profile(
+    atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: `login` with only an address makes a profile for it, which becomes the default."""
     name = f"bob-{secrets.token_hex(4)}"
     assert post(cluster, "/v1/auth/register", {"user": name, "password": PASSWORD}).status == 201
@@ -100,13 +104,15 @@ def test_top_uses_the_session(atoll: Atoll, signed_in: str, monkeypatch: pytest.
     assert asyncio.run(buckets()) == [signed_in] and atoll("rb", signed_in).code == 0
 
 
-def test_bench_needs_a_key(atoll: Atoll, signed_in: str) -> None:
+def test_bench_refuses_a_session_and_asks_for_an_access_key(atoll: Atoll, signed_in: str) -> None:
     """Goal: `bench` refuses a session, and says how to give an access key."""
     refused = atoll("bench")
     assert refused.code == 2 and "session" in refused.err and "--credentials-file" in refused.err
 
 
-def test_s3_clients_of_a_user(atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_env_prints_a_users_access_key_and_refuses_a_session(
+    atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: `env` prints the S3 address and the user's access key. With a session alone it says how to create a key, as S3
     needs one."""
     name = f"eve-{secrets.token_hex(4)}"

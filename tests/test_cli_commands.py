@@ -47,7 +47,7 @@ def dead() -> Iterator[str]:
         yield f"http://127.0.0.1:{held.getsockname()[1]}"
 
 
-def test_start_up_imports_little() -> None:
+def test_version_and_help_import_no_heavy_modules() -> None:
     """Goal: `version` and `ls --help` import neither asyncio, aiohttp, textual nor other commands, so they start fast."""
     heavy = [
         "importlib.metadata",
@@ -70,7 +70,7 @@ def test_start_up_imports_little() -> None:
         assert ran.stderr.strip() == "[]", ran.stderr
 
 
-def test_one_version() -> None:
+def test_the_version_number_is_defined_in_one_place() -> None:
     """Goal: package, metadata and `atoll version` take the version from one place."""
     told = tomllib.loads((Path(__file__).parent.parent / "pyproject.toml").read_text())
     assert "version" in told["project"]["dynamic"] and "version" not in told["project"]
@@ -78,7 +78,7 @@ def test_one_version() -> None:
     assert importlib.metadata.version("atoll") == __version__, "install it again: pip install -e ."
 
 
-def test_help_needs_no_import_and_every_own_command_loads() -> None:
+def test_commands_load_with_help_config_and_a_variable_for_each_option() -> None:
     """Goal: all documented commands exist, and each has a help text, --config, and an ATOLL_ variable for every option."""
     context = click.Context(root.cli, info_name="atoll")
     promised = {
@@ -113,7 +113,9 @@ def test_help_needs_no_import_and_every_own_command_loads() -> None:
         assert any(param.name == "config" for param in command.params)
 
 
-def test_a_missing_command_is_named(atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_or_misspelt_command_is_named_and_wrong_usage_exits_with_2(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: the error says if a command is not installed, and suggests a name for a misspelt one. Wrong usage exits with
     2."""
     monkeypatch.setitem(root.COMMANDS, "bench", ("tools.no_such_module:bench", "x"))
@@ -133,7 +135,7 @@ def test_a_missing_command_is_named(atoll: Atoll, monkeypatch: pytest.MonkeyPatc
         assert "_ATOLL_COMPLETE" in atoll("completion", shell).out
 
 
-def test_the_simulator_with_and_without_its_name(atoll: Atoll) -> None:
+def test_sim_without_a_subcommand_runs_the_register_simulator(atoll: Atoll) -> None:
     """Goal: `atoll sim` takes the options of `atoll sim registers`. Options between `sim` and the name of a simulator are
     refused, and the message says where they belong."""
     short = ("--seeds", "1", "--jobs", "1")
@@ -151,7 +153,7 @@ def test_the_simulator_with_and_without_its_name(atoll: Atoll) -> None:
         assert atoll("--config", str(file), *line.split()).code == 0
 
 
-def test_no_profile(atoll: Atoll, dead: str) -> None:
+def test_a_missing_profile_exits_with_2_and_an_unreachable_peer_with_5(atoll: Atoll, dead: str) -> None:
     """Goal: without a profile a command exits with 2 and says how to get one. If no peer answers it exits with 5."""
     lost = atoll("ls")
     assert lost.code == 2 and "atoll dev" in lost.err and "atoll profile add" in lost.err
@@ -164,7 +166,9 @@ def test_no_profile(atoll: Atoll, dead: str) -> None:
     assert atoll("ls", "--endpoint", "gopher://x").code == 2
 
 
-def test_profiles(atoll: Atoll, cluster: FakeCluster, dead: str) -> None:
+def test_profiles_can_be_added_selected_listed_and_removed(
+    atoll: Atoll, cluster: FakeCluster, dead: str
+) -> None:
     """Goal: profiles can be added, selected, listed without their secrets, and removed."""
     keys = atoll.home / "root.json"
     keys.write_text(json.dumps({"access_key": ACCESS_KEY, "secret_key": SECRET_KEY}))
@@ -180,9 +184,11 @@ def test_profiles(atoll: Atoll, cluster: FakeCluster, dead: str) -> None:
     assert stat.S_IMODE((atoll.home / "config.toml").stat().st_mode) == 0o600
 
 
-def test_credentials(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Goal: keys can come from a file, the environment or stdin. The keys of a profile are never sent to another cluster's
-    address."""
+def test_keys_come_from_options_the_environment_or_a_matching_profile(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: keys can come from a file, the environment or stdin. The keys of a profile go to another cluster's address
+    only if --profile names it."""
     endpoint = ("--endpoint", cluster.urls[0])
     denied = atoll("ls", *endpoint)
     assert denied.code == 4 and "--credentials-file" in denied.err
@@ -219,7 +225,9 @@ def test_keys_on_the_command_line_override_a_credentials_file_from_elsewhere(
     assert atoll(*ls, "--credentials-file", "wrong.json").code == 4
 
 
-def test_precedence(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_option_overrides_its_variable_which_overrides_the_settings_file(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: an option overrides its variable, and the variable overrides the settings file. An unknown key in the file is an
     error that suggests the right name."""
     atoll.use(cluster)
@@ -251,7 +259,7 @@ def test_precedence(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.Monk
     assert atoll("ls", "--config", "missing.toml").code == 2
 
 
-def test_options_ahead_of_the_command(
+def test_common_options_act_alike_before_and_after_the_command_name(
     atoll: Atoll, cluster: FakeCluster, dead: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: common options work before and after the command's name. A command that cannot use one refuses it in both
@@ -281,7 +289,9 @@ def test_options_ahead_of_the_command(
     assert not started and not (atoll.home / "d").exists() and set(cluster.buckets) == {"box"}
 
 
-def test_patience(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_patience_sets_how_long_a_command_retries_after_503(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: --patience and ATOLL_PATIENCE say for how long a command retries after 503. An invalid time is a usage error."""
     atoll.use(cluster)
     for peer in cluster.peers:
@@ -305,8 +315,10 @@ def test_patience(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.Monkey
     assert "as in 90s" in atoll("ls", "box", "--patience", "3 weeks").err
 
 
-def test_cluster_views(atoll: Atoll, cluster: FakeCluster) -> None:
-    """Goal: status, health, node, ring and cluster show the peer's answer in every output format."""
+def test_status_health_node_ring_and_cluster_print_the_peers_answer(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    """Goal: status, health, node, ring and cluster show the peer's answer, as text and in formats for programs."""
     atoll.use(cluster)
     assert "healthy: tolerates 1 failure now" in atoll("status").out
     assert atoll("status", "-o", "json").json["replicas"] == 3
@@ -338,7 +350,9 @@ def test_cluster_views(atoll: Atoll, cluster: FakeCluster) -> None:
     assert len(atoll("cluster", "show", "-o", "json").json["nodes"]) == 3
 
 
-def test_repair(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_repair_shows_and_commands_workers_and_names_unreachable_peers(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
     """Goal: `repair` shows and commands the workers of all peers. A peer that did not answer is named, and the exit code is
     7."""
     atoll.use(cluster)
@@ -357,7 +371,7 @@ def test_repair(atoll: Atoll, cluster: FakeCluster) -> None:
     assert partly.code == 7 and "peer-3: it did not answer" in partly.err
 
 
-def test_profile_file_keeps_what_is_not_ours(atoll: Atoll) -> None:
+def test_changing_a_profile_keeps_the_rest_of_the_file(atoll: Atoll) -> None:
     """Goal: changing a profile keeps comments, other profiles and unknown keys. A file that cannot be edited safely is not
     changed."""
     path = atoll.home / "config.toml"
@@ -405,7 +419,7 @@ def test_keys_become_paths_or_are_refused(keys: list[str]) -> None:
     assert not files & folders
 
 
-def test_aborting_uploads_gives_up(
+def test_aborting_uploads_stops_after_repeated_failures(
     atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: when `uploads --abort` says that it has given up, it tries no further upload."""

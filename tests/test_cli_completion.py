@@ -52,7 +52,9 @@ def offered(monkeypatch: pytest.MonkeyPatch) -> Offered:
     return ask
 
 
-def test_buckets_and_keys(atoll: Atoll, cluster: FakeCluster, offered: Offered) -> None:
+def test_buckets_and_keys_are_completed_folder_by_folder(
+    atoll: Atoll, cluster: FakeCluster, offered: Offered
+) -> None:
     """Goal: buckets are completed, then their keys folder by folder, also with spaces and colons, from the cluster that the
     options name."""
     atoll.use(cluster)
@@ -82,7 +84,7 @@ def test_buckets_and_keys(atoll: Atoll, cluster: FakeCluster, offered: Offered) 
     assert offered("atoll --profile other get ph") == ["photos/"]
 
 
-def test_names_with_blanks_are_quoted(
+def test_keys_are_marked_as_paths_so_that_the_shell_quotes_spaces(
     atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: keys are marked as paths, so that the shell quotes spaces and does not end the word after a `/`."""
@@ -95,7 +97,9 @@ def test_names_with_blanks_are_quoted(
     atoll("rb", "quoted")
 
 
-def test_files_and_objects_to_put(atoll: Atoll, cluster: FakeCluster, offered: Offered) -> None:
+def test_put_completes_buckets_and_files_after_its_first_argument(
+    atoll: Atoll, cluster: FakeCluster, offered: Offered
+) -> None:
     """Goal: the shell itself completes the first argument of `put`, which is a file. Later arguments complete files and
     buckets."""
     atoll.use(cluster)
@@ -107,7 +111,9 @@ def test_files_and_objects_to_put(atoll: Atoll, cluster: FakeCluster, offered: O
     assert offered("atoll put phone.txt phr") == []
 
 
-def test_both_sides_of_sync(atoll: Atoll, cluster: FakeCluster, offered: Offered) -> None:
+def test_both_arguments_of_sync_complete_buckets_and_local_names(
+    atoll: Atoll, cluster: FakeCluster, offered: Offered
+) -> None:
     """Goal: both arguments of `sync` complete buckets and local names."""
     atoll.use(cluster)
     atoll("mb", "photos")
@@ -116,7 +122,9 @@ def test_both_sides_of_sync(atoll: Atoll, cluster: FakeCluster, offered: Offered
     assert offered("atoll sync phr") == offered("atoll sync ./ph") == []
 
 
-def test_names_that_this_machine_knows(atoll: Atoll, offered: Offered) -> None:
+def test_profiles_dev_peers_commands_and_options_complete_without_a_cluster(
+    atoll: Atoll, offered: Offered
+) -> None:
     """Goal: profiles, peers of a dev cluster, commands and options are completed without a cluster. For paths the shell
     completes by itself."""
     (atoll.home / "config.toml").write_text(
@@ -134,7 +142,7 @@ def test_names_that_this_machine_knows(atoll: Atoll, offered: Offered) -> None:
     assert offered("atoll ls --credentials-file ") == offered("atoll peer --root-secret-key-file ") == []
 
 
-def test_nobody_answers(
+def test_completion_is_empty_and_silent_if_no_peer_answers(
     atoll: Atoll, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, offered: Offered
 ) -> None:
     """Goal: without a cluster, or with one that does not answer, TAB soon ends without completions or messages."""
@@ -148,14 +156,16 @@ def test_nobody_answers(
     assert capfd.readouterr() == ("", "")
 
 
-def test_scripts_of_earlier_versions_are_answered(atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_completion_works_with_the_shell_script_of_an_earlier_version(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: completion still works in a shell that has loaded the script of an earlier version."""
     monkeypatch.setenv("COMP_WORDS", "atoll\nstatu")
     monkeypatch.setenv("COMP_CWORD", "1")
     assert completing.Bash(root.cli, {}, "atoll", COMPLETE).complete() == "plain,status"
 
 
-def test_bash_completes_names_and_files(atoll: Atoll) -> None:
+def test_bash_completes_profiles_and_files(atoll: Atoll) -> None:
     """Goal: in bash, after `eval "$(atoll completion bash)"`, TAB completes profiles and files."""
     (atoll.home / "config.toml").write_text('[profiles.production]\nendpoints = ["http://127.0.0.1:1"]\n')
     (atoll.home / "my report.txt").write_text("x")

@@ -40,14 +40,16 @@ def found(ran: Ran) -> dict[str, list[str]]:
     return told
 
 
-def test_the_machine() -> None:
+def test_packages_open_files_and_clock_of_the_machine_are_checked() -> None:
     """Goal: packages, limit of open files and clock are checked."""
     packages, files, clock = examine.machine()
     assert packages.state == OK and "SQLite" in packages.message
     assert (files.check, clock.check) == ("open files", "clock")
 
 
-def test_a_directory_before_its_first_start(atoll: Atoll, tmp_path: Path) -> None:
+def test_the_options_of_a_first_start_are_checked_without_creating_the_directory(
+    atoll: Atoll, tmp_path: Path
+) -> None:
     """Goal: the options of a first start are checked (directory, ports, seeds, key, certificates), and the directory is not
     created."""
     base, data = str(free_base(1)), tmp_path / "a" / "peer"
@@ -85,7 +87,9 @@ def test_a_directory_before_its_first_start(atoll: Atoll, tmp_path: Path) -> Non
     assert wrong.code == 11 and "--advertise" in wrong.out
 
 
-def test_directories_that_will_not_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsuitable_file_systems_and_readable_keys_are_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a directory on a network file system, in memory, or on one that cannot punch holes is reported, as are keys that
     other users can read."""
 
@@ -112,9 +116,9 @@ def test_directories_that_will_not_do(tmp_path: Path, monkeypatch: pytest.Monkey
     assert "ext4" in states(config)[0][1] and list(tmp_path.iterdir()) == [tmp_path / "cluster.key"]
 
 
-def test_a_cluster(atoll: Atoll) -> None:
+def test_dead_peers_and_wrong_credentials_are_reported_with_a_remedy(atoll: Atoll) -> None:
     """Goal: dead or unreachable peers and wrong credentials are reported with what to do. A healthy cluster has no
-    findings."""
+    warnings or problems."""
     unknown = atoll("doctor", "-o", "json")
     assert unknown.code == 0 and "atoll dev" in unknown.json[-1]["remedy"]
     with fake_cluster() as cluster:
@@ -141,7 +145,7 @@ def test_a_cluster(atoll: Atoll) -> None:
         assert without.code == 0 and "--credentials-file" in without.json[-1]["remedy"]
 
 
-def test_what_peers_tell() -> None:
+def test_mixed_versions_full_disks_and_clock_skew_are_reported() -> None:
     """Goal: peers of different versions, almost full disks and wrong clocks are reported."""
 
     def node(name: str, **told: Any) -> NodeInfo:
@@ -159,7 +163,7 @@ def test_what_peers_tell() -> None:
     assert "60 s behind" in checkup.clocks(told, NOW - timedelta(minutes=1)).message
 
 
-def test_access_keys_that_expire() -> None:
+def test_access_keys_that_expire_within_two_weeks_are_reported() -> None:
     """Goal: access keys that expire within two weeks are reported, ten of them by name."""
 
     def key(days: float | None) -> KeyInfo:
@@ -173,7 +177,9 @@ def test_access_keys_that_expire() -> None:
     assert "2 more" in list(checkup.expiring([key(3)] * 12, NOW))[-1].message
 
 
-def test_a_peer_that_runs(atoll: Atoll, cluster: ClusterWorld) -> None:
+def test_the_directory_of_a_running_peer_is_enough_to_check_its_cluster(
+    atoll: Atoll, cluster: ClusterWorld
+) -> None:
     """Goal: the directory of a running peer is enough to check its whole cluster."""
     told = found(atoll("doctor", "--data", str(cluster.place(0).directory), "-o", "json"))
     assert told["directory"] == told["ports"] == told["reach"] == told["API"] == [OK], told

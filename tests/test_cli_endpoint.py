@@ -93,7 +93,7 @@ def profile_for(url: str) -> str:
 
 
 @pytest.mark.parametrize("token", [None, "a-session"])
-def test_another_cluster_gets_nothing(
+def test_another_cluster_gets_no_credentials_unless_the_profile_is_named(
     atoll: Atoll, one: Listener, other: Listener, token: str | None
 ) -> None:
     """Goal: another cluster on the same host gets neither key nor session, unless --profile says so."""
@@ -106,14 +106,18 @@ def test_another_cluster_gets_nothing(
     assert other.credentials == [f"Bearer {token or f'{ACCESS_KEY}:{SECRET_KEY}'}"]
 
 
-def test_the_port_of_a_dead_member_is_reused(atoll: Atoll, one: Listener, other: Listener) -> None:
+def test_another_cluster_on_the_port_of_a_dead_member_gets_no_profile(
+    atoll: Atoll, one: Listener, other: Listener
+) -> None:
     """Goal: if both sides answer, their members decide, although one still lists the other's address."""
     one.members["dead"], other.members["gone"] = other.url, one.url
     write_profile("one", [one.url], ACCESS_KEY, SECRET_KEY, True)
     assert profile_for(other.url) == ""
 
 
-def test_a_proxy_and_two_profiles(atoll: Atoll, one: Listener, other: Listener, dead: str) -> None:
+def test_a_proxy_gets_the_profile_of_the_cluster_behind_it(
+    atoll: Atoll, one: Listener, other: Listener, dead: str
+) -> None:
     """Goal: a proxy, which is no member, gets the keys of the cluster behind it, even if that is not the default."""
     write_profile("default", [dead], "other", "keys", True)
     write_profile("one", [one.url], ACCESS_KEY, SECRET_KEY)
@@ -121,7 +125,9 @@ def test_a_proxy_and_two_profiles(atoll: Atoll, one: Listener, other: Listener, 
     assert profile_for(other.url) == "one"
 
 
-def test_one_side_is_down(atoll: Atoll, one: Listener, dead: str) -> None:
+def test_if_endpoint_or_profile_is_unreachable_the_other_must_list_it_as_a_member(
+    atoll: Atoll, one: Listener, dead: str
+) -> None:
     """Goal: if the endpoint or the profile's peer is down, the other one must list it as a member."""
     for stored, given in ((dead, one.url), (one.url, dead)):
         write_profile("one", [stored], ACCESS_KEY, SECRET_KEY, True)
@@ -131,7 +137,7 @@ def test_one_side_is_down(atoll: Atoll, one: Listener, dead: str) -> None:
         assert profile_for(given) == "one"
 
 
-def test_the_first_peer_of_the_profile_is_down(
+def test_a_profile_matches_although_its_first_endpoint_is_down(
     atoll: Atoll, one: Listener, other: Listener, dead: str
 ) -> None:
     """Goal: every endpoint of the profile is tried."""
@@ -140,7 +146,7 @@ def test_the_first_peer_of_the_profile_is_down(
     assert {profile_for(other.url) for _ in range(12)} == {"one"}  # the client shuffles its endpoints
 
 
-def test_peers_that_name_members_only_to_operators(atoll: Atoll) -> None:
+def test_a_profile_matches_peers_that_name_members_only_to_operators(atoll: Atoll) -> None:
     """Goal: another peer can be used with peers of the first version, too."""
     with fake_cluster() as ours, fake_cluster() as theirs:
         write_profile("ours", ours.urls[:1], ACCESS_KEY, SECRET_KEY, True)
@@ -148,7 +154,7 @@ def test_peers_that_name_members_only_to_operators(atoll: Atoll) -> None:
         assert atoll("ls", "--endpoint", theirs.urls[1]).code == 4
 
 
-def test_real_peers(
+def test_login_does_not_store_a_session_in_the_profile_of_another_cluster(
     atoll: Atoll, cluster: ClusterWorld, other: Listener, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: `login` does not store a session in the profile of another cluster, and the session works at every peer."""

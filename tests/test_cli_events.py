@@ -19,7 +19,7 @@ MADE_HERE = ("connected", "unreachable")
 
 
 @pytest.mark.parametrize("name", STORIES)
-def test_recordings_are_what_peers_tell(name: str) -> None:
+def test_recorded_events_match_the_api_schema_and_can_be_printed(name: str) -> None:
     """Goal: every recorded event matches today's openapi.json and can be printed as a line. `python -m tests.recordings`
     records them again."""
     path = DATA / f"events-{name}.jsonl"
@@ -36,7 +36,7 @@ def test_recordings_are_what_peers_tell(name: str) -> None:
     assert {"connected", "hello", "cluster", "ring", "views", "repair", "requests", "log"} <= kinds
 
 
-def test_a_later_version_tells_more() -> None:
+def test_an_event_of_unknown_type_or_shape_is_printed_as_its_type_alone() -> None:
     """Goal: an unknown event, or a known one with other fields, is printed as its type alone."""
     assert as_text(1.25, Event("weather", {"rain": True})) == "     1.2  weather"
     assert as_text(1.25, Event("cluster", {"verdict": 3})) == "     1.2  cluster"
@@ -47,7 +47,9 @@ def test_a_later_version_tells_more() -> None:
     assert line == '{"at":1.235,"event":"log","data":{"message":"ü\\n"}}'
 
 
-def test_following_and_recording(cluster: ClusterWorld, tmp_path: Path) -> None:
+def test_events_are_printed_or_recorded_until_the_given_time_is_over(
+    cluster: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal: `--record` writes a file that can be replayed, -o jsonl prints the same lines, and `--for` ends the command."""
     file = tmp_path / "told.jsonl"
     ran = cluster.atoll("events", "--record", str(file), "--for", "2.5")

@@ -55,7 +55,7 @@ def make_tree(root: Path) -> dict[str, bytes]:
     return tree(root)
 
 
-def test_buckets(atoll: Atoll) -> None:
+def test_mb_ls_and_rb_manage_buckets_with_an_exit_code_for_each_error(atoll: Atoll) -> None:
     """Goal: mb, ls and rb print data to stdout and messages to stderr, and their exit codes tell the kinds of errors
     apart."""
     made = atoll("mb", "photos", "--shards", "8")
@@ -83,7 +83,7 @@ def test_ls_applies_limit_and_after_to_buckets(atoll: Atoll) -> None:
     assert atoll("ls", "--after", "ccc", "-o", "json").json == []
 
 
-def test_single_objects(atoll: Atoll, tmp_path: Path) -> None:
+def test_put_stat_cat_get_and_rm_work_on_single_objects(atoll: Atoll, tmp_path: Path) -> None:
     """Goal: put, stat, cat, get and rm work for one object, with files, folders and streams."""
     atoll("mb", "box")
     file = tmp_path / "page.html"
@@ -127,7 +127,9 @@ def current_umask() -> int:
     return mask
 
 
-def test_a_tree_there_and_back(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_a_tree_is_stored_and_fetched_byte_for_byte(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: `put -r DIR B/P` stores the files of DIR below P/, and `get -r` brings them back byte for byte."""
     wanted = make_tree(tmp_path / "src")
     atoll("mb", "box")
@@ -145,7 +147,9 @@ def test_a_tree_there_and_back(atoll: Atoll, cluster: FakeCluster, tmp_path: Pat
     assert [json.loads(line)["key"] for line in limited] == ["b/c", "b/d.txt"]
 
 
-def test_a_tree_while_peers_die(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_a_transfer_continues_through_other_peers_until_all_are_dead(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: a transfer goes on through other peers when one dies. When all are dead the command exits with 5."""
     wanted = make_tree(tmp_path / "src")
     atoll("mb", "box")
@@ -163,7 +167,9 @@ def test_a_tree_while_peers_die(atoll: Atoll, cluster: FakeCluster, tmp_path: Pa
     assert atoll("health").code == 11
 
 
-def test_part_of_a_tree(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_put_names_the_files_it_cannot_store_and_stores_the_others(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: files that cannot be stored are named, the others are stored, and the exit code is 7. If two files would get one
     key, nothing is stored."""
     source = tmp_path / "src"
@@ -193,7 +199,9 @@ def test_part_of_a_tree(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> N
         assert atoll(*refused.split()).code in (2, 3)
 
 
-def test_a_tree_never_leaves_its_folder(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_a_recursive_get_never_writes_outside_its_folder(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: `get -r` names and skips keys that cannot be files below DIR and exits with 7. It does not write through links
     that lead out of DIR."""
     outside, inside = tmp_path / "outside", tmp_path / "inside"
@@ -234,7 +242,9 @@ def test_a_tree_never_leaves_its_folder(atoll: Atoll, cluster: FakeCluster, tmp_
     assert not list(inside.rglob(".atoll-*"))
 
 
-def test_a_target_without_a_bucket(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_a_target_without_a_bucket_is_refused_before_any_request(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: a target that is empty or begins with `/` is refused before any request is sent."""
     (tmp_path / "f").write_bytes(b"x")
     for command in (
@@ -246,7 +256,7 @@ def test_a_target_without_a_bucket(atoll: Atoll, cluster: FakeCluster, tmp_path:
     assert not cluster.seen
 
 
-def test_what_is_not_there_leaves_nothing_behind(atoll: Atoll, tmp_path: Path) -> None:
+def test_getting_a_missing_object_exits_with_3_and_creates_no_folder(atoll: Atoll, tmp_path: Path) -> None:
     """Goal: a `get` of a missing object exits with 3 and creates no folder. Errors name the file in the way, and not the
     temporary file."""
     atoll("mb", "box")
@@ -270,7 +280,7 @@ def test_what_is_not_there_leaves_nothing_behind(atoll: Atoll, tmp_path: Path) -
     assert atoll("get", "-r", "empty", str(tmp_path / "none")).code == 0 and (tmp_path / "none").is_dir()
 
 
-def test_records_of_what_was_stored(atoll: Atoll, tmp_path: Path) -> None:
+def test_put_prints_the_stored_objects_as_json_even_if_some_files_fail(atoll: Atoll, tmp_path: Path) -> None:
     """Goal: `put -o json` prints one array of the stored objects, also if some files could not be stored."""
     make_tree(tmp_path / "src")
     (tmp_path / "src" / "loop").symlink_to(tmp_path)
@@ -282,7 +292,9 @@ def test_records_of_what_was_stored(atoll: Atoll, tmp_path: Path) -> None:
     assert atoll("put", "-r", str(tmp_path / "none"), "box", "-o", "json").json == []
 
 
-def test_removing_a_tree_asks(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_a_recursive_rm_removes_nothing_without_confirmation(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: `rm -r` asks first. Without a yes it removes nothing and exits with 6."""
     make_tree(tmp_path / "src")
     atoll("mb", "box")
@@ -299,7 +311,9 @@ def test_removing_a_tree_asks(atoll: Atoll, cluster: FakeCluster, tmp_path: Path
     assert "removed 6 objects" in atoll("-y", "rm", "-r", "box").err and not cluster.buckets["box"]
 
 
-def test_copies_and_moves(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_cp_and_mv_name_targets_like_unix_and_copy_within_the_cluster(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: cp and mv choose the new names as the Unix commands do, for objects and trees. The cluster copies the bytes
     itself."""
     wanted = sorted(make_tree(tmp_path / "src"))
@@ -341,7 +355,9 @@ def test_copies_and_moves(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) ->
         ("mv box/a box/p/a nobody", 2, "the same key"),
     ],
 )
-def test_wrong_copies(atoll: Atoll, cluster: FakeCluster, line: str, code: int, said: str) -> None:
+def test_an_impossible_copy_or_move_changes_nothing_and_names_the_mistake(
+    atoll: Atoll, cluster: FakeCluster, line: str, code: int, said: str
+) -> None:
     """Goal: an impossible copy or move changes nothing, and the message names the mistake."""
     for bucket in ("box", "other"):
         atoll("mb", bucket)
@@ -352,7 +368,7 @@ def test_wrong_copies(atoll: Atoll, cluster: FakeCluster, line: str, code: int, 
     assert len(cluster.buckets["box"]) == 3 and not cluster.buckets["other"]
 
 
-def test_a_missing_bucket_is_told_once(atoll: Atoll, tmp_path: Path) -> None:
+def test_a_missing_bucket_is_reported_once_for_a_whole_tree(atoll: Atoll, tmp_path: Path) -> None:
     """Goal: storing a tree into a missing bucket gives one error, and not one for each file."""
     make_tree(tmp_path / "src")
     atoll("mb", "box")
@@ -362,8 +378,8 @@ def test_a_missing_bucket_is_told_once(atoll: Atoll, tmp_path: Path) -> None:
         assert refused.code == 3 and refused.err.count("no bucket nobody") == 1, refused.err
 
 
-def test_buckets_by_their_s3_names(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
-    """Goal: every command also accepts s3://BUCKET/KEY."""
+def test_commands_accept_s3_urls_as_targets(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+    """Goal: mb, put, ls, cp, sync, rm and rb also accept s3://BUCKET/KEY."""
     assert atoll("mb", "s3://box").code == 0 and list(cluster.buckets) == ["box"]
     assert atoll("put", "-", "s3://box/d/k", stdin=b"x").code == 0
     assert atoll("ls", "-r", "s3://box", "-o", "name").lines == ["d/k"]
@@ -374,7 +390,7 @@ def test_buckets_by_their_s3_names(atoll: Atoll, cluster: FakeCluster, tmp_path:
     assert atoll("--yes", "rm", "-r", "s3://box/").code == 0 and atoll("rb", "s3://box/").code == 0
 
 
-def test_an_interrupted_transfer_has_the_last_word(
+def test_no_progress_is_printed_after_an_interrupted_transfer(
     atoll: Atoll, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Goal: no progress is printed after a transfer was interrupted."""
@@ -404,7 +420,7 @@ def test_a_transfer_that_starts_over_has_no_negative_speed(
         item.end(worked=False)
 
 
-def test_files_that_change_while_they_are_stored(
+def test_a_file_that_changes_during_its_upload_is_read_again_or_reported(
     atoll: Atoll, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: a file that became shorter during its upload is read again, and one that was written to is reported."""
@@ -431,7 +447,9 @@ def test_files_that_change_while_they_are_stored(
     assert f"{log}: it changed while it was stored" in atoll("put", str(log), "box/log").err
 
 
-def test_damage_is_found(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_get_fails_and_leaves_no_file_if_the_bytes_are_damaged(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: if a byte arrives wrong, `get` fails and leaves no file."""
     atoll("mb", "box")
     atoll("put", "-", "box/k", stdin=b"data" * 1000)
@@ -444,7 +462,7 @@ def test_damage_is_found(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> 
     assert atoll("get", "box/k", str(tmp_path / "k")).code == 0
 
 
-def test_names_cannot_speak_to_the_terminal(atoll: Atoll) -> None:
+def test_control_characters_in_keys_are_escaped_in_tables_and_messages(atoll: Atoll) -> None:
     """Goal: control characters in keys are escaped in tables and messages, so that they do not control the terminal. Output
     for programs has them unchanged."""
     key = "evil\x1b[2J\nname"
@@ -465,7 +483,7 @@ def test_names_cannot_speak_to_the_terminal(atoll: Atoll) -> None:
     assert "fdp\\u202eexe" in turned and "\u202e" not in turned, "errors tell names, too"
 
 
-def test_json_cannot_speak_to_the_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_control_characters_in_json_are_escaped_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: JSON printed to a terminal escapes control characters and still means the same. Output for programs is not
     escaped."""
     row = {"key": "\x1b[2J\x7f\x9b2J\u202e\udc9bü"}
@@ -480,13 +498,13 @@ def test_json_cannot_speak_to_the_terminal(monkeypatch: pytest.MonkeyPatch) -> N
     ("name", "kind"),
     [("a.html", "text/html"), ("a.tar.gz", "application/gzip"), ("a.zzz", None)],
 )
-def test_types_of_files(name: str, kind: str | None) -> None:
+def test_the_content_type_follows_the_last_extension_of_a_file(name: str, kind: str | None) -> None:
     """Goal: a compressed file gets the type of its compression, and not that of its content, which browsers would show
     wrongly."""
     assert type_of(name) == kind
 
 
-def test_a_pipe_is_stored(atoll: Atoll, tmp_path: Path) -> None:
+def test_put_stores_what_is_written_into_a_named_pipe(atoll: Atoll, tmp_path: Path) -> None:
     """Goal: `put <(COMMAND) B/K` stores what the command writes."""
     atoll("mb", "box")
     os.mkfifo(tmp_path / "pipe")
@@ -500,7 +518,7 @@ def test_a_pipe_is_stored(atoll: Atoll, tmp_path: Path) -> None:
 # --- what get writes into
 
 
-def test_get_writes_into_what_is_there(atoll: Atoll, tmp_path: Path) -> None:
+def test_get_writes_into_devices_pipes_and_links_and_keeps_a_files_mode(atoll: Atoll, tmp_path: Path) -> None:
     """Goal: `get` writes into existing devices and pipes, follows links, and keeps the mode of a file that it replaces."""
     atoll("mb", "box")
     atoll("put", "-", "box/k", stdin=b"new")
@@ -528,7 +546,7 @@ def test_get_writes_into_what_is_there(atoll: Atoll, tmp_path: Path) -> None:
     assert (tmp_path / "ahead").is_symlink() and (tmp_path / "free").read_bytes() == b"new"
 
 
-def test_get_goes_on_where_a_descriptor_stands(atoll: Atoll, tmp_path: Path) -> None:
+def test_get_appends_to_a_file_descriptor_opened_for_appending(atoll: Atoll, tmp_path: Path) -> None:
     """Goal: `get B/K /dev/stdout >> FILE` appends to FILE and does not replace it."""
     atoll("mb", "box")
     atoll("put", "-", "box/k", stdin=b"new")
@@ -541,7 +559,9 @@ def test_get_goes_on_where_a_descriptor_stands(atoll: Atoll, tmp_path: Path) -> 
     assert file.read_bytes() == b"old newnew" and file.stat().st_ino == before
 
 
-def test_files_keep_their_time(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_put_stores_the_modification_time_and_get_restores_it(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: `put` stores a file's modification time, and `get` restores it. Without a stored time the file gets that of the
     object."""
     source, back = tmp_path / "src", tmp_path / "back"
@@ -589,7 +609,9 @@ def test_folder_objects_become_folders(atoll: Atoll, cluster: FakeCluster, tmp_p
     assert "-r for everything below it" in atoll("get", "box/2026/").err
 
 
-def test_links_in_a_tree(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> None:
+def test_put_follows_skips_or_refuses_symbolic_links_as_asked(
+    atoll: Atoll, cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: --links decides whether `put -r` follows, skips or refuses symbolic links. Links that form a loop are named and
     skipped."""
     source, other = tmp_path / "src", tmp_path / "other"
@@ -630,7 +652,7 @@ def test_links_in_a_tree(atoll: Atoll, cluster: FakeCluster, tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_signals_interrupt(number: signal.Signals) -> None:
+def test_sigterm_and_sighup_interrupt_like_ctrl_c_unless_ignored(number: signal.Signals) -> None:
     """Goal: SIGTERM and SIGHUP interrupt a transfer like Ctrl-C, so that it removes its temporary files. A SIGHUP ignored by
     nohup stays ignored."""
     before = {one: signal.signal(one, signal.SIG_DFL) for one in (signal.SIGTERM, signal.SIGHUP)}
@@ -646,7 +668,7 @@ def test_signals_interrupt(number: signal.Signals) -> None:
             signal.signal(one, handler)
 
 
-def test_a_reader_that_leaves(atoll: Atoll) -> None:
+def test_get_fails_with_a_message_if_the_reader_closes_the_pipe(atoll: Atoll) -> None:
     """Goal: `get` into a pipe fails with a message if the reader closes it before the end."""
     atoll("mb", "box")
     atoll("put", "-", "box/k", stdin=bytes(300_000))
@@ -659,7 +681,7 @@ def test_a_reader_that_leaves(atoll: Atoll) -> None:
     assert ran.code == 1 and "box/k: the reader closed the pipe" in ran.err
 
 
-def test_progress_before_anything_is_done(
+def test_progress_has_no_time_estimate_before_the_first_object_is_done(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Goal: while no object is done, the line about the progress has no estimate of the time left."""

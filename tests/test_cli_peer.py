@@ -41,7 +41,7 @@ def config_of(atoll: Atoll, *arguments: str) -> dict[str, tuple[Any, str]]:
     return {row["option"]: (row["value"], row["source"]) for row in ran.json}
 
 
-def test_true_is_no_port(atoll: Atoll) -> None:
+def test_a_boolean_in_the_settings_file_is_refused_as_a_port(atoll: Atoll) -> None:
     """Goal: a value in a settings file is checked like the same text on the command line."""
     file = atoll.home / "peer.toml"
     file.write_text("[peer]\nport = true\n")
@@ -49,7 +49,9 @@ def test_true_is_no_port(atoll: Atoll) -> None:
     assert refused.code == 2 and "'true' is not a valid integer" in refused.err
 
 
-def test_peer_options(atoll: Atoll, monkeypatch: pytest.MonkeyPatch, started: list[PeerConfig]) -> None:
+def test_options_come_from_flag_environment_or_file_and_their_source_is_shown(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch, started: list[PeerConfig]
+) -> None:
     """Goal: every option reaches the PeerConfig from flag, environment or file, and --print-config names its source."""
     data = ("--data", str(atoll.home / "d"))
     file = atoll.home / "peer.toml"
@@ -82,7 +84,7 @@ def test_peer_options(atoll: Atoll, monkeypatch: pytest.MonkeyPatch, started: li
     assert started[2].replace == "peer-2" and "replace" not in started[2].to_json()
 
 
-def test_the_limits_of_the_api(
+def test_the_limits_of_the_api_are_options_with_units_and_bounds(
     atoll: Atoll, monkeypatch: pytest.MonkeyPatch, started: list[PeerConfig]
 ) -> None:
     """Goal: every limit of the API is an option with unit and bounds, set by flag, environment, settings file or the
@@ -125,7 +127,7 @@ def test_the_limits_of_the_api(
     assert len(started) == 2
 
 
-def test_help_stands_in_sections(atoll: Atoll) -> None:
+def test_the_help_lists_each_option_once_in_sections(atoll: Atoll) -> None:
     """Goal: the help of `atoll peer` lists each option once, in groups."""
     told = atoll("peer", "--help").out
     titles = [
@@ -144,7 +146,9 @@ def test_help_stands_in_sections(atoll: Atoll) -> None:
             assert len(re.findall(rf"^  (?:-\w, )?{param.opts[-1]}\s", told, re.MULTILINE)) == 1, param.opts
 
 
-def test_peer_restarts_on_its_directory(atoll: Atoll, started: list[PeerConfig]) -> None:
+def test_a_restart_takes_its_options_from_peer_json_and_refuses_a_damaged_one(
+    atoll: Atoll, started: list[PeerConfig]
+) -> None:
     """Goal: an empty directory needs --found or --join. A used one needs no further option, and a damaged peer.json is
     reported with what to do."""
     data = atoll.home / "d"
@@ -176,7 +180,7 @@ def test_peer_restarts_on_its_directory(atoll: Atoll, started: list[PeerConfig])
     assert atoll("peer", "--data", str(data)).code == 1
 
 
-def test_peer_options_that_make_no_sense(atoll: Atoll, started: list[PeerConfig]) -> None:
+def test_invalid_options_exit_with_2_and_create_no_directory(atoll: Atoll, started: list[PeerConfig]) -> None:
     """Goal: invalid or contradictory options exit with 2 and name what to change, and the data directory is not created."""
     for line in (
         "--found --join a:1",
@@ -241,7 +245,7 @@ def test_peer_options_that_make_no_sense(atoll: Atoll, started: list[PeerConfig]
     assert not started and not (atoll.home / "d").exists()
 
 
-def test_the_longest_labels_fit_where_they_travel() -> None:
+def test_the_longest_allowed_name_zone_and_host_fit_into_gossip_and_the_ring() -> None:
     """Goal: gossip and the ring can carry every name, zone, host, capacity and port that the options accept."""
     config = PeerConfig(
         data=Path("d"),
@@ -267,7 +271,7 @@ def test_the_longest_labels_fit_where_they_travel() -> None:
         PeerConfig(data=Path("d"), advertise="h" + config.advertise)
 
 
-def test_sizes_and_addresses() -> None:
+def test_sizes_times_and_addresses_are_parsed_in_their_usual_spellings() -> None:
     """Goal: sizes, times and addresses are read in all usual spellings, and others are refused."""
     sizes = {"500GB": 5 * 10**11, "4MiB": 2**22, "1.5T": 15 * 10**11, "7": 7, "2 KiB": 2048, 9: 9}
     sizes |= {"500 gb": 5 * 10**11, "4096 bytes": 4096}
@@ -291,7 +295,7 @@ def test_sizes_and_addresses() -> None:
     assert parse_address("[::1]:7402") == ("::1", 7402) and parse_address("h:1") == ("h", 1)
 
 
-def test_options_are_read_as_people_type_them(atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_option_values_are_read_in_any_letter_case(atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: choices, flags, sizes and times are read in any letter case, from flag, environment and file."""
     peers = started_peers(monkeypatch)
     monkeypatch.setenv("ATOLL_LOG_LEVEL", "INFO")
@@ -340,7 +344,9 @@ def test_a_port_in_use_is_named_with_the_option_that_changes_it(use: str, tmp_pa
     assert not (tmp_path / "d").exists()
 
 
-def test_a_host_that_is_not_ours(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unknown_host_a_foreign_address_and_a_privileged_port_get_own_errors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: an unknown host, an address of another machine and a port that needs privileges have different messages."""
     for host, says in (
         ("nobody.invalid", "--host nobody.invalid: "),

@@ -16,7 +16,7 @@ from tests.cluster_world import PATIENCE_S, ClusterWorld
 
 
 @pytest.mark.parametrize("kind", [Client, BlockingAsyncClient], ids=["blocking", "async"])
-def test_from_python(kind: Any, cluster: ClusterWorld) -> None:
+def test_both_python_clients_manage_tenants_users_and_access_keys(kind: Any, cluster: ClusterWorld) -> None:
     """Goal: an operator creates a tenant, its user and keys, changes them and deletes them. Each key has just the rights
     that it was given."""
     team, ann, bucket = (f"{what}-{secrets.token_hex(4)}" for what in ("team", "ann", "b"))
@@ -83,7 +83,9 @@ def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld
     return atoll
 
 
-def test_on_the_command_line(atoll: Atoll, monkeypatch: pytest.MonkeyPatch, bucket: str) -> None:
+def test_scripts_can_manage_tenants_users_and_access_keys_by_commands(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch, bucket: str
+) -> None:
     """Goal: the commands can be scripted: records on stdout, secrets from stdin, files or the environment, and an exit code
     for each kind of error."""
     team, ann = f"team-{secrets.token_hex(4)}", f"ann-{secrets.token_hex(4)}"

@@ -22,7 +22,9 @@ def atoll(cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     return runner
 
 
-def test_links_from_the_command_line(cluster: ClusterWorld, bucket: str, atoll: Atoll) -> None:
+def test_the_share_command_creates_lists_and_revokes_links(
+    cluster: ClusterWorld, bucket: str, atoll: Atoll
+) -> None:
     """Goal: `atoll share TARGET` makes a link to an object, folder or bucket and prints only the link. It can be listed, and
     revoked by its address or id."""
     for key in ("a.txt", "dir/b.txt"):
@@ -43,8 +45,8 @@ def test_links_from_the_command_line(cluster: ClusterWorld, bucket: str, atoll: 
     assert atoll("share", f"{bucket}/none").code == 3
 
 
-def test_links_from_python(cluster: ClusterWorld, bucket: str) -> None:
-    """Goal: both clients create, list and revoke links."""
+def test_python_clients_create_list_and_revoke_links(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: both clients create and list links, and the asynchronous one revokes a link that the blocking one made."""
     with cluster.client() as client:
         client.put(bucket, "k", b"x")
         made = client.share(bucket, "k", life=None, password="correct horse")

@@ -59,7 +59,9 @@ def moved(cluster: FakeCluster, method: str) -> int:
     return count
 
 
-def test_there_and_back(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_only_new_and_changed_files_are_transferred_in_either_direction(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
     """Goal: sync transfers new and changed files in either direction, and nothing on a second run."""
     source, back = atoll.home / "src", atoll.home / "back"
     first = atoll("sync", "src", "box/p")
@@ -77,7 +79,9 @@ def test_there_and_back(atoll: Atoll, cluster: FakeCluster) -> None:
     assert (back / "b/c").stat().st_mtime_ns == 5
 
 
-def test_contents_decide_where_times_differ(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_a_file_whose_time_alone_differs_is_compared_and_not_transferred(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
     """Goal: if only a file's time differs, its content is compared and not transferred. --checksum finds changes that keep
     size and time."""
     source, back = atoll.home / "src", atoll.home / "back"
@@ -98,7 +102,7 @@ def test_contents_decide_where_times_differ(atoll: Atoll, cluster: FakeCluster) 
     assert atoll("sync", "src", "box/p", "--checksum").code == 0 and stored(cluster)["b/c"] == "xx"
 
 
-def test_within_the_cluster(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_a_sync_within_the_cluster_copies_without_uploading(atoll: Atoll, cluster: FakeCluster) -> None:
     """Goal: a sync between two places of the cluster copies objects there, without a transfer to this machine."""
     atoll("sync", "src", "box/p")
     for key in ("p/b/c", "p/new"):
@@ -112,7 +116,9 @@ def test_within_the_cluster(atoll: Atoll, cluster: FakeCluster) -> None:
     assert atoll("sync", "box/p", "box").code == 2
 
 
-def test_peers_of_an_earlier_version(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_a_second_run_transfers_nothing_although_listings_have_no_file_times(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
     """Goal: a second run transfers nothing, although listings of earlier versions have no modification times."""
     cluster.released = True
     atoll("sync", "src", "box/p")
@@ -120,7 +126,9 @@ def test_peers_of_an_earlier_version(atoll: Atoll, cluster: FakeCluster) -> None
     assert "5 unchanged" in atoll("sync", "src", "box/p").err and moved(cluster, "PUT") == 0
 
 
-def test_deletion(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_deleting_needs_the_option_stays_below_the_target_and_waits_for_transfers(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
     """Goal: sync deletes only with --delete, only below the target, and after all transfers succeeded. It keeps the copies
     of files that it could not read."""
     source, back = atoll.home / "src", atoll.home / "back"
@@ -149,7 +157,7 @@ def test_deletion(atoll: Atoll, cluster: FakeCluster) -> None:
     assert "nothing was deleted" in failed.err and "ü x" in stored(cluster)
 
 
-def test_an_empty_source_deletes_nothing_unasked(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_deleting_with_an_empty_source_needs_confirmation(atoll: Atoll, cluster: FakeCluster) -> None:
     """Goal: with an empty source --delete asks first, as the source may be a disk that is not mounted."""
     atoll("sync", "src", "box/p")
     (atoll.home / "void").mkdir()
@@ -178,7 +186,9 @@ def test_a_dry_run_asks_nothing(atoll: Atoll, cluster: FakeCluster) -> None:
     assert planned.code == 0 and "would delete 5" in planned.err and len(stored(cluster)) == 5
 
 
-def test_files_and_folders_change_places(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_files_and_folders_of_one_name_replace_each_other_only_with_delete(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
     """Goal: only --delete replaces a file by a folder of the same name, or a folder by a file."""
     source, back = atoll.home / "src", atoll.home / "back"
     atoll("sync", "src", "box/p")
@@ -213,7 +223,9 @@ def test_nothing_is_touched_outside_the_folder(atoll: Atoll, cluster: FakeCluste
     assert sorted(path.name for path in atoll.home.iterdir() if path.is_dir()) == ["back", "outside", "src"]
 
 
-def test_names_that_mean_two_things(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_ambiguous_or_impossible_places_are_refused_with_the_reason(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
     """Goal: a name that may be a folder or a bucket is refused, and the message shows both ways to write it."""
     (atoll.home / "box").mkdir()
     for names, said in {
@@ -230,7 +242,9 @@ def test_names_that_mean_two_things(atoll: Atoll, cluster: FakeCluster) -> None:
     assert "a" in cluster.buckets["box"]
 
 
-def test_many_differences(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_everything_is_synced_although_only_few_differences_fit_in_memory(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: sync transfers and deletes everything, although it remembers only MOST_KEPT differences at a time."""
     monkeypatch.setattr(sync, "MOST_KEPT", 2)
     assert "stored 5 objects" in atoll("sync", "src", "box/p").err and len(stored(cluster)) == 5
@@ -239,7 +253,7 @@ def test_many_differences(atoll: Atoll, cluster: FakeCluster, monkeypatch: pytes
     assert tree(atoll.home / "back") == tree(atoll.home / "src")
 
 
-def test_a_source_that_becomes_empty(
+def test_deleting_needs_confirmation_if_the_source_becomes_empty_meanwhile(
     atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: --delete also asks if the source is empty only when the trees are compared again."""
@@ -262,7 +276,7 @@ def test_a_source_that_becomes_empty(
     assert atoll("sync", "--delete", "src", "box/p").code == 0 and len(asked) == 1 and not stored(cluster)
 
 
-def test_what_is_left_out(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_excluded_names_are_neither_stored_nor_deleted(atoll: Atoll, cluster: FakeCluster) -> None:
     """Goal: sync neither stores nor deletes an excluded name and everything below it."""
     write(atoll.home / "src", {"b/x.tmp": "1", ".git/config": "2", "deep/b/c": "3"})
     atoll("sync", "src", "box/p", "--exclude", "*.tmp", "--exclude", ".git", "--exclude", "deep/b")
@@ -281,7 +295,9 @@ def test_what_is_left_out(atoll: Atoll, cluster: FakeCluster) -> None:
         ("/cache", {"cache/x"}),
     ],
 )
-def test_slashes_in_patterns(atoll: Atoll, cluster: FakeCluster, pattern: str, kept: set[str]) -> None:
+def test_slashes_restrict_an_exclude_pattern_to_folders_or_to_the_top(
+    atoll: Atoll, cluster: FakeCluster, pattern: str, kept: set[str]
+) -> None:
     """Goal: a pattern that ends in `/` excludes only folders. One that begins with `/` or `./` starts at the top."""
     for name in ("cache/x", "b/cache/x", "file/cache"):
         atoll("put", "-", f"box/p/{name}", stdin=b"x")
@@ -290,7 +306,7 @@ def test_slashes_in_patterns(atoll: Atoll, cluster: FakeCluster, pattern: str, k
 
 
 @pytest.mark.parametrize("pattern", ["cache", "cache/", "/cache"])
-def test_what_is_left_out_need_not_be_usable(
+def test_excluded_names_that_cannot_be_read_or_written_are_no_failure(
     atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, pattern: str
 ) -> None:
     """Goal: an excluded link without a target, key that cannot be a file, or unreadable folder is no failure."""
@@ -313,7 +329,9 @@ def test_what_is_left_out_need_not_be_usable(
     assert "cache//x" in stored(cluster)
 
 
-def test_a_folder_is_removed_meanwhile(atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_folder_that_another_thread_removes_first_is_no_failure(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: it is no failure if another thread removes a folder as soon as its last file is deleted."""
     atoll("sync", "src", "box/p")
     write(atoll.home / "src", {"old/deep/x": "1"})
@@ -328,7 +346,9 @@ def test_a_folder_is_removed_meanwhile(atoll: Atoll, monkeypatch: pytest.MonkeyP
     assert ran.code == 0 and "deleted 1" in ran.err
 
 
-def test_marks_of_folders(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_folder_objects_become_folders_and_are_kept_while_the_source_has_them(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
     """Goal: the empty objects that S3 tools create for folders become folders. --delete keeps those that have a folder in
     the source."""
     held = cluster.buckets["box"]
@@ -350,7 +370,9 @@ def entries(names: list[str]) -> list[Entry]:
 
 
 @given(NAMES, NAMES)
-def test_pairs(left: list[str], right: list[str]) -> None:
+def test_pairs_yields_each_name_once_in_order_with_the_entries_of_both_sides(
+    left: list[str], right: list[str]
+) -> None:
     """Goal: `pairs` yields every name once, in order, with the entries that both sides have for it."""
     found = list(pairs(entries(left), entries(right)))
     assert [one.name for one, _ in found if one] == [entry.name for entry in entries(left)]
@@ -375,7 +397,7 @@ def test_a_folder_is_read_in_the_order_of_keys(
     assert names == sorted(names, key=str.encode) and len(names) == len(tree(root))
 
 
-def test_spared() -> None:
+def test_a_protected_name_covers_only_itself_and_what_is_below_it() -> None:
     """Goal: a name that could not be read covers itself and everything below it, but no other names."""
     protected = Protected()
     protected.add("b")
@@ -385,7 +407,7 @@ def test_spared() -> None:
     assert protected.covers(b"d")
 
 
-def test_times_are_as_exact_as_they_were_kept() -> None:
+def test_file_times_are_compared_at_the_coarser_of_their_precisions() -> None:
     """Goal: a time equals its copy with fewer digits, and differs from a later one."""
     exact = 1_700_000_001_123_456_789
     for unit in (1, 100, 10**3, 10**6, 10**9):
@@ -396,7 +418,7 @@ def test_times_are_as_exact_as_they_were_kept() -> None:
 
 
 @pytest.mark.parametrize("letter", ["a", "é", "😀"])
-def test_a_time_takes_only_room_that_metadata_have_left(letter: str) -> None:
+def test_the_file_time_is_added_only_if_the_metadata_has_room(letter: str) -> None:
     """Goal: a file's time never makes metadata longer than a peer accepts, which counts bytes. The user's own entry of
     that name is kept."""
     time_ns = 1_700_000_001_123_456_789
@@ -408,7 +430,9 @@ def test_a_time_takes_only_room_that_metadata_have_left(letter: str) -> None:
     assert with_time({"MTime": "mine"}, time_ns) == {"MTime": "mine"}
 
 
-def test_sums(atoll: Atoll, cluster: FakeCluster) -> None:
+def test_du_sums_sizes_and_objects_for_each_folder_down_to_the_depth(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
     """Goal: `du` sums up sizes and objects for each folder down to --depth, and for the whole target."""
     for key, size in {"a": 1, "d/x": 2, "d/e/y": 4, "d/e/z": 8, "d-": 16, "f//g": 32}.items():
         atoll("put", "-", f"box/{key}", stdin=b"x" * size)

@@ -24,7 +24,7 @@ def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld
     return atoll
 
 
-def test_what_was_deleted_comes_back(atoll: Atoll, bucket: str) -> None:
+def test_old_versions_can_be_listed_read_restored_and_deleted_for_good(atoll: Atoll, bucket: str) -> None:
     """Goal: with versioning, old versions can be listed, read, restored singly or as a tree, and deleted for good."""
     assert atoll("bucket", "versioning", bucket).out.split() == ["versioning", "off"]
     assert atoll("bucket", "versioning", bucket, "--enable", "-o", "name").out == "enabled\n"
@@ -68,7 +68,7 @@ def test_restore_keeps_a_newer_object(atoll: Atoll, bucket: str, monkeypatch: py
     assert atoll("restore", f"{bucket}/k").code == 6 and atoll("cat", f"{bucket}/k").raw == b"new"
 
 
-def test_old_versions_are_told_apart(atoll: Atoll, bucket: str) -> None:
+def test_du_counts_old_versions_apart_and_delete_markers_cannot_be_read(atoll: Atoll, bucket: str) -> None:
     """Goal: `du` counts old versions apart from current objects. Restoring or reading a delete marker is refused as such."""
     assert atoll("bucket", "versioning", f"s3://{bucket}", "--enable").code == 0
     for body in (b"1", b"22", b"333"):
@@ -85,7 +85,7 @@ def test_old_versions_are_told_apart(atoll: Atoll, bucket: str) -> None:
         assert refused.code == 2 and "is a delete marker" in refused.err, refused
 
 
-def test_locked_versions(atoll: Atoll, bucket: str) -> None:
+def test_a_version_under_retention_cannot_be_deleted(atoll: Atoll, bucket: str) -> None:
     """Goal: a version cannot be deleted before its retention ends, and the message says so."""
     assert atoll("bucket", "lock", bucket).out.split() == ["lock", "off"]
     assert atoll("bucket", "lock", bucket, "--mode", "governance").code == 2
@@ -100,7 +100,7 @@ def test_locked_versions(atoll: Atoll, bucket: str) -> None:
     assert atoll("cat", f"{bucket}/k").out == "kept"
 
 
-def test_enabling_the_lock_again(atoll: Atoll, bucket: str) -> None:
+def test_enabling_the_lock_again_keeps_the_default_retention(atoll: Atoll, bucket: str) -> None:
     """Goal: --enable keeps the default retention, and --no-default removes it without ever enabling the lock."""
     atoll("bucket", "versioning", bucket, "--enable")
     lock = ("bucket", "lock", bucket, "-o", "name")
@@ -135,7 +135,7 @@ class Lossy:
         return Stored(bucket, key, 1, "e")
 
 
-def test_lost_answers_are_settled() -> None:
+def test_restore_finds_out_the_outcome_after_a_lost_answer() -> None:
     """Goal: after a lost answer `restore -r` finds out whether the object was restored. If another client stored an object
     there, it raises Conflict."""
     for lost, does in ((0, True), (1, True), (3, False)):
@@ -148,7 +148,7 @@ def test_lost_answers_are_settled() -> None:
         _bring_back(client, "box", "k", "v")
 
 
-def test_a_key_that_is_deleted_again() -> None:
+def test_the_outcome_of_a_restore_is_unknown_if_the_key_is_deleted_again() -> None:
     """Goal: if the last try of `restore -r` finds the key in use, and it is free just after, the outcome is unknown."""
     client = Mock()
     client.copy.side_effect = [*[UnknownOutcome("lost")] * (TRIES - 1), Conflict("it is there")]
@@ -157,7 +157,7 @@ def test_a_key_that_is_deleted_again() -> None:
         _bring_back(client, "box", "k", "v")
 
 
-def test_tags(atoll: Atoll, bucket: str) -> None:
+def test_tags_can_be_set_shown_changed_and_removed(atoll: Atoll, bucket: str) -> None:
     """Goal: tags can be given with the object, shown, added, changed and removed by name."""
     target = f"{bucket}/k"
     assert atoll("put", "-", target, "--tag", "a=1", "--tag", "b=x=y", stdin=b"x").code == 0

@@ -84,7 +84,7 @@ def reason(message: str, code: str, **more: Any) -> dict[str, Any]:
     return {"message": message, "code": code, **more}
 
 
-def test_the_state_in_short() -> None:
+def test_status_prints_the_summary_and_remedies_before_the_verdict() -> None:
     """Goal: `status` begins with the summary, its questions and answers, and what to do. The verdict and its reasons follow.
     Without a summary, as from earlier versions, the rest is still printed."""
     words = [("Can people work?", "Yes", "all answer"), ("May another peer fail?", "Not now", "no")]
@@ -110,7 +110,7 @@ def test_the_state_in_short() -> None:
     ]
 
 
-def test_the_whole_state_first() -> None:
+def test_the_whole_state_is_printed_first_and_then_only_differences() -> None:
     """Goal: the first output is the whole state, one sentence a line. Later states print only their differences."""
     listener = Listener()
     assert listener.lines(CONNECTED, {"url": "http://h1:7401", "before": None}) == [
@@ -137,7 +137,7 @@ def test_the_whole_state_first() -> None:
     assert listener.hear("cluster", HEALTHY | {"time": "later"}, 1.0) == []
 
 
-def test_the_verdict_and_its_reasons(listener: Listener) -> None:
+def test_changes_of_the_verdict_reasons_and_warnings_are_printed_at_once(listener: Listener) -> None:
     """Goal: each change of the verdict, and each reason or warning that begins or ends, is printed at once."""
     down, full = (
         reason("peer-2 is dead", "peer_down"),
@@ -159,7 +159,7 @@ def test_the_verdict_and_its_reasons(listener: Listener) -> None:
     ]
 
 
-def test_two_peers_with_the_same_trouble(listener: Listener) -> None:
+def test_reasons_with_the_same_code_are_tracked_for_each_peer(listener: Listener) -> None:
     """Goal: two reasons with the same code are tracked separately if they are about different peers."""
     two = [reason(f"peer-{n} has lost the bytes of {n} chunks", "chunks_damaged") for n in (1, 2)]
     assert len(listener.hear("cluster", HEALTHY | {"reasons": two})) == 2
@@ -167,7 +167,7 @@ def test_two_peers_with_the_same_trouble(listener: Listener) -> None:
     assert over == "reason is over: peer-1 has lost the bytes of 1 chunks (chunks_damaged)"
 
 
-def test_peers(listener: Listener) -> None:
+def test_changes_of_peers_members_and_epoch_are_printed(listener: Listener) -> None:
     """Goal: changes of a peer's state, flags and version, its restarts, and changes of members and epoch are printed."""
     assert listener.lines("cluster", with_node(2, state="suspect", flags=["slow"], ring="draining")) == [
         "peer-2 is suspect (before: alive)",
@@ -200,7 +200,7 @@ def moving(left: int) -> dict[str, Any]:
     }
 
 
-def test_progress_is_told_ever_more_seldom(listener: Listener) -> None:
+def test_progress_is_printed_at_growing_intervals(listener: Listener) -> None:
     """Goal: a change of the ring that takes an hour prints at most 70 lines of progress, and its end at once."""
     listener.hear("cluster", moving(5000))
     told_s = []
@@ -212,7 +212,7 @@ def test_progress_is_told_ever_more_seldom(listener: Listener) -> None:
     assert [change.kind for change in listener.hear("cluster", HEALTHY)] == ["verdict", "reason_over"]
 
 
-def test_what_was_held_back_is_told_later(listener: Listener) -> None:
+def test_a_change_that_comes_too_soon_is_printed_with_a_later_event(listener: Listener) -> None:
     """Goal: a change that comes too soon after the last line is printed with a later event."""
     listener.hear("cluster", moving(10), 5.0)
     assert listener.hear("cluster", moving(9), 0.1) == []
@@ -225,12 +225,12 @@ def hints(queue: int, **more: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(("rate", "says"), [(0.0709, "0.0709"), (12.34, "12.3"), (4260.0, "4,260")])
-def test_rates_are_written_out(rate: float, says: str) -> None:
+def test_rates_are_printed_without_an_exponent(rate: float, says: str) -> None:
     """Goal: rates are printed without an exponent."""
     assert cluster_text.worker({"queue": 6, "rate": rate}) == f"6 waiting, {says} a second"
 
 
-def test_workers(listener: Listener) -> None:
+def test_a_worker_is_printed_when_it_gets_work_finishes_or_is_paused(listener: Listener) -> None:
     """Goal: a worker is printed when it has work, is paused or fails, and when that ends."""
     assert listener.lines("repair", hints(0)) == []
     told_now = listener.lines("repair", hints(7, rate=2.0, left_s=3.5), 5.0)
@@ -249,7 +249,7 @@ def test_former_members_are_forgotten(listener: Listener) -> None:
     assert listener.lines("repair", {"workers": []}) == [] and len(listener.changes._said) == before - 1
 
 
-def test_it_moves_to_another_peer(listener: Listener) -> None:
+def test_a_move_to_another_peer_is_printed_with_both_names_and_the_reason(listener: Listener) -> None:
     """Goal: when the watch moves to another peer, the line names both peers and the reason."""
     moved = {"url": "http://h2:7401", "before": "http://h1:7401", "why": "connection refused"}
     assert listener.lines(CONNECTED, moved) == [
@@ -261,7 +261,7 @@ def test_it_moves_to_another_peer(listener: Listener) -> None:
     ]
 
 
-def test_nobody_answers(listener: Listener) -> None:
+def test_an_outage_of_all_peers_is_printed_with_its_start_and_duration(listener: Listener) -> None:
     """Goal: if no peer answers, the output says since when, repeats that ever less often, and finally says how long it
     lasted."""
     listener.hear("requests", {}, 5.0)
@@ -281,7 +281,7 @@ def test_nobody_answers(listener: Listener) -> None:
     ]
 
 
-def test_nobody_ever_answered() -> None:
+def test_no_time_of_a_last_answer_is_printed_if_no_peer_ever_answered() -> None:
     """Goal: if no peer has answered since the start, the output gives no time of a last answer."""
     (first,) = Listener().lines(UNREACHABLE, {"failures": [["http://h1:7401", "connection refused"]]})
     assert (
@@ -289,7 +289,7 @@ def test_nobody_ever_answered() -> None:
     )
 
 
-def test_a_peer_that_answers_and_tells_nothing(listener: Listener) -> None:
+def test_a_connected_peer_that_sends_no_news_is_reported_once(listener: Listener) -> None:
     """Goal: if a peer keeps its connection but sends nothing new for STALE_S, that is printed once."""
     assert listener.changes.tick(listener.now + STALE_S - 1) == []
     (stale,) = listener.changes.tick(listener.now + STALE_S)
@@ -299,7 +299,7 @@ def test_a_peer_that_answers_and_tells_nothing(listener: Listener) -> None:
     assert listener.changes.tick(listener.now + 100) == []
 
 
-def test_no_failure_tolerated_is_said_once() -> None:
+def test_the_warning_that_no_failure_is_tolerated_is_not_duplicated() -> None:
     """Goal: the command adds the warning that no further failure is tolerated, unless the peer already sent it."""
     assert [one["code"] for one in cluster_text.warnings({"tolerates": 0, "verdict": "degraded"})] == [
         cluster_text.NO_FAILURES
@@ -335,7 +335,7 @@ def written(form: Any, monkeypatch: pytest.MonkeyPatch) -> str:
     return out.buffer.getvalue().decode()  # type: ignore[attr-defined, no-any-return]
 
 
-def test_plain_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_plain_output_has_only_printable_ascii(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: the plain output has only printable ASCII, without tables or colours, even if a name contains control
     characters."""
     text = written(watch.as_text, monkeypatch)
@@ -347,7 +347,7 @@ def test_plain_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     assert re.fullmatch(STAMP + r" peer\\x1b\[31m-2\\r is dead \(before: alive\)", last)
 
 
-def test_one_document_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_json_output_has_one_document_on_each_line(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: with -o json or jsonl each line is a JSON document with the kind of change."""
     documents = [json.loads(line) for line in written(watch.as_json, monkeypatch).splitlines()]
     assert [one["kind"] for one in documents] == ["connected", "state", "workers", "peer"]
@@ -355,7 +355,7 @@ def test_one_document_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
     assert documents[1]["cluster"] == HEALTHY and documents[3]["state"] == "dead"
 
 
-def test_verdicts_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_name_output_has_only_the_verdicts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: with -o name only changes of the verdict are printed, a word each."""
     assert written(watch.as_verdict, monkeypatch).splitlines() == ["healthy"]
 
@@ -383,7 +383,9 @@ def watching(world: ClusterWorld, *options: str, stdout: Any) -> Iterator[subpro
         process.communicate()
 
 
-def test_on_a_live_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_watch_follows_real_peers_through_deaths_and_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: the watch goes on through other peers when the one in its profile dies, and prints the death. It prints when no
     peer answers and when one does again, and exits with 130 at Ctrl-C."""
     with ClusterWorld(tmp_path / "peers") as world:

@@ -56,7 +56,7 @@ def test_an_empty_key_on_the_command_line_is_refused(atoll: Atoll) -> None:
     )
 
 
-def test_a_broken_profile_harms_no_other(atoll: Atoll) -> None:
+def test_a_broken_profile_leaves_the_others_usable(atoll: Atoll) -> None:
     """Goal: if one profile is broken, the others can be listed, used, added and removed. An error names the broken one,
     which can be replaced or removed."""
     broken = '[profiles.bad]\nendpoints = ["http://127.0.0.1:1"]\naccess_key = "AK"\nsecret_key = ""\n'
@@ -82,7 +82,7 @@ def test_a_broken_profile_harms_no_other(atoll: Atoll) -> None:
 @pytest.mark.parametrize(
     "text", ['profiles = "x"\n', "default = 5\n", "[[profiles]]\nname = 1\n", "[profiles"]
 )
-def test_a_file_that_makes_no_sense_is_left_alone(atoll: Atoll, text: str) -> None:
+def test_an_invalid_profile_file_is_reported_and_left_unchanged(atoll: Atoll, text: str) -> None:
     """Goal: if the file cannot be parsed, every command names it and changes nothing in it."""
     path = atoll.home / "config.toml"
     path.write_text(text)
