@@ -29,7 +29,7 @@ async def operators(peer: Peer) -> list[User]:
     return [user for user in found if user.role == OPERATOR]
 
 
-def test_all_peers_make_one() -> None:
+def test_peers_that_all_create_the_first_operator_create_exactly_one() -> None:
     async def scenario(world: World, *peers: Peer) -> None:
         await accounts_of(peers[0]).users.create(NewUser("ann"))  # a user who registered before
         await asyncio.gather(*(make(peer) for peer in peers))
@@ -41,7 +41,7 @@ def test_all_peers_make_one() -> None:
     simulate(scenario)
 
 
-def test_a_peer_died_while_it_made_it() -> None:
+def test_an_operator_left_inactive_by_a_crash_is_activated_by_the_next_peer() -> None:
     """Goal: if a peer dies after it wrote the operator's record, the next peer to start activates that user and creates no
     second one."""
 
@@ -63,7 +63,7 @@ def test_a_user_of_that_name_is_not_promoted() -> None:
     simulate(scenario)
 
 
-def test_the_name_of_the_root_key_is_an_error(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_name_of_the_root_key_is_refused_with_a_logged_error(caplog: pytest.LogCaptureFixture) -> None:
     """Goal: no user can have this name, so the peer logs an error and does not try for ever."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -81,7 +81,7 @@ def signs_in(cluster: ClusterWorld) -> bool:
     return cluster.call("POST", "/v1/auth/login", body, authorised=False).status == 200
 
 
-def test_from_the_environment(tmp_path: Path) -> None:
+def test_the_operator_named_in_the_environment_can_sign_in(tmp_path: Path) -> None:
     """Goal: the operator named by ATOLL_FIRST_USER can sign in at a real peer that founds a cluster."""
     (tmp_path / "password").write_text(f"{PASSWORD}\n")
     told = {"ATOLL_FIRST_USER": "admin", "ATOLL_FIRST_USER_PASSWORD_FILE": str(tmp_path / "password")}

@@ -17,7 +17,7 @@ from tests.test_accounts import outcomes
 SHARED = LinkTarget(Bucket(b"b" * 8, "photos", 1, 64, 1), b"2026/a.jpg")
 
 
-def test_downloads_are_counted_exactly() -> None:
+def test_concurrent_downloads_do_not_exceed_the_limit_of_a_link() -> None:
     """Goal (GUEST-2): of twelve downloads that begin through three peers at once, exactly as many succeed as the link
     allows."""
 
@@ -60,7 +60,7 @@ def test_a_download_that_is_continued_counts_once() -> None:
     simulate(scenario)
 
 
-def test_downloads_without_a_limit_are_told() -> None:
+def test_downloads_of_a_link_without_a_limit_are_summed_over_all_peers() -> None:
     """Goal (GUEST-4): the link's owner sees the downloads of all peers, summed up, after a few seconds."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -75,7 +75,7 @@ def test_downloads_without_a_limit_are_told() -> None:
     simulate(scenario)
 
 
-def test_only_who_may_go_on_learns_the_length() -> None:
+def test_a_used_up_link_allows_head_only_for_a_download_that_can_continue() -> None:
     """Goal: once a link is used up, only the client that may continue its download passes the check that HEAD makes. Others
     get LinkUsedUp."""
 
@@ -92,7 +92,7 @@ def test_only_who_may_go_on_learns_the_length() -> None:
 
 
 @pytest.mark.parametrize("way", ["revoked", "expired", "user disabled", "user deleted"])
-def test_a_link_ends_everywhere(way: str) -> None:
+def test_a_link_that_has_ended_opens_nothing_through_any_peer(way: str) -> None:
     """Goal (GUEST-1): a link in constant use opens nothing through any peer TRUSTED_S after it expired or was revoked, or
     its user was disabled or deleted."""
 
@@ -130,7 +130,7 @@ def test_a_link_ends_everywhere(way: str) -> None:
     simulate(scenario)
 
 
-def test_a_password_is_asked_for() -> None:
+def test_a_link_with_a_password_needs_the_right_one_and_throttles_guesses() -> None:
     """Goal: a link with a password opens through every peer with the right one alone, and too many wrong tries block a
     network. The link's record does not contain its token."""
 

@@ -15,7 +15,7 @@ from tests.cluster_world import Answer, ClusterWorld
 PASSWORD = "correct horse"
 
 
-def test_any_long_password() -> None:
+def test_every_character_of_a_password_counts_up_to_the_length_limit() -> None:
     """Goal: every character of a password counts, up to MOST_BYTES. An accent typed as a character of its own makes no
     difference."""
 
@@ -37,7 +37,7 @@ def test_any_long_password() -> None:
             check_password(wrong)
 
 
-def test_factors_need_the_password(cluster: ClusterWorld) -> None:
+def test_adding_or_removing_a_second_factor_needs_the_password(cluster: ClusterWorld) -> None:
     """Goal: adding or removing a second factor needs the password as well as a session."""
 
     def post(path: str, body: dict[str, str], token: str = "") -> Answer:

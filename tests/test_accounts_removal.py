@@ -18,7 +18,7 @@ from tests.replication_world import Peer, World, simulate
 
 
 @pytest.mark.parametrize("way", ["created", "moved"])
-def test_nobody_ends_in_a_tenant_that_is_gone(way: str) -> None:
+def test_no_user_is_left_in_a_tenant_that_is_deleted_concurrently(way: str) -> None:
     """Goal: if a tenant is deleted while a user is created in it or moved to it, either the tenant remains with the user, or
     the user is not in it."""
     outcomes = set()
@@ -51,7 +51,7 @@ def test_nobody_ends_in_a_tenant_that_is_gone(way: str) -> None:
     assert len(outcomes) > 1, "the race was always won by the same"
 
 
-def test_a_tenant_that_was_created_stays() -> None:
+def test_a_tenant_whose_creation_succeeded_survives_a_concurrent_sweep() -> None:
     """Goal: the sweep may take a tenant that is being created for one whose creation failed. Then either the creation fails,
     or the tenant remains."""
     outcomes = set()
@@ -75,7 +75,7 @@ def test_a_tenant_that_was_created_stays() -> None:
     assert outcomes == {True, False}, "both happen"
 
 
-def test_no_bucket_ends_in_a_tenant_that_is_gone() -> None:
+def test_no_bucket_is_left_in_a_tenant_that_is_deleted_concurrently() -> None:
     """Goal: if a user is deleted while one of the user's requests creates a bucket, either the bucket and its tenant exist,
     or there is no bucket."""
     outcomes = set()
@@ -103,7 +103,7 @@ def test_no_bucket_ends_in_a_tenant_that_is_gone() -> None:
     assert len(outcomes) > 1, "the race was always won by the same"
 
 
-def test_a_user_goes_with_the_own_tenant_unless_it_has_something() -> None:
+def test_deleting_a_user_deletes_the_own_tenant_unless_it_has_buckets_or_users() -> None:
     """Goal: deleting a user deletes the user's own tenant, unless that has a bucket or another user."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:

@@ -200,7 +200,7 @@ class Clients:
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_accounts_under_random_schedules(seed: int) -> None:
+def test_names_stay_unique_and_revocations_hold_under_random_faults(seed: int) -> None:
     """Goal (USER-1 to USER-3, FRESH-1, NAME-1, NAME-2): users are created, deleted, disabled and given other addresses
     through all peers at once, while messages are lost and peers die. A name or address has at most one owner and does not
     stay reserved for ever. Every revoked credential is refused TRUSTED_S later."""

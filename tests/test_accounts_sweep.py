@@ -55,7 +55,7 @@ async def left(accounts: Accounts) -> dict[str, int]:
     return {name: len((await table.page()).records) for name, table in tables.items()}
 
 
-def test_what_is_over_is_removed() -> None:
+def test_keys_sessions_and_audit_entries_are_deleted_only_when_due() -> None:
     """Goal: the sweep deletes a key KEY_SHOWN_S after it expired, a session once it was unused for too long, and an audit
     entry after KEPT_S. It deletes nothing earlier, and nothing else."""
 
@@ -83,7 +83,7 @@ def test_what_is_over_is_removed() -> None:
     simulate(scenario)
 
 
-def test_users_who_stayed_new_go_with_their_tenants() -> None:
+def test_a_user_who_was_never_activated_is_deleted_with_the_tenant() -> None:
     """Goal: a user who was never activated is deleted after a day, together with the user's tenant."""
 
     async def scenario(world: World, *peers: Peer) -> None:

@@ -68,7 +68,7 @@ def receiver() -> Iterator[tuple[Receiver, int]]:
     controller.stop()
 
 
-def test_a_mail_over_starttls(tmp_path: Path) -> None:
+def test_a_mail_arrives_over_starttls_and_is_not_sent_if_tls_or_login_fails(tmp_path: Path) -> None:
     """Goal: a mail arrives unchanged over STARTTLS with a password. It is not sent if the server has no encryption, a wrong
     certificate, or refuses the password."""
     authority, found = new_authority(), Receiver()
@@ -114,13 +114,13 @@ def test_a_mail_over_starttls(tmp_path: Path) -> None:
     "url",
     ["mail.example.org", "http://x", "smtp://", "smtp://x:y", "smtp://x/y", "smtp://a:b@x", "smtp://[::1"],
 )
-def test_what_is_no_mail_server(url: str) -> None:
+def test_an_invalid_mail_server_address_is_refused(url: str) -> None:
     """Goal: an invalid address of a mail server is refused, and the message names --smtp."""
     with pytest.raises(Invalid, match="--smtp"):
         Smtp(url, "", "")
 
 
-def test_a_hook_gets_the_code(tmp_path: Path) -> None:
+def test_a_hook_gets_the_code_as_json_on_stdin_or_by_post(tmp_path: Path) -> None:
     """Goal: a command gets the code as JSON on its standard input, and an HTTP address gets it in a POST. Failures raise
     errors with the cause."""
     user = User(b"u" * 8, "ann", "", "+43 1 234567", "", USER, b"", 0)
@@ -154,7 +154,9 @@ def test_a_hook_gets_the_code(tmp_path: Path) -> None:
     assert json.loads(told.read_text()) == posted[0] == wanted
 
 
-def test_a_new_user_gets_mails(tmp_path: Path, receiver: tuple[Receiver, int]) -> None:
+def test_mailed_codes_confirm_a_registration_sign_in_and_reset_a_password(
+    tmp_path: Path, receiver: tuple[Receiver, int]
+) -> None:
     """Goal: a user can confirm the registration, sign in with a code and reset the password, each with the code from a
     mail."""
     box, port = receiver

@@ -68,7 +68,7 @@ def accounts_time_s(accounts: Accounts) -> int:
     return accounts.users._env.wall_us() // 1_000_000
 
 
-def test_a_mailed_code_is_used_once() -> None:
+def test_a_mailed_code_works_once_across_all_peers() -> None:
     """Goal (PROOF-1): a mailed code given to three peers at once begins one session. It expires after five wrong tries and
     when the password changes."""
 
@@ -101,7 +101,7 @@ def test_a_mailed_code_is_used_once() -> None:
     simulate(scenario)
 
 
-def test_an_app_and_recovery_codes() -> None:
+def test_app_codes_and_recovery_codes_work_once_across_all_peers() -> None:
     """Goal: each code of an app and each recovery code is accepted once, on all peers together. After the last factor is
     removed the password is enough."""
 
@@ -150,7 +150,7 @@ def test_signing_out_twice_is_no_error() -> None:
 
 
 @pytest.mark.parametrize("what", ["password changed", "user disabled"])
-def test_a_session_that_begins_meanwhile_is_void(what: str) -> None:
+def test_a_session_that_races_with_a_new_password_or_disabling_is_void(what: str) -> None:
     """Goal (SIGNIN-2): sessions that begin while a change of password or a disabled account ends all sessions are refused
     afterwards."""
 
@@ -175,7 +175,7 @@ def test_a_session_that_begins_meanwhile_is_void(what: str) -> None:
     simulate(scenario)
 
 
-def test_exactly_so_many_guesses() -> None:
+def test_exactly_the_allowed_number_of_guesses_is_checked_across_all_peers() -> None:
     """Goal (THROTTLE-1, THROTTLE-2): of many guesses from one network, through all peers at once, exactly `tries` are
     checked, also for an account that does not exist. The user can sign in from another network, and from this one after an
     hour."""
@@ -287,7 +287,7 @@ def test_no_code_is_mailed_for_an_account_that_can_no_longer_be_confirmed() -> N
     simulate(scenario)
 
 
-def test_nobody_is_kept_out() -> None:
+def test_guesses_from_many_networks_do_not_lock_the_user_out() -> None:
     """Goal (THROTTLE-3): while many networks guess at an account, its user signs in from a known network with the password
     alone, and from others with a mailed code, too. So a right guess is not enough to sign in."""
 
@@ -306,7 +306,7 @@ def test_nobody_is_kept_out() -> None:
     simulate(scenario)
 
 
-def test_registration_confirms_the_address() -> None:
+def test_an_address_belongs_to_the_user_who_confirms_it_first() -> None:
     """Goal (REGISTER-1): the answer to a registration does not show whether the e-mail address has an account; only a mail
     to its owner does. If two users name one address, the one who confirms it gets it."""
 
@@ -393,7 +393,7 @@ def test_a_registration_that_is_sent_again_makes_one_account() -> None:
     simulate(scenario)
 
 
-def test_who_mistypes_a_code_is_told_so() -> None:
+def test_the_error_for_a_code_says_whether_it_is_wrong_used_or_incomplete() -> None:
     """Goal: the error for a code says whether it is wrong, used or incomplete."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -423,7 +423,7 @@ def test_who_mistypes_a_code_is_told_so() -> None:
     simulate(scenario)
 
 
-def test_a_key_that_opens_nothing() -> None:
+def test_the_error_for_a_bad_credential_tells_revoked_and_unknown_ones_apart() -> None:
     """Goal: the error for a revoked key names that key. Only the error for an unknown key says where the root key is."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -445,7 +445,7 @@ def test_a_key_that_opens_nothing() -> None:
     simulate(scenario)
 
 
-def test_a_new_password_by_mail() -> None:
+def test_a_mailed_code_resets_the_password_once_and_ends_all_sessions() -> None:
     """Goal: a mailed code sets a new password once, whichever peers get it, and ends all sessions. For an unknown name no
     mail is sent."""
 
@@ -470,7 +470,7 @@ def test_a_new_password_by_mail() -> None:
     simulate(scenario)
 
 
-def test_the_audit_log_tells_who_tried() -> None:
+def test_the_audit_log_has_sign_ins_and_failures_but_no_unknown_names() -> None:
     """Goal: the audit log has all sign-ins and failures in order. It does not contain an unknown name, which may be a
     mistyped password."""
 
@@ -495,7 +495,7 @@ def test_the_audit_log_tells_who_tried() -> None:
     simulate(scenario)
 
 
-def test_nobody_fills_the_audit_log() -> None:
+def test_failures_from_one_network_cannot_fill_the_audit_log() -> None:
     """Goal (AUDIT-2): beyond FAILURES_MOST failures from one network no more are logged, apart from an entry that says so.
     Successes and failures from other networks still are."""
 
@@ -516,14 +516,14 @@ def test_nobody_fills_the_audit_log() -> None:
     simulate(scenario)
 
 
-def test_networks() -> None:
+def test_addresses_count_as_one_network_by_their_first_24_or_56_bits() -> None:
     """Goal: addresses that usually belong to one customer count as one network: /24 for IPv4, /56 for IPv6."""
     assert network_of("198.51.100.7") == network_of("::ffff:198.51.100.9") == "198.51.100.0/24"
     assert network_of("2001:db8:1:2ff::1%eth0") == network_of("2001:db8:1:200::") == "2001:db8:1:200::/56"
     assert network_of(None) == network_of("unix") == ""
 
 
-def test_who_registers_again_after_a_crash_has_an_own_tenant() -> None:
+def test_registering_again_after_a_crash_creates_the_missing_tenant() -> None:
     """Goal (USER-1): a peer dies after it stored a user and before it created the tenant. When the user registers again, the
     account gets its own tenant and not that of the operators."""
 
