@@ -59,7 +59,9 @@ def taken(atoll: Atoll, store: Any, *arguments: str) -> Any:
     )
 
 
-def test_objects_and_settings(cluster: ClusterWorld, atoll: Atoll, store: Any) -> None:
+def test_objects_and_settings_are_copied_and_a_later_run_adds_only_new_objects(
+    cluster: ClusterWorld, atoll: Atoll, store: Any
+) -> None:
     """Goal: an import copies objects with all their properties, and the bucket's settings. Large objects keep their parts
     and so their ETag. Later runs copy only new objects, and keep those that were changed here."""
     store.create_bucket(Bucket="old-photos")
@@ -113,7 +115,9 @@ def test_objects_and_settings(cluster: ClusterWorld, atoll: Atoll, store: Any) -
     assert s3.get_object(Bucket="new-photos", Key="large")["Body"].read() == b"changed here"
 
 
-def test_versions(cluster: ClusterWorld, atoll: Atoll, store: Any) -> None:
+def test_old_versions_and_delete_markers_are_imported_in_order(
+    cluster: ClusterWorld, atoll: Atoll, store: Any
+) -> None:
     """Goal: old versions and delete markers are imported in their order, and a later run adds newer ones."""
     store.create_bucket(Bucket="versioned")
     store.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
@@ -137,7 +141,9 @@ def test_versions(cluster: ClusterWorld, atoll: Atoll, store: Any) -> None:
     assert "old versions: plain keeps none" in told and "atoll bucket versioning plain --enable" in told
 
 
-def test_following(cluster: ClusterWorld, atoll: Atoll, store: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_follow_imports_later_changes_and_deletions_and_keeps_local_objects(
+    cluster: ClusterWorld, atoll: Atoll, store: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: with --follow, later changes and deletions at the source are imported, also after the source was unreachable.
     Objects that clients stored here stay."""
     monkeypatch.setattr(import_command, "EVERY_S", 0.1)
@@ -182,7 +188,7 @@ def test_following(cluster: ClusterWorld, atoll: Atoll, store: Any, monkeypatch:
     assert found == {"changes": 3, "comes": 4, "ours": 4, "stays": 5}
 
 
-def test_a_store_that_does_not_count_parts() -> None:
+def test_an_object_is_copied_whole_if_the_source_reports_no_number_of_parts() -> None:
     """Goal: an object is copied whole if the source does not report its number of parts."""
     stored = []
 
@@ -202,7 +208,9 @@ def test_a_store_that_does_not_count_parts() -> None:
     assert stored == [("put_object", b"abcd")]
 
 
-def test_wrong_keys_and_addresses(atoll: Atoll, cluster: ClusterWorld) -> None:
+def test_wrong_keys_a_missing_bucket_and_the_own_cluster_are_refused_as_source(
+    atoll: Atoll, cluster: ClusterWorld
+) -> None:
     """Goal: the error names the source and the cause, and no bucket is created. A cluster cannot be imported into itself."""
     (atoll.home / "keys.json").write_text(json.dumps({"access_key": "AK", "secret_key": "wrong"}))
     url = cluster.place(0).s3_url

@@ -125,7 +125,9 @@ def moved(old: Store, new: Store, *buckets: str, versions: bool | None = None) -
         work.close()
 
 
-def test_a_whole_store(old: Store, new: Store, capsys: pytest.CaptureFixture[str]) -> None:
+def test_all_buckets_are_imported_and_a_second_run_copies_nothing(
+    old: Store, new: Store, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Goal: all buckets are imported, with any keys, and a second run copies nothing."""
     keys = [
         *(f"k{chr(code)}" for code in (1, 10, 13, 27, 32, 37, 43, 127, 155)),
@@ -153,7 +155,7 @@ def test_a_whole_store(old: Store, new: Store, capsys: pytest.CaptureFixture[str
     assert "44 objects there already" in capsys.readouterr().err
 
 
-def test_settings_that_were_changed_here(old: Store, new: Store) -> None:
+def test_a_later_run_keeps_a_policy_that_was_changed_at_the_target(old: Store, new: Store) -> None:
     """Goal: a later run does not overwrite a policy that was changed here."""
     old.create("box")
     policies = [
@@ -169,7 +171,9 @@ def test_settings_that_were_changed_here(old: Store, new: Store) -> None:
     assert "Deny" in new.ask("get_bucket_policy", Bucket="box")["Policy"]
 
 
-def test_following_a_whole_store(old: Store, new: Store, capsys: pytest.CaptureFixture[str]) -> None:
+def test_later_passes_import_new_buckets_changes_and_deletions(
+    old: Store, new: Store, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Goal: later passes import new buckets, changes and deletions. A problem is reported once."""
     old.create("box", "secret")
     for key in ("changes", "goes", "stays"):
@@ -194,7 +198,9 @@ def test_following_a_whole_store(old: Store, new: Store, capsys: pytest.CaptureF
     assert new.keys("box") == {"changes": 11, "ours": 5, "stays": 5} and new.keys("comes") == {"k": 5}
 
 
-def test_objects_that_were_here_before(old: Store, new: Store, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_object_that_the_target_had_before_is_kept_and_reported(
+    old: Store, new: Store, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Goal: an object that was here before the import is reported and kept, although the source's is newer. An imported one
     is replaced when it changes at the source."""
     new.create("box")
@@ -213,7 +219,9 @@ def test_objects_that_were_here_before(old: Store, new: Store, capsys: pytest.Ca
     assert new.ask("get_object", Bucket="box", Key="own")["Body"].read() == b"of a client"
 
 
-def test_objects_deleted_here(old: Store, new: Store) -> None:
+def test_an_object_deleted_at_the_target_returns_only_if_the_source_changes_it(
+    old: Store, new: Store
+) -> None:
     """Goal: with --follow, an object deleted here is not imported again unless it is stored anew at the source."""
     old.create("box")
     for key in ("gone", "anew"):
@@ -232,7 +240,9 @@ def test_objects_deleted_here(old: Store, new: Store) -> None:
 
 
 @pytest.mark.parametrize("failing", [1, 30])
-def test_objects_deleted_here_at_once(old: Store, new: Store, failing: int) -> None:
+def test_an_object_deleted_at_the_target_right_after_its_copy_stays_deleted(
+    old: Store, new: Store, failing: int
+) -> None:
     """Goal: an object that is deleted here right after the pass that copied it stays deleted, also if that pass gave up.
     Objects that the pass failed to copy are imported, as is one that the source deletes and stores again."""
     old.create("box")
@@ -260,7 +270,7 @@ def test_objects_deleted_here_at_once(old: Store, new: Store, failing: int) -> N
     assert "gone" in new.keys("box")
 
 
-def test_old_versions_that_the_source_has_removed(old: Store, new: Store) -> None:
+def test_new_versions_are_imported_although_the_source_has_removed_old_ones(old: Store, new: Store) -> None:
     """Goal: new versions of a key are imported, although the source has deleted old ones meanwhile."""
     old.create("box")
     old.ask("put_bucket_versioning", Bucket="box", VersioningConfiguration={"Status": "Enabled"})
@@ -304,7 +314,7 @@ def _history(store: Store) -> list[Version]:
         ("12", 1, "", "", False, 7, "12"),
     ],
 )
-def test_a_source_that_rolls_back(
+def test_a_rollback_at_the_source_is_imported_once_unless_a_client_may_have_written(
     old: Store, new: Store, first: str, kept: int, added: str, of_client: str, follow: bool, code: int, expected: str
 ) -> None:  # fmt: skip
     """Goal: if the source returns to an earlier state, that state is added here, once. A client's version stays current.
@@ -327,7 +337,7 @@ def test_a_source_that_rolls_back(
             assert "".join("-" if one.marker else str(one.size) for one in _history(new)) == expected
 
 
-def test_metadata_without_room(old: Store, new: Store) -> None:
+def test_metadata_of_the_largest_allowed_size_is_kept_whole(old: Store, new: Store) -> None:
     """Goal: an object with the largest allowed metadata keeps all of it."""
     old.create("box")
     told = {"a": "x" * 2047}
@@ -336,7 +346,9 @@ def test_metadata_without_room(old: Store, new: Store) -> None:
     assert new.ask("head_object", Bucket="box", Key="k")["Metadata"] == told
 
 
-def test_a_bucket_that_cannot_come(old: Store, new: Store, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_bucket_that_cannot_be_read_is_reported_and_the_others_are_imported(
+    old: Store, new: Store, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Goal: a bucket that cannot be imported is reported, and the others are imported."""
     old.create("good", "secret")
     old.put("good", "k")
@@ -350,7 +362,7 @@ def test_a_bucket_that_cannot_come(old: Store, new: Store, capsys: pytest.Captur
     assert new.keys("good") == {"k": 5}
 
 
-def test_a_source_that_dies(old: Store, new: Store) -> None:
+def test_after_the_source_failed_the_next_run_copies_only_missing_objects(old: Store, new: Store) -> None:
     """Goal: if the source fails during an import, the next run copies only the missing objects."""
     old.create("box")
     for number in range(12):
@@ -371,7 +383,7 @@ def test_a_source_that_dies(old: Store, new: Store) -> None:
     assert len(new.keys("box")) == 12 and new.copied - before == 12 - part
 
 
-def test_a_throttled_source(old: Store, new: Store) -> None:
+def test_an_import_succeeds_although_the_source_throttles_most_requests(old: Store, new: Store) -> None:
     """Goal: an import succeeds although the source answers most requests with SlowDown."""
     old.create("box")
     old.put("box", "k")
@@ -381,7 +393,9 @@ def test_a_throttled_source(old: Store, new: Store) -> None:
     assert moved(old, new, "box") == 0 and new.keys("box") == {"k": 5}
 
 
-def test_an_object_that_changes(old: Store, new: Store) -> None:
+def test_an_object_that_changes_during_its_copy_is_imported_in_its_latest_state(
+    old: Store, new: Store
+) -> None:
     """Goal: an object that changes while it is copied is imported in its latest state, and one that is deleted is not
     imported."""
     old.create("box")
@@ -427,7 +441,7 @@ def _known(store: Store) -> Json:
     }
 
 
-def test_parts_keep_their_sums(old: Store, new: Store) -> None:
+def test_an_object_in_parts_keeps_its_etag_and_checksum(old: Store, new: Store) -> None:
     """Goal: an imported object in parts has the same ETag, checksum and type of checksum."""
     old.create("box")
     known = _large(old, ChecksumAlgorithm="SHA256", ChecksumType="COMPOSITE")
@@ -435,7 +449,7 @@ def test_parts_keep_their_sums(old: Store, new: Store) -> None:
     assert moved(old, new, "box") == 0 and _known(new) == known
 
 
-def test_etags_of_other_makes(old: Store, new: Store) -> None:
+def test_an_object_with_a_nonstandard_etag_is_imported_and_later_recognised(old: Store, new: Store) -> None:
     """Goal: an object whose ETag the source made by its own rule is imported, and recognised in the next run."""
     old.create("box")
     known = _large(old)
@@ -464,7 +478,7 @@ def test_etags_of_other_makes(old: Store, new: Store) -> None:
         assert work.run([("box", "box", "")]) == 0 and new.keys("box") == {}
 
 
-def test_a_client_that_is_faster(old: Store, new: Store) -> None:
+def test_a_clients_write_that_races_with_the_import_is_kept(old: Store, new: Store) -> None:
     """Goal: if a client stores an object at the moment in which the import replaces or deletes the former one, the client's
     object stays."""
     keys = ("changes", "comes", "goes")
@@ -490,7 +504,9 @@ def test_a_client_that_is_faster(old: Store, new: Store) -> None:
     assert new.keys("box") == dict.fromkeys(keys, 11)
 
 
-def test_locks(old: Store, new: Store, capsys: pytest.CaptureFixture[str]) -> None:
+def test_unexpired_retention_legal_holds_and_default_retention_are_imported(
+    old: Store, new: Store, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Goal: retention and legal holds are imported, except expired ones, as is the bucket's default retention."""
     old.ask("create_bucket", Bucket="box", ObjectLockEnabledForBucket=True)
     rule = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 2}}}
@@ -517,7 +533,7 @@ def test_locks(old: Store, new: Store, capsys: pytest.CaptureFixture[str]) -> No
 
 
 @pytest.mark.parametrize("failing", ["/box/", "/box?versions"])
-def test_a_first_pass_that_fails(
+def test_default_retention_is_copied_by_a_later_pass_if_the_first_one_fails(
     old: Store, new: Store, capsys: pytest.CaptureFixture[str], failing: str
 ) -> None:
     """Goal: if the first pass gives up on the objects or cannot list them, a later one copies the default retention,
@@ -545,7 +561,7 @@ def test_a_first_pass_that_fails(
     assert "ObjectLockMode" not in new.ask("head_object", Bucket="box", Key="0")
 
 
-def test_a_store_that_is_not_there(old: Store) -> None:
+def test_an_unreachable_store_fails_after_only_the_retries_of_boto3(old: Store) -> None:
     """Goal: an address without a server fails after boto3's own retries. The import waits only for stores that have
     answered."""
     tries: list[str] = []
@@ -560,7 +576,7 @@ def test_a_store_that_is_not_there(old: Store) -> None:
     assert len(tries) <= 5
 
 
-def test_clocks_that_differ(old: Store) -> None:
+def test_the_error_for_clock_skew_says_to_set_the_clocks(old: Store) -> None:
     """Goal: if the clocks differ too much, the error says to set them."""
     skewed = (
         b"<Error><Code>RequestTimeTooSkewed</Code><Message>The difference is too large.</Message></Error>"
@@ -570,7 +586,7 @@ def test_clocks_that_differ(old: Store) -> None:
         buckets_of(old.place)
 
 
-def test_keys_in_another_order(old: Store, new: Store) -> None:
+def test_a_source_that_lists_keys_in_another_order_is_refused(old: Store, new: Store) -> None:
     """Goal: a source whose listings have another order is refused, as the import compares sorted listings."""
     old.create("box")
     listed = b"".join(
@@ -584,8 +600,8 @@ def test_keys_in_another_order(old: Store, new: Store) -> None:
         moved(old, new, "box")
 
 
-def test_an_interruption_ends_what_is_under_way() -> None:
-    """Goal: an interrupted import ends at once, and does not wait for a throttled source or a large object."""
+def test_a_stopped_connection_refuses_further_requests() -> None:
+    """Goal: after `Place.stop`, by which an import is interrupted, a request raises Unavailable."""
     place = Place(["http://inside.invalid"], ACCESS_KEY, SECRET_KEY, jobs=1)
     place.stop()
     with pytest.raises(Unavailable, match="interrupted"):
