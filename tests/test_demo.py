@@ -36,7 +36,7 @@ def processes_in(folder: Path) -> list[str]:
     return found
 
 
-def test_the_tour(tmp_path: Path) -> None:
+def test_the_whole_tour_succeeds_and_leaves_no_files_or_processes(tmp_path: Path) -> None:
     """Goal: the whole tour succeeds and cleans up after itself."""
     with start(tmp_path, "--fast") as tour:
         told, problem = tour.communicate(timeout=DEADLINE_S)
@@ -48,7 +48,7 @@ def test_the_tour(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir()) and not processes_in(tmp_path)
 
 
-def test_an_interrupted_tour(tmp_path: Path) -> None:
+def test_an_interrupted_tour_leaves_no_files_or_processes(tmp_path: Path) -> None:
     """Goal: if Ctrl-C is pressed twice while peers start, the peers end and their folder is removed."""
     with start(tmp_path, "--quiet") as tour:
         wait_until(lambda: bool(processes_in(tmp_path)), "the first peer", DEADLINE_S)

@@ -53,7 +53,7 @@ def test_an_added_peer_that_is_too_slow_is_killed(tmp_path: Path, monkeypatch: p
     asyncio.run(story())
 
 
-def test_start_death_return_and_stop(tmp_path: Path) -> None:
+def test_a_killed_peer_that_is_started_by_hand_is_adopted_and_stopped(tmp_path: Path) -> None:
     """Goal: all peers become ready. A killed one stays dead until it is started by hand; then it is adopted, and stopped
     with the others."""
     layout = layout_in(tmp_path)
@@ -86,7 +86,7 @@ def test_start_death_return_and_stop(tmp_path: Path) -> None:
     assert changes[-3:] == ["peer-1 stopped", "peer-2 stopped", "peer-3 stopped"]
 
 
-def test_readiness_is_told_once_while_starting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_readiness_is_reported_once_while_starting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: during the start a peer is reported as ready once, although each join makes it unready for a moment. Later every
     change is reported."""
     changes: list[str] = []
@@ -128,7 +128,7 @@ def test_a_full_disk_does_not_hold_up_a_start(tmp_path: Path, monkeypatch: pytes
     assert changes == ["peer-1 unready", "peer-2 ready"]
 
 
-def test_a_peer_that_cannot_start_is_told(tmp_path: Path) -> None:
+def test_a_peer_that_cannot_start_is_reported_with_its_last_log_line(tmp_path: Path) -> None:
     """Goal: a peer that cannot join is shown as dead with its last log line. If the founding peer cannot start, the whole
     start fails."""
 
@@ -165,7 +165,7 @@ def test_a_restart_goes_on_without_a_broken_peer(tmp_path: Path) -> None:
     assert asyncio.run(story()) == ["dead", "ready", "ready"]
 
 
-def test_not_ready_in_time_says_why(tmp_path: Path) -> None:
+def test_a_peer_that_is_not_ready_in_time_is_named_with_the_reason(tmp_path: Path) -> None:
     """Goal: if a peer is not ready in time, the error names it and the reason."""
 
     layout = layout_in(tmp_path, 2)
@@ -184,7 +184,7 @@ def test_not_ready_in_time_says_why(tmp_path: Path) -> None:
             asyncio.run(story())
 
 
-def test_a_stubborn_peer_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_peer_that_ignores_sigterm_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: a peer that ignores SIGTERM is killed after the deadline."""
     monkeypatch.setattr("tools.devcluster.STOP_S", 0.3)
     pids: list[int] = []
@@ -251,7 +251,7 @@ def test_running_peers_are_adopted_at_start(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_stranger_with_the_number_of_a_peer_is_left_alone(tmp_path: Path) -> None:
+def test_an_unrelated_process_named_by_a_stale_pid_file_gets_no_signal(tmp_path: Path) -> None:
     """Goal: if an old pid file names a process that is not a peer, as after a power cut, that process gets no signal."""
     layout = layout_in(tmp_path, 1)
     layout.save()
@@ -325,7 +325,9 @@ def line_with(process: subprocess.Popen[str], words: str) -> str:
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
-def test_plain_dev_from_start_to_end(tmp_path: Path, how: signal.Signals) -> None:
+def test_plain_dev_prints_addresses_and_changes_and_cleans_up_on_a_signal(
+    tmp_path: Path, how: signal.Signals
+) -> None:
     """Goal: `atoll dev --plain` prints addresses and credentials, and a line for each change. A second `dev` on its
     directory or ports is refused. At the end its peers stop, the former default profile is restored, and the exit code is
     0."""
@@ -360,8 +362,8 @@ def test_plain_dev_from_start_to_end(tmp_path: Path, how: signal.Signals) -> Non
     assert 'default = "dev"' not in (tmp_path / "config" / "config.toml").read_text()
 
 
-def test_live_dev_on_a_terminal(tmp_path: Path) -> None:
-    """Goal: on a terminal `atoll dev` shows the live view with the lines to paste. Ctrl-C restores the terminal and exits
+def test_dev_shows_the_live_view_on_a_terminal_and_ends_cleanly_on_ctrl_c(tmp_path: Path) -> None:
+    """Goal: on a terminal `atoll dev` shows the live view with the lines to paste. Ctrl-C stops the peers and exits
     with 0."""
     data = tmp_path / "data"
     ours, theirs = pty.openpty()
@@ -401,7 +403,9 @@ def test_live_dev_on_a_terminal(tmp_path: Path) -> None:
         os.close(ours)
 
 
-def test_the_profile_is_there_before_the_first_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_profile_is_written_before_the_first_peer_starts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: the profile with the cluster's address and key is written before the first peer starts."""
     monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path / "config"))
     for name in ("ATOLL_ROOT_ACCESS_KEY", "ATOLL_ROOT_SECRET_KEY_FILE"):
@@ -423,8 +427,10 @@ def test_the_profile_is_there_before_the_first_peer(tmp_path: Path, monkeypatch:
     assert 'default = "dev"' not in (tmp_path / "config" / "config.toml").read_text()
 
 
-def test_a_lost_root_key_costs_the_profile_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Goal: a cluster without its root.json still runs, and a message says that no profile was written."""
+def test_a_missing_root_key_is_only_reported_as_a_profile_not_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a missing root.json raises no error; a message says that no profile was written."""
     monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path / "config"))
     layout = layout_in(tmp_path, 1)
     layout.places[0].directory.mkdir()
@@ -436,7 +442,9 @@ def test_a_lost_root_key_costs_the_profile_alone(tmp_path: Path, monkeypatch: py
     assert len(said) == 1 and "the profile dev was not written: no credentials" in said[0]
 
 
-def test_a_second_cluster_borrows_the_profile(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_profile_names_the_latest_cluster_that_is_still_running(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: the profile is that of the cluster started last. When that one ends, it is that of the other running cluster."""
     monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path / "config"))
     write_profile("prod", ["http://127.0.0.1:1"], "a", "b", make_default=True)
@@ -501,7 +509,9 @@ def test_dev_start_needs_a_running_dev(tmp_path: Path) -> None:
     assert unknown.exit_code == 1 and "there are peer-1, peer-2, peer-3" in unknown.output
 
 
-def test_dev_start_brings_a_peer_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dev_start_prints_the_pid_or_why_the_peer_failed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: `dev start` prints the pid of the started peer, or the last log line of one that failed."""
     monkeypatch.setattr("tools.devrun.peer_command", command_of({"peer-2": "broken"}))
     layout = layout_in(tmp_path, 2)

@@ -46,7 +46,7 @@ def test_dev_add_starts_a_peer_that_the_running_dev_shows_and_stops(
     assert live_pid(saved.places[1]) is None
 
 
-def test_dev_add_changes_nothing_when_it_cannot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_dev_add_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: if `atoll dev` is not running or the new peer does not start, `add` gives the reason, and the number of peers
     stays."""
     monkeypatch.setattr("tools.devrun.peer_command", command_of({"peer-2": "broken"}))
@@ -68,7 +68,7 @@ def test_dev_add_changes_nothing_when_it_cannot(tmp_path: Path, monkeypatch: pyt
     assert saved is not None and saved.peers == 1
 
 
-def test_dev_freeze_and_start(tmp_path: Path) -> None:
+def test_dev_freeze_suspends_a_peer_and_dev_start_resumes_it(tmp_path: Path) -> None:
     """Goal: `freeze` stops a peer's process and `start` resumes it. A frozen peer also ends with the cluster."""
     layout = layout_in(tmp_path, 1)
     cli = CliRunner()

@@ -32,7 +32,7 @@ from tools.devlayout import (
 )
 
 
-def test_ports_and_names(tmp_path: Path) -> None:
+def test_each_peer_gets_a_numbered_name_a_directory_and_three_ports(tmp_path: Path) -> None:
     """Goal: peer i uses the ports port+10*(i-1) and the next two, and the directory DATA/peer-i."""
     places = Layout(tmp_path, 3, 7400, 3).places
     assert [(p.name, p.port, p.api_port, p.peer_port) for p in places] == [
@@ -43,7 +43,7 @@ def test_ports_and_names(tmp_path: Path) -> None:
     assert places[1].directory == tmp_path / "peer-2" and places[1].api_url == "http://127.0.0.1:7411"
 
 
-def test_commands_found_join_and_restart(tmp_path: Path) -> None:
+def test_the_first_peer_founds_others_join_and_a_restart_needs_only_data(tmp_path: Path) -> None:
     """Goal: the first peer founds the cluster, and the others join it with its key. A peer with a used directory gets only
     --data."""
     layout = Layout(tmp_path, 2, 7400, 3)
@@ -64,7 +64,7 @@ def test_commands_found_join_and_restart(tmp_path: Path) -> None:
     ]
 
 
-def test_a_restart_keeps_the_shape(tmp_path: Path) -> None:
+def test_a_restart_keeps_the_first_options_and_allows_only_more_peers(tmp_path: Path) -> None:
     """Goal: a restart uses the options of the first start. Options that contradict them are refused, except for more
     peers."""
     assert load(tmp_path) is None
@@ -100,7 +100,7 @@ def test_port_in_use_is_named(tmp_path: Path) -> None:
         check_ports(Layout(tmp_path, 2, 65530, 3).places)
 
 
-def test_ports_are_given_to_one_process() -> None:
+def test_two_processes_get_different_free_ports() -> None:
     """Goal: two processes get different free ports. A process that asks again gets the same ones."""
     ours = free_port(3)
     code = "from tools.devlayout import free_port; print(free_port(3))"
@@ -110,7 +110,7 @@ def test_ports_are_given_to_one_process() -> None:
     assert theirs != ours and free_port(3) == ours
 
 
-def test_one_dev_a_directory(tmp_path: Path) -> None:
+def test_a_second_dev_on_a_directory_is_refused_until_the_first_ends(tmp_path: Path) -> None:
     """Goal: a second `atoll dev` on a directory is refused with the pid of the first, until that one ends."""
     assert not is_running(tmp_path)
     lock = take_lock(tmp_path)
@@ -121,7 +121,7 @@ def test_one_dev_a_directory(tmp_path: Path) -> None:
     assert not is_running(tmp_path)
 
 
-def test_live_pid_is_not_fooled(tmp_path: Path) -> None:
+def test_a_pid_counts_as_a_peers_only_if_its_process_locks_the_directory(tmp_path: Path) -> None:
     """Goal: a pid counts as that of a running peer only if the process holds the lock on the peer's directory."""
     place = Layout(tmp_path, 1, 7400, 3).places[0]
     assert live_pid(place) is None
@@ -141,7 +141,7 @@ def test_live_pid_is_not_fooled(tmp_path: Path) -> None:
     os.close(directory)
 
 
-def test_our_options_are_not_the_peers(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_variables_meant_for_dev_are_not_passed_to_its_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: ATOLL_PORT, which is for `dev`, is not passed on, as all peers would use one port. Variables for peers are
     passed on."""
     monkeypatch.setenv("ATOLL_PORT", "7500")
@@ -150,8 +150,8 @@ def test_our_options_are_not_the_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "ATOLL_PORT" not in environment and environment["ATOLL_ROOT_ACCESS_KEY"] == "root"
 
 
-def test_peers_are_ours_wherever_we_are_called(tmp_path: Path) -> None:
-    """Goal: peers start also from a directory that has its own tools.py."""
+def test_a_tools_module_in_the_working_directory_does_not_shadow_atolls(tmp_path: Path) -> None:
+    """Goal: with the environment of a peer, `atoll` starts also in a directory that has its own tools.py."""
     (tmp_path / "tools.py").write_text("raise SystemExit('not ours')")
     command = [sys.executable, "-m", "tools.cli", "version"]
     ran = subprocess.run(
@@ -160,7 +160,7 @@ def test_peers_are_ours_wherever_we_are_called(tmp_path: Path) -> None:
     assert ran.returncode == 0, ran.stderr
 
 
-def test_logs_are_bounded(tmp_path: Path) -> None:
+def test_a_large_log_is_rotated_at_the_next_start(tmp_path: Path) -> None:
     """Goal: a large log is renamed at the next start, so that a peer begins a new one."""
     place = Layout(tmp_path, 1, 7400, 3).places[0]
     place.log.write_bytes(b"x" * (2 << 20))
@@ -170,7 +170,7 @@ def test_logs_are_bounded(tmp_path: Path) -> None:
     assert (tmp_path / "peer-1.log.1").stat().st_size == 2 << 20
 
 
-def test_exit_words() -> None:
+def test_exit_codes_and_signals_are_described_in_words() -> None:
     """Goal: an exit code is described in words."""
     assert exit_words(2) == "exited with 2"
     assert exit_words(-9) == "killed by SIGKILL"

@@ -51,7 +51,7 @@ async def until_is(lab: Lab, name: str, state: str) -> None:
             await asyncio.sleep(0.02)
 
 
-def test_broken_and_brought_back(tmp_path: Path) -> None:
+def test_peers_can_be_killed_frozen_added_and_restored(tmp_path: Path) -> None:
     """Goal: peers can be killed, frozen, added and restored. A request repeated with its operation id is not carried out
     again, and impossible ones are refused."""
 
@@ -80,7 +80,7 @@ def test_broken_and_brought_back(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_peers_are_told_their_faults(tmp_path: Path) -> None:
+def test_a_connected_peer_is_sent_the_faults_to_simulate(tmp_path: Path) -> None:
     """Goal: a connected peer is told when it has to simulate a lost network or a full disk, and when that is over. Without a
     connection the command is refused."""
 
@@ -114,7 +114,7 @@ def test_peers_are_told_their_faults(tmp_path: Path) -> None:
     play(tmp_path, story)
 
 
-def test_an_operator_needs_no_majority(tmp_path: Path) -> None:
+def test_the_dev_ticket_opens_the_dev_route_without_a_session_and_no_other(tmp_path: Path) -> None:
     """Goal (DEV-1): the ticket of this run of `atoll dev` opens /v1/dev without a session, and no other route."""
 
     async def story(lab: Lab, cluster: DevCluster) -> None:
@@ -134,7 +134,7 @@ def test_an_operator_needs_no_majority(tmp_path: Path) -> None:
     play(tmp_path, story, DevCluster(layout_in(tmp_path, 1)))
 
 
-def test_without_atoll_dev(cluster: ClusterWorld, tmp_path: Path) -> None:
+def test_dev_requests_are_refused_without_a_running_atoll_dev(cluster: ClusterWorld, tmp_path: Path) -> None:
     """Goal: a peer that is not part of a dev cluster says so. One whose `atoll dev` has ended answers Unavailable."""
     assert cluster.json_of("/v1/dev")["dev"] is False
     refused = cluster.call("POST", "/v1/dev/kill", b'{"peer": "peer-1"}')

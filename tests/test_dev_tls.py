@@ -68,7 +68,9 @@ def signs_in(said: str) -> None:
         assert json.load(answer)["operator"]
 
 
-def test_everything_goes_over_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_profile_is_enough_over_tls_which_stays_on_until_turned_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: commands, programs, `dev kill` and `dev add` work over TLS with the profile alone. The next start keeps TLS, and
     --no-tls turns it off for the same data."""
     monkeypatch.setenv("ATOLL_CONFIG_HOME", str(tmp_path / "config"))
