@@ -77,7 +77,7 @@ def test_a_removal_waits_until_gossip_knows_whether_a_suspect_lives(lives: bool)
     simulate(scenario, 4)
 
 
-def test_a_removal_does_not_wait_for_ever() -> None:
+def test_a_removal_treats_a_peer_that_stays_suspect_as_alive() -> None:
     """Goal: a peer that stays suspect for SUSPECT_S is asked to leave as if it lived."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -91,7 +91,7 @@ def test_a_removal_does_not_wait_for_ever() -> None:
     simulate(scenario, 4)
 
 
-def test_who_was_asked_to_leave_and_dies_is_let_go() -> None:
+def test_a_peer_that_dies_while_leaving_is_removed_without_another_command() -> None:
     """Goal: a peer that dies while it leaves is removed without another command, although automatic removal is off."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -148,7 +148,7 @@ def test_more_replicas_are_refused_while_too_few_peers_live() -> None:
     simulate(scenario, 5, founded=False)
 
 
-def test_removing_the_dead_gives_up_more_replicas_than_are_left() -> None:
+def test_removing_a_dead_peer_cancels_an_increase_of_replicas_that_needs_it() -> None:
     """Goal: a peer dies while the replicas are raised to the number of peers. Its removal also restores the former number of
     replicas. A plan of the removal changes nothing and counts the copies to make."""
 
@@ -168,7 +168,7 @@ def test_removing_the_dead_gives_up_more_replicas_than_are_left() -> None:
     simulate(scenario, 4)
 
 
-def test_a_removal_that_another_change_overtakes_says_so() -> None:
+def test_a_removal_that_another_change_overtakes_is_refused() -> None:
     """Goal: if another change of the ring comes first, a removal raises ChangeUnderWay, and the peer stays a member."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -227,7 +227,7 @@ def test_an_abort_is_applied_only_if_the_change_was_given_up(meanwhile: str, ref
     simulate(scenario, 4)
 
 
-def test_a_removal_that_could_not_end_is_refused() -> None:
+def test_a_removal_is_refused_if_a_majority_of_owners_is_dead() -> None:
     """Goal: a removal is refused if a majority of owners is dead, as their data could not be copied. A dead peer that was
     still joining can be removed."""
 
@@ -263,7 +263,7 @@ def test_a_zone_that_is_not_unicode_is_invalid() -> None:
     ("kind", "code"),
     [(RingRefused, "abort_refused"), (Unavailable, "abort_unknown"), (UnknownOutcome, "abort_unknown")],
 )
-def test_a_change_that_may_take_effect_is_not_noted_as_refused(kind: type[AtollError], code: str) -> None:
+def test_a_change_that_may_take_effect_is_not_logged_as_refused(kind: type[AtollError], code: str) -> None:
     """Goal: the journal calls a change refused only if it cannot take effect. It has the error in either case."""
     call = Mock(method="POST", id="r-1", request=Mock(raw_path="/v1/cluster/ring/abort"))
     call.context.ring.abort.side_effect = kind("the cause")
