@@ -172,7 +172,7 @@ def test_a_value_that_failed_to_commit_is_never_returned() -> None:
     owner.run(scenario())
 
 
-def test_a_full_disk_keeps_the_promise() -> None:
+def test_an_accept_that_failed_on_a_full_disk_still_counts_as_a_promise() -> None:
     """Goal: an accept that failed on a full disk still counts as a promise in memory, and the answer says that the durable
     bound H does not cover it. With room a higher ballot is accepted."""
     owner = Owner()
@@ -187,7 +187,7 @@ def test_a_full_disk_keeps_the_promise() -> None:
     owner.run(scenario())
 
 
-def test_who_promises_tells_that_the_disk_is_full() -> None:
+def test_promises_report_a_full_disk_for_a_while_after_a_failed_commit() -> None:
     """Goal: for FULL_FOR_S after a commit failed on a full disk, promises are given but say that the disk is full."""
     owner = Owner()
 
@@ -238,7 +238,7 @@ def test_a_crash_loses_the_pending_value() -> None:
 # --- side rows
 
 
-def test_a_replaced_side_row_leaves_with_its_row() -> None:
+def test_inline_bytes_are_deleted_with_the_row_that_names_them() -> None:
     """Goal: inline bytes are deleted with the row that names them, and not before, also across restarts."""
     owner = Owner()
 
@@ -255,7 +255,7 @@ def test_a_replaced_side_row_leaves_with_its_row() -> None:
     owner.run(scenario())
 
 
-def test_a_side_row_that_is_missing_abstains_when_it_is_asked_for() -> None:
+def test_an_owner_abstains_if_asked_for_missing_inline_bytes() -> None:
     """Goal (ACC-4): if a head's inline bytes are missing, requests for them get ABSTAIN and no empty content."""
     owner = Owner()
 

@@ -52,7 +52,7 @@ class Store:
         told(new)
 
 
-def test_a_refused_row_is_made_later() -> None:
+def test_a_segment_is_adopted_only_after_a_row_that_a_full_disk_refused_is_written() -> None:
     """Goal (ADOPT-1): a segment counts as adopted only once every chunk in it has a row, also if the disk was full for a
     while."""
 

@@ -32,7 +32,9 @@ class Clock:
 
 @given(PARTS, PARTS)
 @settings(deadline=None, max_examples=200)
-def test_bytes_order_as_the_parts_do(one: tuple[int, int, int], other: tuple[int, int, int]) -> None:
+def test_encoded_ballots_sort_by_counter_member_and_boot(
+    one: tuple[int, int, int], other: tuple[int, int, int]
+) -> None:
     """Goal: encoded ballots sort like (counter, member, boot), and NONE is below all of them."""
     assert (ballot_at(*one) < ballot_at(*other)) == (one < other)
     assert ballot_at(*one) > NONE
@@ -42,7 +44,9 @@ def test_bytes_order_as_the_parts_do(one: tuple[int, int, int], other: tuple[int
 
 @given(COUNTERS, PARTS)
 @settings(deadline=None, max_examples=100)
-def test_a_ceiling_bounds_exactly_its_counter(counter: int, parts: tuple[int, int, int]) -> None:
+def test_a_ceiling_covers_all_ballots_up_to_its_counter_and_no_others(
+    counter: int, parts: tuple[int, int, int]
+) -> None:
     """Goal: a counter's ceiling is at or above all ballots with that counter, and below all with the next one."""
     assert (ballot_at(*parts) <= ceiling(counter)) == (parts[0] <= counter)
     assert counter_of(NONE) == 0
@@ -76,7 +80,7 @@ def test_two_starts_and_two_members_never_share_a_ballot() -> None:
         clock.close()
 
 
-def test_a_right_clock_shows_in_the_counter() -> None:
+def test_without_contention_the_counter_is_the_wall_clock_in_microseconds() -> None:
     """Goal: without contention the counter is the wall clock in microseconds."""
     clock = Clock()
     assert counter_of(clock.ballots.next()) == clock.start_us

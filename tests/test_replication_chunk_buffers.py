@@ -115,7 +115,9 @@ def test_a_cancelled_get_gives_its_buffers_back(after_ms: float) -> None:
 
 @BYTES
 @pytest.mark.parametrize("coordinator", ["owner", "outsider"])
-def test_a_straggler_keeps_a_buffer_for_a_second(data: bytes, coordinator: str) -> None:
+def test_a_put_keeps_its_buffer_for_a_silent_owner_only_for_a_limited_time(
+    data: bytes, coordinator: str
+) -> None:
     """Goal: after a majority has stored the chunk, a put keeps its buffer for a silent owner for at most STRAGGLE_S."""
 
     async def scenario(world: World, *stores: Store) -> None:
@@ -131,7 +133,7 @@ def test_a_straggler_keeps_a_buffer_for_a_second(data: bytes, coordinator: str) 
     simulate_stores(scenario, peers=5)
 
 
-def test_a_silent_owner_keeps_no_buffer_once_that_is_known() -> None:
+def test_puts_release_their_buffers_early_once_an_owner_is_known_to_be_silent() -> None:
     """Goal: if an owner is silent although gossip considers it alive, only the first put waits STRAGGLE_S for it. Later puts
     release their buffers soon after the majority, apart from an occasional try. Once the owner answers, it gets its copies
     again."""
@@ -162,7 +164,7 @@ def test_a_silent_owner_keeps_no_buffer_once_that_is_known() -> None:
     simulate_stores(scenario)
 
 
-def test_a_straggler_that_wants_the_bytes_too_late_does_not_get_them() -> None:
+def test_an_owner_that_asks_after_the_buffer_was_released_gets_a_hint_and_no_bytes() -> None:
     """Goal: if an owner asks for the bytes after the put has released its buffer, no transfer starts, and a hint is kept for
     the owner."""
 
@@ -182,7 +184,7 @@ def test_a_straggler_that_wants_the_bytes_too_late_does_not_get_them() -> None:
     simulate_stores(scenario, peers=5)
 
 
-def test_more_reads_than_buffers_take_turns() -> None:
+def test_reads_wait_for_a_buffer_while_all_are_lent() -> None:
     """Goal (P8): while all buffers are lent, reads wait for one, and all of them succeed."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:

@@ -52,7 +52,7 @@ def test_a_put_is_durable_at_a_majority_and_read_through_any_peer(data: bytes) -
 
 
 @BYTES
-def test_one_owner_down_gets_a_hint_and_two_are_too_many(data: bytes) -> None:
+def test_a_put_keeps_a_hint_with_one_owner_down_and_fails_with_two(data: bytes) -> None:
     """Goal: with one of three owners missing a put succeeds and keeps a hint. With two missing it raises Unavailable and
     releases its buffer."""
 
@@ -90,7 +90,7 @@ def test_equal_chunks_are_stored_and_sent_once(data: bytes) -> None:
 
 
 @BYTES
-def test_a_peer_that_owns_nothing_asks_before_it_sends(data: bytes) -> None:
+def test_a_coordinator_that_is_no_owner_sends_bytes_only_to_owners_that_lack_them(data: bytes) -> None:
     """Goal: a coordinator that does not own the chunk sends its bytes only to owners that lack them, and else only
     references."""
 
@@ -108,7 +108,7 @@ def test_a_peer_that_owns_nothing_asks_before_it_sends(data: bytes) -> None:
     simulate_stores(scenario, peers=5)
 
 
-def test_full_disks() -> None:
+def test_a_put_succeeds_with_one_full_owner_and_raises_full_with_two() -> None:
     """Goal: a put succeeds if one of three owners is full, and raises Full if two are."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -122,7 +122,7 @@ def test_full_disks() -> None:
     simulate_stores(scenario)
 
 
-def test_a_row_that_does_not_fit_lets_its_bytes_go() -> None:
+def test_an_extent_is_abandoned_if_a_full_disk_refuses_the_row_of_its_chunk() -> None:
     """Goal (CHUNK-1): if a chunk's row cannot be committed, its extent is abandoned and the owner does not report the chunk
     as stored."""
 
@@ -153,7 +153,7 @@ def test_the_row_of_a_chunk_is_written_after_the_sync() -> None:
     simulate_stores(scenario)
 
 
-def test_a_crash_between_bytes_and_row_leaves_no_chunk() -> None:
+def test_bytes_without_a_row_do_not_count_as_a_chunk() -> None:
     """Goal (CHUNK-1): bytes without a row do not count as a chunk."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -204,7 +204,8 @@ def test_a_reference_waits_for_the_pending_row_of_its_chunk() -> None:
 
 
 def test_a_waiting_reference_is_refused_if_the_row_of_its_chunk_fails() -> None:
-    """Goal (CHUNK-2): if that commit fails on a full disk, the waiting ADD_REF is refused and leaves no reference."""
+    """Goal (CHUNK-2): if the commit of a chunk's row fails on a full disk, an ADD_REF that waited for it is refused and
+    leaves no reference."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
         a.peer.rows.traits.commit_s = 0.3
@@ -236,7 +237,7 @@ def damaged_page(store: Store, wanted: str) -> Iterator[None]:
         store.rows.get = read
 
 
-def test_a_naming_that_cannot_read_its_rows_changes_nothing() -> None:
+def test_a_commit_that_meets_a_damaged_page_abandons_its_extent_and_can_be_repeated() -> None:
     """Goal: if a damaged page keeps a chunk's row from being written, its extent is abandoned, and a later write of the same
     chunk succeeds."""
 
@@ -259,7 +260,9 @@ def test_a_naming_that_cannot_read_its_rows_changes_nothing() -> None:
 
 @pytest.mark.parametrize("table", ["refs", "chunks"])
 @BYTES
-def test_an_owner_with_a_damaged_page_answers(table: str, data: bytes) -> None:
+def test_an_owner_with_a_damaged_page_reports_it_and_the_others_store_the_chunk(
+    table: str, data: bytes
+) -> None:
     """Goal (P5, P8): an owner with a damaged page reports that at once, for references, for bytes, and as the coordinator.
     No buffer stays lent, and the two other owners store the chunk."""
 
@@ -279,7 +282,7 @@ def test_an_owner_with_a_damaged_page_answers(table: str, data: bytes) -> None:
     simulate_stores(scenario)
 
 
-def test_who_waits_behind_a_naming_hears_whatever_the_others_meet() -> None:
+def test_each_operation_that_waited_for_a_commit_gets_the_error_of_a_damaged_page() -> None:
     """Goal (CHUNK-2): several operations wait for the commit of a chunk's row, then meet a damaged page. Each of them gets
     the error."""
 
@@ -303,7 +306,7 @@ def test_who_waits_behind_a_naming_hears_whatever_the_others_meet() -> None:
     simulate_stores(scenario)
 
 
-def test_a_full_disk_at_a_start_counts_no_bytes_as_lost() -> None:
+def test_missing_bytes_count_as_lost_only_once_that_is_recorded_on_disk() -> None:
     """Goal: bytes that a start finds missing are counted as lost only once that is recorded on disk."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -323,7 +326,7 @@ def test_a_full_disk_at_a_start_counts_no_bytes_as_lost() -> None:
 
 
 @BYTES
-def test_an_owner_with_too_many_writes_queued_takes_no_chunk_and_forgets_none(data: bytes) -> None:
+def test_a_put_refused_by_full_write_queues_stores_nothing_and_can_be_repeated(data: bytes) -> None:
     """Goal (CHUNK-2, ROW-8): if the owners' write queues are full, a put is refused and leaves nothing behind, so that the
     same bytes can be stored later."""
 
@@ -409,7 +412,7 @@ def test_bytes_damaged_on_the_way_are_not_served() -> None:
     simulate_stores(scenario, peers=5)
 
 
-def test_all_copies_damaged_is_an_error_and_no_bytes() -> None:
+def test_a_read_raises_an_error_if_all_copies_are_damaged() -> None:
     """Goal (P5): if all copies are damaged, a read raises an error and returns no bytes."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -474,7 +477,7 @@ def test_a_damaged_chunk_row_counts_as_missing() -> None:
     simulate_stores(scenario)
 
 
-def test_chunk_rows_come_back_and_are_bound_to_their_key() -> None:
+def test_a_chunk_row_decodes_only_if_it_is_intact_and_under_its_own_key() -> None:
     """Goal: a chunk's row decodes to its state and extent. A changed or cut row, or one under another key, raises
     Corrupt."""
     extent = Extent(3, 4096, 100)
@@ -536,7 +539,7 @@ def test_a_copy_on_a_former_fallback_is_found() -> None:
 
 
 @pytest.mark.parametrize("slow", ["disk", "network"])
-def test_a_late_read_is_overtaken(slow: str) -> None:
+def test_a_read_from_a_slow_owner_is_hedged_to_the_next_one(slow: str) -> None:
     """Goal: if an owner is slow, a read asks the next one after a hedge delay. The late bytes are dropped and their buffer
     is released."""
 

@@ -25,7 +25,7 @@ def degrade(stores: tuple[Store, ...], *slow: Store) -> None:
 # --- which owners to ask first
 
 
-def test_the_order_of_asking() -> None:
+def test_owners_are_asked_in_the_order_self_prompt_degraded_late_dead() -> None:
     """Goal: the order is this peer, prompt ones, degraded ones, late ones, dead ones. If this peer is degraded, it comes
     among the degraded ones."""
 
@@ -53,7 +53,7 @@ def test_the_order_of_asking() -> None:
 # --- registers
 
 
-def test_an_owner_that_cannot_write_promises_nothing() -> None:
+def test_a_read_only_owner_refuses_prepares_and_still_serves_reads() -> None:
     """Goal: an owner with a read-only disk refuses prepares and still serves reads. With one such owner of three, writes
     succeed through any peer. With two they raise ReadOnly. Once the disk can be written, the owner votes again."""
 
@@ -78,7 +78,7 @@ def test_an_owner_that_cannot_write_promises_nothing() -> None:
     simulate(scenario)
 
 
-def test_an_accept_it_had_no_room_for_is_never_taken() -> None:
+def test_an_accept_that_a_read_only_disk_refused_is_refused_when_repeated() -> None:
     """Goal: a disk turns read-only between promise and accept, so the accept is refused. It is also refused when the network
     repeats it after the disk has recovered."""
 

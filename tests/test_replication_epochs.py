@@ -71,7 +71,7 @@ async def fence(world: World, *peers: Peer) -> bytes:
 # --- deciding
 
 
-def test_peers_join_one_after_the_other() -> None:
+def test_peers_that_join_one_after_the_other_end_with_the_same_epoch() -> None:
     """Goal: peers join one after the other through any member, and all end with the same epoch."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -101,7 +101,7 @@ def test_the_history_has_the_last_epochs_also_after_gaps(monkeypatch: pytest.Mon
     simulate(scenario)
 
 
-def test_two_proposers_one_winner_and_the_loser_on_top() -> None:
+def test_two_concurrent_joins_both_succeed_in_successive_epochs() -> None:
     """Goal: if two peers join through different members at once, both become members, in two epochs."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
@@ -114,7 +114,7 @@ def test_two_proposers_one_winner_and_the_loser_on_top() -> None:
     simulate(scenario, peers=5, founded=False)
 
 
-def test_a_loser_that_missed_the_announcement_catches_up_and_proposes_on_top() -> None:
+def test_a_proposer_that_missed_an_epoch_learns_it_and_proposes_the_next() -> None:
     """Goal: a proposer that is refused as stale learns the winner's epoch instead of blaming missing peers."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -162,7 +162,7 @@ def test_a_change_that_wins_after_its_budget_succeeds() -> None:
     simulate(scenario)
 
 
-def test_an_acceptor_keeps_its_word_over_a_restart() -> None:
+def test_promise_accepted_epoch_and_fence_of_a_voter_survive_a_restart() -> None:
     """Goal (Paxos): a voter's promise, accepted value and fence survive a restart."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -179,7 +179,7 @@ def test_an_acceptor_keeps_its_word_over_a_restart() -> None:
     simulate(scenario)
 
 
-def test_a_full_disk_promises_no_epoch() -> None:
+def test_a_member_with_a_full_disk_refuses_to_promise_an_epoch() -> None:
     """Goal: a member with a full disk refuses to promise an epoch. The change fails without effect, and writes work once
     there is room."""
 
@@ -195,7 +195,9 @@ def test_a_full_disk_promises_no_epoch() -> None:
 
 
 @pytest.mark.parametrize("found", [True, False])
-def test_a_full_disk_keeps_no_epoch(found: bool, tmp_path: Path) -> None:
+def test_founding_or_joining_on_a_full_disk_fails_with_advice_and_can_be_repeated(
+    found: bool, tmp_path: Path
+) -> None:
     """Goal: if a founding or joining peer cannot store the epoch on its full disk, it raises StartupError with advice and
     uses no ring. With room the same start succeeds."""
     address = {} if found else {"join": (("127.0.0.1", 7402),)}
@@ -229,7 +231,7 @@ def test_a_full_disk_keeps_no_epoch(found: bool, tmp_path: Path) -> None:
     simulate(scenario, peers=2, founded=False)
 
 
-def test_a_full_disk_of_a_proposer_is_said_and_the_others_are_told() -> None:
+def test_a_proposer_that_cannot_store_its_decided_epoch_reports_an_unknown_outcome() -> None:
     """Goal: if a change of the ring is decided but its proposer has no room to store it, the proposer raises UnknownOutcome.
     The others use the new ring."""
 
@@ -342,7 +344,7 @@ def test_a_join_into_a_ring_with_rows_is_joint_and_leaves_no_fence(holding: int)
     simulate(scenario)
 
 
-def test_a_change_under_way_refuses_another_and_an_abort_restores_what_was() -> None:
+def test_a_change_under_way_refuses_another_and_an_abort_restores_the_former_ring() -> None:
     """Goal: a second change during the first raises ChangeUnderWay. An abort restores the former members, table and number
     of replicas."""
 
@@ -362,7 +364,7 @@ def test_a_change_under_way_refuses_another_and_an_abort_restores_what_was() -> 
     simulate(scenario)
 
 
-def test_two_peers_change_a_ring_with_rows_at_once() -> None:
+def test_of_concurrent_changes_to_a_ring_with_rows_only_one_is_decided() -> None:
     """Schedule 2: of three concurrent changes to a ring with rows one is decided and the others raise ChangeUnderWay. Then
     all peers have the same epoch."""
 
@@ -385,7 +387,7 @@ def test_two_peers_change_a_ring_with_rows_at_once() -> None:
     simulate(scenario)
 
 
-def test_a_change_in_one_step_that_may_be_decided_is_finished_behind_fences() -> None:
+def test_an_accepted_one_step_change_is_completed_while_no_member_holds_rows() -> None:
     """Goal (JOINT-3): a proposer finds that a voter has accepted a change in one step. As no member holds rows, it first
     decides that change, then its own."""
 
@@ -400,9 +402,9 @@ def test_a_change_in_one_step_that_may_be_decided_is_finished_behind_fences() ->
     simulate(scenario)
 
 
-def test_a_change_in_one_step_is_dead_once_a_member_holds_rows() -> None:
-    """Goal (JOINT-3): a change in one step whose fences were released can no longer be decided, as rows may have been
-    written since."""
+def test_an_accepted_one_step_change_is_discarded_once_a_member_holds_rows() -> None:
+    """Goal (JOINT-3): a voter has accepted a change in one step. After the fences were released and a row was written,
+    the next proposer does not complete that change."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         ballot = await fence(world, a, b, c)
@@ -441,9 +443,9 @@ def test_a_fence_is_not_released_after_a_higher_prepare() -> None:
 
 
 def test_fences_stay_while_an_accepted_epoch_may_be_decided() -> None:
-    """Goal (EPOCH-2): one of three voters has accepted an epoch and another is silent, so the epoch may be decided and the
-    fences stay. A row written under the old epoch could be lost. When the silent voter is back, the next request finishes
-    the epoch and is served under it."""
+    """Goal (EPOCH-2): two of three voters have accepted an epoch and one of these is silent, so the epoch may be decided
+    and the fences stay. A row written under the old epoch could be lost. When the silent voter is back, the next request
+    finishes the epoch and is served under it."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         ballot = await fence(world, a, b, c)

@@ -62,7 +62,7 @@ class Healed:
         return sum(worker.detail["removed"] for worker in self.workers.values())
 
 
-def test_the_long_dead_is_removed_and_what_it_held_is_copied() -> None:
+def test_a_member_dead_for_the_set_time_is_removed_and_its_data_is_copied() -> None:
     """Goal: one of four members dies. After the set time one peer removes it, and the three others hold all data."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -82,7 +82,7 @@ def test_the_long_dead_is_removed_and_what_it_held_is_copied() -> None:
     simulate(scenario, 4)
 
 
-def test_three_of_three_stay_and_the_worker_says_why() -> None:
+def test_no_member_is_removed_if_too_few_would_be_left_and_the_worker_says_why() -> None:
     """Goal: no member is removed if fewer members than replicas would be left. The worker reports that as its reason."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -98,7 +98,7 @@ def test_three_of_three_stay_and_the_worker_says_why() -> None:
     simulate(scenario, 3)
 
 
-def test_whoever_answers_a_call_is_not_removed() -> None:
+def test_a_member_that_is_dead_by_gossip_but_answers_a_call_is_not_removed() -> None:
     """Goal (REMOVE-1): a member that gossip considers dead but that answers a call is not removed."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -112,7 +112,7 @@ def test_whoever_answers_a_call_is_not_removed() -> None:
     simulate(scenario, 4)
 
 
-def test_a_joiner_that_dies_for_good_holds_nobody_up() -> None:
+def test_a_join_is_aborted_if_the_joiner_stays_dead() -> None:
     """Goal: if a joining peer never comes back, the joint epoch is given up and the former ring restored."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -157,7 +157,7 @@ def test_only_voters_ask_whether_a_change_is_done() -> None:
     simulate(scenario, 8)
 
 
-def test_a_member_that_dies_over_a_join_is_left_out_of_it() -> None:
+def test_a_join_completes_without_a_member_that_dies_during_it() -> None:
     """Goal: one of three members dies while a fourth joins. In the end the ring has the two others and the new one, and
     these hold all data."""
 
@@ -178,7 +178,7 @@ def test_a_member_that_dies_over_a_join_is_left_out_of_it() -> None:
     simulate(founded, 4, founded=False)
 
 
-def test_more_replicas_than_are_left_are_given_up() -> None:
+def test_raising_the_replicas_is_aborted_if_a_death_leaves_too_few_members() -> None:
     """Goal: one of four members dies while the replicas are raised to four. In the end three members hold three replicas."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -193,7 +193,7 @@ def test_more_replicas_than_are_left_are_given_up() -> None:
 
 
 @pytest.mark.parametrize("leave", [False, True])
-def test_a_drain_that_another_one_dies_over_is_given_up(leave: bool) -> None:
+def test_a_drain_is_aborted_if_the_death_of_another_member_leaves_too_few(leave: bool) -> None:
     """Goal: another member dies during a drain. As too few would be left without both, the dead one is removed and the drain
     is given up."""
 
@@ -212,7 +212,7 @@ def test_a_drain_that_another_one_dies_over_is_given_up(leave: bool) -> None:
 
 
 @pytest.mark.parametrize("replicas", [2, 3])
-def test_who_dies_while_it_leaves_is_waited_for_if_nobody_else_may_have_what_it_has(replicas: int) -> None:
+def test_a_leaving_member_that_dies_is_waited_for_only_if_it_may_have_the_only_copy(replicas: int) -> None:
     """Goal: a member dies while it leaves. With three replicas the two others hold all acknowledged data, so it is removed
     soon. With two it may have the only copy, and gets the full time until automatic removal to come back."""
 
@@ -232,7 +232,7 @@ def test_who_dies_while_it_leaves_is_waited_for_if_nobody_else_may_have_what_it_
     simulate(scenario, 4)
 
 
-def test_a_new_peer_that_dies_in_the_place_of_a_dead_one_is_given_up() -> None:
+def test_a_replacement_is_aborted_if_the_new_peer_dies_before_it_has_merged() -> None:
     """Goal: if the new peer of a `--replace` dies before it has merged, the former ring is restored, so that another peer
     can replace the dead one."""
 
@@ -288,7 +288,7 @@ def test_a_peer_that_was_cut_off_removes_nobody_when_it_is_back() -> None:
     simulate(scenario, 5)
 
 
-def test_all_times_begin_again_after_a_pause() -> None:
+def test_a_pause_of_the_process_resets_how_long_members_count_as_dead() -> None:
     """Goal: after a pause of its process a peer measures again from 0 how long a member has been dead."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -305,7 +305,7 @@ def test_all_times_begin_again_after_a_pause() -> None:
     simulate(scenario, 4)
 
 
-def test_a_removal_that_fails_is_tried_again_and_looking_goes_on() -> None:
+def test_a_failed_removal_is_reported_and_retried_without_a_new_wait() -> None:
     """Goal: a removal that finds no majority is reported and tried again. The time for which the member was dead is not
     reset."""
 
@@ -323,7 +323,7 @@ def test_a_removal_that_fails_is_tried_again_and_looking_goes_on() -> None:
     simulate(scenario, 5)
 
 
-def test_automatic_removal_is_off() -> None:
+def test_a_removal_time_of_0_turns_automatic_removal_off() -> None:
     """Goal: with the time set to 0 no member is removed, and the worker says that automatic removal is off."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -336,7 +336,7 @@ def test_automatic_removal_is_off() -> None:
     simulate(scenario, 4)
 
 
-def test_what_was_judged_by_another_ring_is_not_done() -> None:
+def test_a_removal_decided_under_a_replaced_epoch_changes_nothing() -> None:
     """Goal (REMOVE-2): a removal decided for an epoch that has been replaced since changes nothing."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -355,7 +355,7 @@ def test_what_was_judged_by_another_ring_is_not_done() -> None:
     simulate(scenario, 5)
 
 
-def test_while_it_is_paused_nobody_is_removed_and_status_says_so() -> None:
+def test_a_paused_worker_removes_no_member_and_status_says_so() -> None:
     """Goal: while an operator pauses the worker, no member is removed, and status names the command that resumes it. After
     that a dead member gets the full time again."""
 

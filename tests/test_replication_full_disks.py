@@ -42,7 +42,7 @@ async def with_head(world: World, payload: bytes) -> None:
     await until(lambda: world.holding(payload, HEAD) == len(world.peers))
 
 
-def test_disks_without_room_settle_that_there_is_nothing() -> None:
+def test_tombstones_and_unwritten_registers_can_be_settled_on_full_disks() -> None:
     """Goal: while two of three disks are full, tombstones and registers that were never written can still be settled.
     Garbage collection needs that to find out which uploads failed, and so to free space."""
 
@@ -64,7 +64,9 @@ def test_disks_without_room_settle_that_there_is_nothing() -> None:
 @pytest.mark.parametrize(
     "leave", [lambda world, c: c.crash(), lambda world, c: world.isolate(c)], ids=["dead", "silent"]
 )
-def test_a_full_disk_beside_a_dead_owner_leaves_what_stands(leave: Callable[[World, Peer], None]) -> None:
+def test_with_one_owner_full_and_one_down_writes_fail_and_the_value_stays_readable(
+    leave: Callable[[World, Peer], None],
+) -> None:
     """Goal (REG-2, REG-3, P2): one owner is full and one does not answer. Puts and repairs are refused with a certain
     outcome before any accept is sent, and the value stays readable. The error is Unavailable and not Full, as the silent
     owner may have room."""
@@ -86,7 +88,7 @@ def test_a_full_disk_beside_a_dead_owner_leaves_what_stands(leave: Callable[[Wor
     simulate(scenario)
 
 
-def test_an_owner_that_is_late_is_asked_for_its_room() -> None:
+def test_a_put_succeeds_with_one_owner_full_and_another_late_to_promise() -> None:
     """Goal: one owner is full and another promises so late that it is asked twice with one ballot. Its first promise counts,
     and the put succeeds."""
 
@@ -101,8 +103,9 @@ def test_an_owner_that_is_late_is_asked_for_its_room() -> None:
     simulate(scenario)
 
 
-def test_what_members_said_of_their_disks_is_forgotten() -> None:
-    """Goal: a member that left the ring with a full disk is forgotten after FULL_FOR_S."""
+def test_a_report_of_a_full_disk_expires() -> None:
+    """Goal: a member's report of a full disk is forgotten after FULL_FOR_S, also if no request asks about that member
+    again."""
 
     async def scenario(world: World, a: Peer) -> None:
         full_disks = FullDisks(a.env)

@@ -83,7 +83,7 @@ def issued(me: str, boot: int) -> Attempts:
     return Attempts(me, boot, BallotClock(SimEnv(loop, "a", "a"), me, boot))
 
 
-def test_states_of_attempts() -> None:
+def test_an_attempt_is_open_then_over_and_unknown_to_other_members() -> None:
     """Goal (ATTEMPT-1): an attempt is OPEN while it may be committed, and OVER after that or after a restart. Attempts of
     other members or later starts are UNKNOWN."""
     mine = issued("00" * 8, 3)
@@ -99,7 +99,7 @@ def test_states_of_attempts() -> None:
     assert mine.state(b"attempt1") == UNKNOWN
 
 
-def test_places_order_attempts_among_ballots() -> None:
+def test_the_place_of_an_attempt_is_above_all_ballots_known_when_it_began() -> None:
     """Goal: an attempt's place is above every ballot that its coordinator knew when it began."""
     mine = issued("00" * 8, 3)
     high = ballot_at(2**63, 7, 1)
@@ -107,7 +107,7 @@ def test_places_order_attempts_among_ballots() -> None:
         assert place_of(first) < high < place_of(second) < place_of(third)
 
 
-def test_an_abandoned_put_goes_when_its_attempt_is_over() -> None:
+def test_chunks_of_an_abandoned_put_are_removed_when_its_attempt_is_over() -> None:
     """Goal (GARBAGE-1, ATTEMPT-1): the chunks of a put stay for as long as it may be committed. After that they are removed
     from every disk, without any message from the coordinator."""
 
@@ -124,7 +124,7 @@ def test_an_abandoned_put_goes_when_its_attempt_is_over() -> None:
     simulate_stores(scenario)
 
 
-def test_what_a_silent_coordinator_left_stays_until_it_tells() -> None:
+def test_chunks_of_a_dead_coordinator_stay_until_it_reports_the_attempt_over() -> None:
     """Goal (ATTEMPT-1): if a coordinator dies during a put, the chunks stay until its next start reports that the attempt is
     over."""
 
@@ -150,7 +150,7 @@ def test_what_a_silent_coordinator_left_stays_until_it_tells() -> None:
     simulate_stores(scenario)
 
 
-def test_what_a_silent_coordinator_left_goes_when_it_is_out_of_the_ring() -> None:
+def test_chunks_of_a_dead_coordinator_are_removed_once_it_is_out_of_the_ring() -> None:
     """Goal (ATTEMPT-2): once a dead coordinator is removed from the ring, the chunks of its unfinished puts are removed."""
 
     async def scenario(world: World, *stores: Store) -> None:
@@ -195,7 +195,7 @@ def test_attempts_stay_open_in_the_joint_epoch_that_removes_their_coordinator() 
     simulate_stores(scenario, peers=4)
 
 
-def test_replaced_heads_are_dropped_at_once_and_shared_chunks_stay() -> None:
+def test_references_of_a_replaced_head_are_dropped_at_once_and_shared_chunks_stay() -> None:
     """Goal (STATE-1): when a head is replaced, its coordinator has the owners drop the old references at once. Chunks that
     another head names stay."""
 
@@ -216,7 +216,7 @@ def test_replaced_heads_are_dropped_at_once_and_shared_chunks_stay() -> None:
     simulate_stores(scenario)
 
 
-def test_what_nobody_can_read_does_not_wait_for_readers() -> None:
+def test_a_damaged_unreferenced_chunk_is_removed_without_a_grace_period() -> None:
     """Goal: unreferenced chunks are kept for a while for readers. If one turns out to be damaged, it is removed at once and
     no longer counts as damage to repair."""
 
@@ -240,7 +240,7 @@ def test_what_nobody_can_read_does_not_wait_for_readers() -> None:
     simulate_stores(scenario)
 
 
-def test_a_manifest_goes_with_all_it_lists() -> None:
+def test_a_manifest_is_removed_with_all_chunks_that_it_lists() -> None:
     """Goal: when an object with manifests is replaced, the manifests and all chunks that they list are removed."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -254,7 +254,7 @@ def test_a_manifest_goes_with_all_it_lists() -> None:
     simulate_stores(scenario)
 
 
-def test_equal_bytes_put_during_a_removal_take_a_new_place() -> None:
+def test_a_chunk_put_during_its_removal_is_stored_in_a_new_extent() -> None:
     """Goal (CHUNK-7): a put asks for a reference while the same chunk is being removed. The owner answers MISSING once the
     chunk is gone, and the put sends the bytes again."""
 
@@ -277,7 +277,7 @@ def test_equal_bytes_put_during_a_removal_take_a_new_place() -> None:
     simulate_stores(scenario)
 
 
-def test_a_reference_under_way_keeps_the_chunk() -> None:
+def test_a_reference_whose_commit_is_pending_keeps_the_chunk() -> None:
     """Goal (CHUNK-7): a reference whose commit is still pending keeps the chunk, even if the same reference was dropped just
     before."""
 
@@ -295,7 +295,7 @@ def test_a_reference_under_way_keeps_the_chunk() -> None:
     simulate_stores(scenario)
 
 
-def test_who_was_away_does_not_bring_garbage_back() -> None:
+def test_a_returning_owner_does_not_restore_dropped_references() -> None:
     """Goal: references that were dropped while an owner was away are not copied from it when it returns. It drops
     them, too."""
 
@@ -319,7 +319,7 @@ def test_who_was_away_does_not_bring_garbage_back() -> None:
     simulate_stores(scenario)
 
 
-def test_a_copy_at_a_stranger_goes_when_all_owners_have_it() -> None:
+def test_a_copy_on_a_non_owner_is_removed_only_when_all_owners_have_the_chunk() -> None:
     """Goal: a peer that holds a chunk without owning it removes it only after all owners have the bytes and the
     references."""
 
@@ -350,8 +350,9 @@ def test_a_copy_at_a_stranger_goes_when_all_owners_have_it() -> None:
     simulate_stores(scenario, 4)
 
 
-def test_a_damaged_reference_is_no_evidence() -> None:
-    """Goal: a damaged reference keeps its chunk, as it cannot be known which head it belongs to."""
+def test_a_chunk_with_a_damaged_reference_still_counts_as_referenced() -> None:
+    """Goal: a chunk with a damaged reference still counts as referenced, as the head that the reference belongs to is
+    unknown."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
         with a.peer.replica.attempts.one() as attempt:
@@ -366,7 +367,7 @@ def test_a_damaged_reference_is_no_evidence() -> None:
     simulate_stores(scenario)
 
 
-def test_the_walk_goes_on_where_it_was() -> None:
+def test_a_pass_resumes_at_its_stored_position_after_a_restart() -> None:
     """Goal: after a restart the pass over all rows goes on at its stored position."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -381,7 +382,7 @@ def test_the_walk_goes_on_where_it_was() -> None:
     simulate_stores(scenario)
 
 
-def test_who_is_out_of_the_ring_changes_nothing_and_its_attempts_are_over() -> None:
+def test_a_peer_outside_the_ring_cannot_write_and_its_attempts_count_as_over() -> None:
     """Goal (ATTEMPT-2): a peer that is no longer in its ring cannot write, so its unfinished puts are over and their chunks
     are removed."""
 
@@ -397,7 +398,7 @@ def test_who_is_out_of_the_ring_changes_nothing_and_its_attempts_are_over() -> N
     simulate_stores(scenario)
 
 
-def test_a_head_whose_owners_were_lost_is_not_waited_for() -> None:
+def test_references_to_a_head_without_a_gate_are_neither_copied_nor_dropped() -> None:
     """Goal: if a head's gate is missing, as after all its owners were lost, references to the head are neither copied to
     other owners nor dropped."""
 

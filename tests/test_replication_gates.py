@@ -33,7 +33,7 @@ async def set_gate(owner: Owner, counter: int, state: int, generation: int) -> N
 # --- one owner's gate
 
 
-def test_who_may_pass() -> None:
+def test_only_an_open_gate_admits_requests_and_only_of_its_generation_or_a_newer_one() -> None:
     """Goal: absent and closed gates refuse requests. An open gate admits requests that know its generation or a newer
     one."""
     owner = Owner()
@@ -56,7 +56,7 @@ def test_who_may_pass() -> None:
     owner.run(scenario())
 
 
-def test_a_scan_waits_for_the_gate_it_looks_behind() -> None:
+def test_a_scan_behind_a_closing_gate_waits_for_pending_commits() -> None:
     """Goal (SCAN-4): a scan behind a closing gate waits for pending commits, and so finds a put that came before the gate
     closed. Otherwise a bucket could be deleted as empty and the put still be acknowledged."""
     owner = Owner()
@@ -77,7 +77,7 @@ def test_a_scan_waits_for_the_gate_it_looks_behind() -> None:
     owner.run(scenario())
 
 
-def test_every_request_passes_the_gate() -> None:
+def test_a_missing_gate_refuses_prepares_accepts_reads_and_scans() -> None:
     """Goal: a missing gate refuses prepares, accepts, reads and scans of its shard. Rows without a gate are served."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -96,7 +96,7 @@ def test_every_request_passes_the_gate() -> None:
     simulate(scenario)
 
 
-def test_a_gate_holds_from_the_moment_it_is_queued() -> None:
+def test_a_gate_refuses_writes_from_the_moment_its_closing_is_queued() -> None:
     """Goal (commit order): a write queued after the closing of its gate is refused. One queued before it is committed."""
     owner = Owner()
 
@@ -114,7 +114,7 @@ def test_a_gate_holds_from_the_moment_it_is_queued() -> None:
     owner.run(scenario())
 
 
-def test_a_prepare_that_waited_meets_the_gate_again() -> None:
+def test_a_prepare_that_waited_is_checked_against_the_gate_again() -> None:
     """Goal: a prepare that waited for a commit is checked against the gate again before it is answered."""
     owner = Owner()
 
@@ -129,7 +129,7 @@ def test_a_prepare_that_waited_meets_the_gate_again() -> None:
     owner.run(scenario())
 
 
-def test_a_gate_that_did_not_fit_on_the_disk_stays_as_it_was() -> None:
+def test_a_gate_keeps_its_state_if_a_full_disk_refuses_its_change() -> None:
     """Goal: if a gate's change fails on a full disk, the former state holds, in memory as on disk."""
     owner = Owner()
 
@@ -218,7 +218,7 @@ def gates_at(peer: Peer, bucket: Bucket) -> set[bytes | None]:
     return {peer.holds(gate_key_of(space.prefix(shard))) for shard in range(bucket.shards)}
 
 
-def test_a_bucket_lives_and_dies() -> None:
+def test_a_bucket_is_created_once_and_can_be_deleted_only_when_empty() -> None:
     """Goal: a bucket is created once and found through every peer. Its deletion is refused while it holds a key, and
     succeeds after that."""
 
@@ -252,7 +252,7 @@ def test_racing_creators_get_one_bucket() -> None:
     simulate(scenario)
 
 
-def test_a_new_bucket_of_an_old_name_is_empty() -> None:
+def test_a_recreated_bucket_has_a_new_id_and_writes_to_the_old_one_are_refused() -> None:
     """Goal: a bucket that is created again has another id. Writes by a peer that has the former one cached are refused."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -344,7 +344,7 @@ def test_a_put_that_races_with_a_deletion_is_kept_or_refused(late_ms: int) -> No
     simulate(scenario)
 
 
-def test_a_value_that_one_owner_holds_is_settled_before_the_bucket_goes() -> None:
+def test_a_value_on_one_owner_is_settled_and_prevents_the_deletion_of_its_bucket() -> None:
     """Goal: a dead coordinator left a value on one owner. A deletion of the bucket finds and completes it, and is then
     refused."""
 
@@ -388,7 +388,7 @@ def test_a_deletion_whose_peer_died_is_finished_by_another() -> None:
     simulate(scenario)
 
 
-def test_many_deleted_objects_do_not_keep_gates_closed() -> None:
+def test_a_bucket_deletion_skips_thousands_of_tombstones_in_one_page() -> None:
     """Goal: a deletion skips thousands of tombstones with one message to each owner. It first looks through open gates, so
     that a bucket that is not empty is not disturbed."""
 
@@ -416,7 +416,7 @@ def test_many_deleted_objects_do_not_keep_gates_closed() -> None:
     simulate(scenario)
 
 
-def test_an_owner_that_missed_the_gates_is_brought_up() -> None:
+def test_an_owner_that_missed_the_creation_of_a_bucket_gets_its_gates_by_healing() -> None:
     """Goal: an owner that was away when a bucket was created gets the gates when they are healed, and can then serve the
     bucket with one other owner."""
 

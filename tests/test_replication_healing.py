@@ -101,8 +101,9 @@ def test_a_pull_brings_missed_chunks_with_all_their_references() -> None:
     simulate_stores(scenario)
 
 
-def test_two_who_want_one_chunk_fetch_it_once() -> None:
-    """Goal: if hints and anti-entropy want the same chunk at once, its bytes are fetched once."""
+def test_concurrent_fetches_of_one_chunk_transfer_its_bytes_once() -> None:
+    """Goal: if several fetches want the same chunk at once, as hints and anti-entropy may, its bytes are transferred
+    once."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
         side = [dataset_of(store) for store in (a, b, c)][2]
@@ -137,7 +138,7 @@ def test_a_quarantined_chunk_is_fetched_again() -> None:
     simulate_stores(scenario)
 
 
-def test_chunks_are_pulled_several_at_once_into_the_buffers_of_replicas() -> None:
+def test_a_pull_fetches_a_bounded_number_of_chunks_at_once_and_uses_no_client_buffer() -> None:
     """Goal: a pull fetches at most AT_ONCE chunks at a time, and uses none of the buffers for clients."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -165,7 +166,7 @@ def test_chunks_are_pulled_several_at_once_into_the_buffers_of_replicas() -> Non
     simulate_stores(scenario)
 
 
-def test_a_digest_that_is_built_anew_all_the_time_is_told() -> None:
+def test_a_pull_completes_although_the_digests_of_its_source_are_dropped_repeatedly() -> None:
     """Goal: references that change under load drop a digest again and again. A pull waits for such a digest, and still
     brings all chunks of the batch."""
 
@@ -190,7 +191,7 @@ def test_a_digest_that_is_built_anew_all_the_time_is_told() -> None:
     simulate_stores(scenario)
 
 
-def test_what_is_missing_counts_until_it_comes_or_nobody_wants_it() -> None:
+def test_an_unfetched_chunk_counts_as_missing_until_it_arrives_or_is_no_longer_wanted() -> None:
     """Goal: a chunk that could not be fetched counts as missing until it is here, or until a later full comparison no longer
     asks for it."""
 
@@ -215,7 +216,7 @@ def test_what_is_missing_counts_until_it_comes_or_nobody_wants_it() -> None:
     simulate_stores(scenario)
 
 
-def test_a_chunk_that_nobody_has_stops_nothing() -> None:
+def test_a_chunk_without_a_good_copy_does_not_stop_the_pull_of_others() -> None:
     """Goal: a chunk that no owner can give counts as missing, and all others are fetched."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -273,7 +274,7 @@ def test_a_read_that_meets_a_damaged_copy_has_it_replaced(data: bytes) -> None:
     simulate_stores(scenario, peers=5)
 
 
-def test_a_read_that_meets_a_missing_copy_has_it_made(data: bytes = LARGE) -> None:
+def test_a_read_that_meets_a_missing_copy_has_it_restored(data: bytes = LARGE) -> None:
     """Goal: an owner that missed a chunk gets it, with its references, soon after a client reads it."""
 
     async def scenario(world: World, *stores: Store) -> None:
@@ -300,7 +301,7 @@ def first_asked(reader: Store, name: bytes, stores: Sequence[Store]) -> Store:
 # --- the worker
 
 
-def test_who_was_away_pulls_first_and_is_behind_until_then() -> None:
+def test_a_returning_peer_is_behind_until_it_has_pulled_what_it_missed() -> None:
     """Goal (P7): a peer that was cut off is behind from its return until it has compared its data with a majority. By then
     it has what it missed, without any read."""
 
@@ -325,9 +326,9 @@ def test_who_was_away_pulls_first_and_is_behind_until_then() -> None:
 
 
 @pytest.mark.parametrize("stood_s", [3.0, 15.0])
-def test_a_process_that_stood_still_was_away(stood_s: float) -> None:
-    """Goal (P7): a peer whose process was frozen for long is behind until it has compared its data with the others, although
-    gossip never considered it dead. A pause of some seconds does not count."""
+def test_a_peer_that_was_frozen_for_long_is_behind_until_it_has_compared(stood_s: float) -> None:
+    """Goal (P7): a peer whose process was frozen for long is behind until it has compared its data with the others,
+    although gossip never considered it dead. The others are not behind, after a short freeze or a long one."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         alive = {a.id, b.id, c.id}
@@ -349,7 +350,7 @@ def test_a_process_that_stood_still_was_away(stood_s: float) -> None:
     simulate(scenario)
 
 
-def test_who_shares_nothing_is_not_behind() -> None:
+def test_a_drained_peer_is_not_behind_after_an_absence() -> None:
     """Goal: a drained peer is not behind after it was away, as it has nothing to compare."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
@@ -364,7 +365,7 @@ def test_who_shares_nothing_is_not_behind() -> None:
     simulate(scenario, 4)
 
 
-def test_what_was_gained_is_fetched_first_and_counts_until_it_is_here() -> None:
+def test_gained_partitions_are_compared_first_and_count_as_fetching_until_then() -> None:
     """Goal: a peer that becomes the owner of partitions compares these first, with all their other owners. Until that is
     done they count as being fetched."""
 
@@ -395,7 +396,7 @@ def test_what_was_gained_is_fetched_first_and_counts_until_it_is_here() -> None:
     simulate_stores(scenario, 4)
 
 
-def test_what_is_still_to_be_fetched_falls_all_the_time_and_counts_to_the_last_byte() -> None:
+def test_the_count_to_fetch_falls_with_each_comparison_and_includes_the_running_one() -> None:
     """Goal: the count of partitions to fetch falls with each comparison and includes the one in progress, so that a former
     owner is kept until the last batch has arrived."""
 
@@ -432,7 +433,7 @@ def test_what_is_still_to_be_fetched_falls_all_the_time_and_counts_to_the_last_b
     simulate_stores(scenario, 4)
 
 
-def test_everything_is_compared_again_and_again() -> None:
+def test_a_difference_without_a_hint_is_repaired_within_two_passes() -> None:
     """Goal: a difference without a hint is found within two passes."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -447,7 +448,7 @@ def test_everything_is_compared_again_and_again() -> None:
     simulate(scenario)
 
 
-def test_a_dead_member_holds_nobody_up() -> None:
+def test_a_dead_member_does_not_block_comparisons_with_the_living() -> None:
     """Goal: while one member is dead, comparisons with the living go on. Those with the dead one wait until it is back."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -485,7 +486,7 @@ def test_the_living_are_compared_again_while_one_is_dead() -> None:
 # --- workers in general
 
 
-def test_a_paused_worker_rests_also_after_a_restart() -> None:
+def test_a_paused_worker_stays_paused_after_a_restart() -> None:
     """Goal (WORK-3): a paused worker stays paused after a restart, and goes on at once when it is resumed."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -501,7 +502,7 @@ def test_a_paused_worker_rests_also_after_a_restart() -> None:
     simulate(scenario)
 
 
-def test_settings_made_at_the_same_time_all_count() -> None:
+def test_concurrent_pauses_resumptions_and_limits_of_workers_are_all_stored() -> None:
     """Goal (WORK-3): of pauses, resumptions and limits that wait for the disk together, none undoes another."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -545,7 +546,7 @@ class Limited(Worker):
         return True
 
 
-def test_a_worker_survives_errors_nobody_foresaw() -> None:
+def test_a_worker_reports_an_unexpected_error_and_tries_again() -> None:
     """Goal (WORK-2): after an unexpected error a worker reports it and tries again."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -563,19 +564,19 @@ def test_a_worker_survives_errors_nobody_foresaw() -> None:
 @pytest.mark.parametrize(
     ("state", "left_s"), [("busy", 4.0), ("idle", None), ("failing", None), ("paused", None)]
 )
-def test_what_does_not_move_has_no_end(state: str, left_s: float | None) -> None:
+def test_only_a_busy_worker_has_an_estimate_of_the_time_left(state: str, left_s: float | None) -> None:
     """Goal: only a busy worker has an estimate of the time left."""
     assert Status("hints", state, 8, 1.0, 100, 2.0, 0, "").left_s == left_s
 
 
-def test_the_end_of_a_pass_follows_from_its_part() -> None:
+def test_the_time_left_of_a_pass_is_estimated_from_the_fraction_done() -> None:
     """Goal: if a quarter of a pass took 60 s, 180 s are left. A paused pass has no estimate."""
     for state, left_s in (("idle", 180.0), ("paused", None)):
         status = Status("scrub", state, 0, None, 100, 2.0, 0, "", part=0.25, pass_s=60.0)
         assert status.left_s == left_s
 
 
-def test_what_slows_a_worker_is_told() -> None:
+def test_a_worker_reports_whether_its_limit_or_clients_slow_it() -> None:
     """Goal: a worker reports whether its own limit or clients slow it. It reports nothing while it is paused."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -596,7 +597,7 @@ def test_what_slows_a_worker_is_told() -> None:
     simulate(scenario)
 
 
-def test_a_worker_that_rested_has_no_rate() -> None:
+def test_the_rate_of_a_worker_after_a_long_rest_counts_only_its_new_work() -> None:
     """Goal: after a long rest a worker's rate is computed from its new work alone, so that estimates are not off by
     hours."""
 

@@ -114,7 +114,7 @@ def test_without_a_fault_no_hint_is_written() -> None:
     simulate_stores(scenario)
 
 
-def test_a_lost_race_is_no_hint() -> None:
+def test_an_accept_refused_for_a_higher_ballot_leaves_no_hint() -> None:
     """Goal: an owner that refuses an accept because it promised a higher ballot gets no hint: the coordinator with that
     ballot brings the value."""
 
@@ -179,8 +179,9 @@ def test_an_owner_stores_no_missed_row_while_it_installs_an_epoch() -> None:
     simulate_stores(scenario)
 
 
-def test_a_coordinator_whose_own_disk_refused_gets_its_own_hint() -> None:
-    """Goal: a coordinator that missed a write as an owner gets it by a hint that it keeps for itself."""
+def test_a_hint_that_a_coordinator_keeps_for_itself_is_delivered() -> None:
+    """Goal: a coordinator with a full disk misses its own write and drops the hint. Once it has room, a hint that it
+    keeps for itself brings the value."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
         healers = Healers(world, a, b, c)
@@ -233,7 +234,7 @@ def test_a_disk_that_has_room_again_is_healed_at_once() -> None:
     simulate_stores(scenario)
 
 
-def test_a_keeper_that_restarts_without_traffic_delivers() -> None:
+def test_hints_survive_a_restart_of_their_holder_and_are_delivered_without_traffic() -> None:
     """Schedule 9 (a hint holder restarts without traffic): its hints survive the restart, are counted again and
     delivered."""
 
@@ -254,7 +255,7 @@ def test_a_keeper_that_restarts_without_traffic_delivers() -> None:
     simulate_stores(scenario)
 
 
-def test_a_keeper_that_leaves_hands_its_hints_over() -> None:
+def test_a_draining_peer_hands_its_hints_to_other_peers() -> None:
     """Schedule 9 (a hint holder drains): before it leaves, it hands its hints for a dead owner to other peers, and these
     deliver them."""
 
@@ -305,7 +306,7 @@ def test_a_hint_for_a_member_that_left_goes_to_the_present_owners() -> None:
     simulate_stores(scenario, peers=4, founded=False)
 
 
-def test_hints_of_a_keeper_that_left_are_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hints_on_a_member_that_left_the_ring_are_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: the hints that a member has reported to keep for this peer leave the queue when that member leaves the ring."""
 
     async def undecided(*_: Any) -> None:
@@ -328,7 +329,7 @@ def test_hints_of_a_keeper_that_left_are_not_waited_for(monkeypatch: pytest.Monk
     simulate_stores(scenario)
 
 
-def test_a_renewed_hint_stays() -> None:
+def test_confirming_an_older_change_does_not_delete_the_hint_about_a_newer_one() -> None:
     """Goal (HINT-2): an owner that confirms an older change does not delete the hint about a newer one."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -348,7 +349,7 @@ def test_a_renewed_hint_stays() -> None:
     simulate_stores(scenario)
 
 
-def test_what_is_beyond_the_cap_is_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hints_beyond_the_limit_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (HINT-3, P8): hints for one owner are bounded. Further ones are dropped and counted, and the writes succeed."""
     monkeypatch.setattr(hints_module, "KEYS_MOST", 10)
 
@@ -366,7 +367,7 @@ def test_what_is_beyond_the_cap_is_dropped_and_counted(monkeypatch: pytest.Monke
     simulate_stores(scenario)
 
 
-def test_a_long_gone_hint_resurrects_nothing() -> None:
+def test_a_stale_hint_does_not_resurrect_a_deleted_value() -> None:
     """Schedule 7, before the purge (HINT-1): a hint about a value that was deleted since delivers the tombstone, not the
     value."""
 
@@ -387,7 +388,7 @@ def test_a_long_gone_hint_resurrects_nothing() -> None:
     simulate_stores(scenario)
 
 
-def test_delivery_is_paced() -> None:
+def test_hints_are_delivered_no_faster_than_the_limit_of_the_worker() -> None:
     """Goal: a returning owner pulls no faster than the worker's limit allows."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -450,7 +451,7 @@ def test_a_fallback_keeps_the_bytes_of_an_owner_that_is_away(data: bytes) -> Non
 
 
 @BYTES
-def test_puts_and_gets_without_a_majority_of_owners(data: bytes) -> None:
+def test_fallbacks_store_and_serve_a_chunk_while_most_owners_are_away(data: bytes) -> None:
     """Goal: with two of three owners away, fallbacks store and serve their copies. Without enough fallbacks a put raises
     Unavailable."""
 
@@ -487,7 +488,7 @@ def test_an_owner_that_falls_silent_gets_a_fallback(data: bytes) -> None:
     simulate_stores(scenario, peers=5)
 
 
-def test_bytes_kept_for_a_target_are_bounded() -> None:
+def test_a_fallback_without_room_for_a_chunk_is_replaced_by_the_next_one() -> None:
     """Goal (P8): a fallback whose room for others' chunks is used up refuses, and the next fallback is asked."""
 
     async def scenario(world: World, *stores: Store) -> None:
@@ -518,7 +519,7 @@ def test_a_hint_is_durable_before_the_put_counts_it() -> None:
     simulate_stores(scenario, peers=5)
 
 
-def test_messages_about_hints_are_for_members_of_this_epoch() -> None:
+def test_a_request_for_hints_under_an_older_epoch_is_refused() -> None:
     """Goal (MSG-1): a request for hints under an older epoch is refused."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -530,7 +531,7 @@ def test_messages_about_hints_are_for_members_of_this_epoch() -> None:
     simulate_stores(scenario)
 
 
-def test_hints_wait_for_a_disk_that_takes_no_writes() -> None:
+def test_hints_stay_in_memory_until_a_read_only_disk_is_writable_again() -> None:
     """Goal: while a peer's disk is read-only its hints stay in memory. They are written once the disk accepts writes, and
     none is dropped."""
 
@@ -573,7 +574,7 @@ def test_a_hint_that_is_stored_twice_counts_once() -> None:
     simulate_stores(scenario)
 
 
-def test_written_and_unwritten_hints_are_owed_together() -> None:
+def test_the_count_of_hints_for_an_owner_includes_those_not_yet_durable() -> None:
     """Goal: the number of hints owed to a target includes those that are not durable yet."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:

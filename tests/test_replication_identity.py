@@ -111,7 +111,7 @@ def test_a_peer_that_cannot_store_a_start_does_not_confirm_it() -> None:
     simulate(scenario)
 
 
-def test_a_repeated_question_waits_for_the_commit_of_the_first_one() -> None:
+def test_a_repeated_boots_request_waits_for_the_commit_of_the_first_one() -> None:
     """Goal (ID-2): a repeated BOOTS request is answered only after the commit that the first one began."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -172,7 +172,7 @@ def test_a_copy_from_the_same_start_never_votes() -> None:
     simulate(scenario)
 
 
-def test_the_right_disk_is_never_refused() -> None:
+def test_a_peer_that_restarts_on_its_own_disk_is_never_refused() -> None:
     """Goal: a peer that restarts on its own disk is always confirmed, whenever it crashed."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -204,7 +204,7 @@ def test_an_old_copy_is_refused_however_often_it_is_started(starts: int) -> None
     simulate(scenario)
 
 
-def test_starts_without_answers_do_not_count_for_an_old_copy() -> None:
+def test_an_old_copy_is_refused_even_after_many_starts_that_got_no_answer() -> None:
     """Goal (ID-4): an old copy's requests arrive, but no answer reaches it. It is started so often that its boot
     counter and commits exceed those of the original. The traces of these starts do not count for it: it is refused
     once answers arrive."""
@@ -247,7 +247,7 @@ def test_a_copy_that_ran_alone_is_refused_for_the_start_that_it_lacks() -> None:
     simulate(scenario)
 
 
-def test_a_conviction_is_remembered_by_the_copy_itself() -> None:
+def test_a_refused_copy_stays_refused_even_if_it_reaches_no_peer() -> None:
     """Goal (ID-1): a copy that was refused once stays refused, also if it reaches no other peer."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -263,7 +263,7 @@ def test_a_conviction_is_remembered_by_the_copy_itself() -> None:
     simulate(scenario)
 
 
-def test_two_live_copies_the_later_is_refused_and_the_first_goes_on() -> None:
+def test_a_copy_started_beside_the_running_original_is_refused_and_the_original_votes() -> None:
     """Goal (ID-1): if a copy starts while the original runs, the copy is refused and the original goes on."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -328,7 +328,7 @@ def test_one_peer_that_knows_of_a_later_start_can_refuse_an_old_copy() -> None:
     simulate(scenario)
 
 
-def test_questions_spread_the_starts_of_third_peers() -> None:
+def test_requests_spread_the_starts_of_third_peers() -> None:
     """Goal (ID-3): a peer learns of the starts of third peers from requests, and passes them on."""
     third = ["0" * 15 + "9", 7, 70, 700]
 
@@ -353,7 +353,7 @@ def test_answers_spread_the_starts_of_third_peers() -> None:
     simulate(scenario)
 
 
-def test_what_was_recorded_survives_the_recorder() -> None:
+def test_an_old_copy_is_refused_after_all_peers_have_restarted() -> None:
     """Goal: an old copy is refused also after all peers have restarted, as recorded starts are durable."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:

@@ -51,14 +51,15 @@ def test_a_prefixs_end_is_the_least_key_beyond_it(prefix: bytes, other: bytes) -
     assert not end or prefix < end
 
 
-def test_prefixes_of_all_ones_have_no_end_or_a_shorter_one() -> None:
-    """Goal: 0xff bytes carry over."""
+def test_trailing_ff_bytes_carry_over_in_the_end_of_a_prefix() -> None:
+    """Goal: in the end of a prefix, trailing 0xff bytes carry into the byte before. A prefix with no other byte has no
+    end."""
     assert prefix_end(b"a\xff\xff") == b"b"
     assert prefix_end(b"\xff\xff") == b""
     assert prefix_end(b"") == b""
 
 
-def test_keys_order_as_text_within_a_shard_and_shards_lie_apart() -> None:
+def test_keys_sort_bytewise_within_a_shard_and_shards_do_not_overlap() -> None:
     """Goal: a scan of one shard meets its keys in byte order and nothing of the next shard."""
     space = Space(OBJECT, b"bucket-1", 3, 8)
     prefix = space.prefix(1)
@@ -71,7 +72,8 @@ def test_keys_order_as_text_within_a_shard_and_shards_lie_apart() -> None:
 @given(st.binary(max_size=6), st.binary(max_size=6), st.binary(max_size=3), st.binary(max_size=3))
 @settings(deadline=None, max_examples=300)
 def test_escaped_keys_keep_their_order_whatever_follows(one: bytes, other: bytes, a: bytes, b: bytes) -> None:
-    """Goal: rows of different keys never mix, and a row says which key it is of."""
+    """Goal: escaped keys sort like the plain keys, whatever bytes follow them. Unescaping returns the key and those
+    bytes."""
     assert unescaped(escaped(one) + a) == (one, a)
     if one != other:
         assert (escaped(one) + a < escaped(other) + b) == (one < other)

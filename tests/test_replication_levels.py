@@ -77,7 +77,7 @@ def test_a_ring_that_is_changing_is_not_upgraded() -> None:
     simulate(scenario, founded=False)
 
 
-def test_a_vote_raises_the_format_and_the_next_proposer_finishes() -> None:
+def test_a_vote_for_an_upgrade_raises_the_format_and_the_next_proposer_completes_it() -> None:
     """Crash point 1: a voter accepts the upgrade, then it and the proposer die. Its database already has the new format, as
     the upgrade may be decided. The voter returns with the old ring, and the next change completes the upgrade."""
 
@@ -139,7 +139,7 @@ def test_a_crash_at_any_moment_leaves_format_and_ring_in_step(seed: int) -> None
     simulate(scenario, founded=False)
 
 
-def test_old_peers_are_left_before_anything_is_told() -> None:
+def test_outdated_peers_are_cut_off_before_any_answer_mentions_the_new_level() -> None:
     """Goal (EPOCH-7): `Listeners.level` is called, which cuts off outdated peers, before any answer mentions a ring of the
     new level."""
 
@@ -161,7 +161,7 @@ def test_old_peers_are_left_before_anything_is_told() -> None:
     simulate(scenario, founded=False)
 
 
-def test_a_ring_of_a_level_to_come_is_refused() -> None:
+def test_a_ring_of_an_unknown_later_level_is_refused() -> None:
     """Goal: a ring of a later level is neither voted for nor installed, and the error says to upgrade."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -174,13 +174,13 @@ def test_a_ring_of_a_level_to_come_is_refused() -> None:
     simulate(scenario)
 
 
-def test_what_a_level_needs() -> None:
+def test_each_level_has_its_own_database_format_and_needs_no_less_than_lower_ones() -> None:
     """Goal: each level has its own database format, and higher levels need no less than lower ones."""
     assert [levels.level_of(needs(level).database) for level in levels.NEEDS] == list(levels.NEEDS)
     assert sorted(levels.NEEDS.values()) == list(levels.NEEDS.values())
 
 
-def test_what_needs_a_level_is_refused_below_it() -> None:
+def test_an_operation_is_refused_with_501_below_the_level_that_it_needs() -> None:
     """Goal: below the needed level an operation raises 501 with advice. At that level it is allowed."""
     epoch = ring_of(member(1))
     need(replace(epoch, format_level=2), 2)

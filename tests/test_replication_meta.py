@@ -69,8 +69,9 @@ def used() -> SimDisk:
     return disk
 
 
-def test_every_kind_of_row_is_there(used: SimDisk, rows: SimRows) -> None:
-    """Goal: the tests below look at all kinds there are."""
+def test_the_sample_disk_has_every_kind_of_row_and_passes_the_check(used: SimDisk, rows: SimRows) -> None:
+    """Goal: the sample disk has a row of each kind in KINDS and of no other, and passes the check while it is
+    undamaged."""
     keys = used.tables[meta.TABLE].keys()
     assert {next(kind for kind in reversed(KINDS) if key.startswith(kind)) for key in keys} == set(KINDS)
     rows.disk = used
@@ -79,7 +80,8 @@ def test_every_kind_of_row_is_there(used: SimDisk, rows: SimRows) -> None:
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.decode())
 def test_a_flipped_bit_is_found_and_named(used: SimDisk, rows: SimRows, kind: bytes) -> None:
-    """Goal: any bit of a row's value, checksum or key: nothing is read from it, and a start finds it."""
+    """Goal: a flipped bit in a row's value or checksum makes reading the row raise Corrupt, which names the row. The
+    check at a start finds it, and also a flipped bit in the key."""
     key = next(key for key in used.tables[meta.TABLE] if key.startswith(kind))
     stored = used.tables[meta.TABLE][key]
     bits = range(8 * len(stored)) if len(stored) < 200 else range(0, 8 * len(stored), 97)
@@ -102,7 +104,9 @@ def test_a_flipped_bit_is_found_and_named(used: SimDisk, rows: SimRows, kind: by
 
 
 @given(st.binary(min_size=1, max_size=20), st.binary(max_size=60), st.binary(max_size=80))
-def test_only_what_was_written_is_read(key: bytes, value: bytes, other: bytes) -> None:
+def test_a_row_reads_back_as_written_and_other_bytes_raise_corrupt(
+    key: bytes, value: bytes, other: bytes
+) -> None:
     """Goal: rows of any key and value read back as they were, and other bytes do not."""
     stored = meta.write(key, value)[2]
     assert stored is not None and meta.value_of(key, stored) == value

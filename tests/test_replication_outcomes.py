@@ -305,7 +305,9 @@ def test_a_refusal_by_all_owners_does_not_settle_an_earlier_accept() -> None:
 
 @pytest.mark.parametrize("overtaken", [False, True], ids=["older value", "newer value"])
 @pytest.mark.parametrize("keep", [False, True], ids=["refuse", "keep"])
-def test_full_disks_do_not_hide_an_accept_in_doubt(keep: bool, overtaken: bool) -> None:
+def test_with_a_full_disk_a_lost_accept_stays_in_doubt_unless_a_higher_ballot_won(
+    keep: bool, overtaken: bool
+) -> None:
     """Goal (REG-3): an accept reached only the first owner, which then falls silent. The two others agree on a value that
     the judge does not change, and one of them is full. The outcome is certain only if that value has a higher ballot than
     the accept. The value stays readable in both cases."""
@@ -360,7 +362,7 @@ def test_full_disks_do_not_keep_a_majority_from_being_read() -> None:
     simulate(scenario)
 
 
-def test_disks_without_room_leave_a_majority_as_it_is() -> None:
+def test_reads_and_refusals_succeed_without_a_repair_while_two_owners_are_full() -> None:
     """Goal (REG-2, P2): one of the two owners with an acknowledged value is full, and so is the third, which missed it.
     Reads and refusals succeed without a repair. If only one owner accepted a repair, the value would have two ballots and a
     majority for neither."""
@@ -382,7 +384,7 @@ def test_disks_without_room_leave_a_majority_as_it_is() -> None:
     simulate(scenario)
 
 
-def test_one_disk_with_room_takes_nothing_that_two_cannot() -> None:
+def test_a_put_stores_nothing_on_the_third_owner_if_two_are_full() -> None:
     """Goal (REG-3): if two of three owners are full, a put raises Full and stores nothing on the third. Otherwise one owner
     would hold a value that no majority has, and reads of the key would wait for room."""
 
@@ -399,7 +401,7 @@ def test_one_disk_with_room_takes_nothing_that_two_cannot() -> None:
     simulate(scenario)
 
 
-def test_what_the_ballast_keeps_free_is_for_deletes() -> None:
+def test_nearly_full_disks_refuse_puts_and_copies_but_accept_deletions_and_gates() -> None:
     """Goal: while disks have room only for deletions, puts raise Full and leave no row, and copies between owners are
     refused. Deletions and gates are accepted. With room again puts succeed."""
 
@@ -431,7 +433,7 @@ def test_what_the_ballast_keeps_free_is_for_deletes() -> None:
     simulate(scenario)
 
 
-def test_full_disks_leave_deletes_and_gates_alone() -> None:
+def test_after_a_full_disk_deletions_and_gates_succeed_sooner_than_puts() -> None:
     """Goal: after an owner refused a put as full, it still promises. Deletions and gates succeed as soon as the disk has
     room, while puts are refused for FULL_FOR_S."""
 
@@ -536,7 +538,7 @@ async def judged(peer: Peer) -> Current:
     return told[-1]
 
 
-def test_a_judge_knows_its_ballot_and_a_least_one_is_kept() -> None:
+def test_a_change_sees_the_ballot_of_its_accept_which_is_above_the_requested_minimum() -> None:
     """Goal: the ballot that a judge sees is the one under which its value is accepted. It is above the requested minimum."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:

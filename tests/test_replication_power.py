@@ -12,7 +12,7 @@ from tests.waiting import until
 
 
 @pytest.mark.parametrize("after", [1, 3, 17, 40, 95])
-def test_power_cut_on_all_peers_straight_after_acknowledgements(after: int) -> None:
+def test_acknowledged_writes_survive_a_power_cut_on_all_peers(after: int) -> None:
     """Schedule 14: all peers lose power in the same turn of the event loop in which the nth write is acknowledged, and with
     it all data that was not synced. After the restart every peer reads each acknowledged write, or a later one of the same
     key."""

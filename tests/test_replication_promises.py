@@ -172,7 +172,7 @@ def test_a_full_disk_refuses_promises_beyond_the_bound_and_recovers() -> None:
     owner.run(scenario())
 
 
-def test_waiters_of_different_heights_each_wait_for_their_own_bound() -> None:
+def test_each_promise_waits_for_a_bound_that_covers_its_own_ballot() -> None:
     """Goal (BOUND-1): a promise waits for an extension that covers its own ballot, not just for the one in progress."""
     owner = Owner()
 
@@ -185,7 +185,7 @@ def test_waiters_of_different_heights_each_wait_for_their_own_bound() -> None:
     owner.run(scenario())
 
 
-def test_a_clock_far_in_the_future_is_followed_to_the_last_counter() -> None:
+def test_the_highest_counter_is_promised_once_and_does_not_overflow_the_bound() -> None:
     """Goal: the highest possible counter can be promised once, and does not overflow the bound."""
     owner = Owner()
     last = 2**64 - 1

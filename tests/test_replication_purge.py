@@ -75,7 +75,7 @@ async def deleted_and_purged(world: World, *peers: Peer) -> tuple[bytes, bytes]:
     return old.ballot, old.value
 
 
-def test_tombstones_go_and_nothing_is_missed() -> None:
+def test_a_purge_removes_tombstones_keeps_other_rows_and_leaves_equal_digests() -> None:
     """Goal: a purge removes the tombstone from all owners, keeps other rows, and leaves equal digests."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -175,7 +175,9 @@ def ring_at_rest(peer: Peer) -> bool:
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_a_crowded_partition_is_purged_early(restarted: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_partition_with_many_tombstones_is_purged_early(
+    restarted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a partition with many tombstones is purged after `early_s`, one with few after `age_s`. Tombstones from before a
     restart count, too. While an owner is away none is purged."""
     monkeypatch.setattr(module, "CROWDED", 10)
@@ -234,7 +236,7 @@ def test_an_old_tombstone_does_not_undo_a_new_value() -> None:
     simulate(scenario)
 
 
-def test_who_was_away_longer_than_anything_resurrects_nothing() -> None:
+def test_a_tombstone_is_not_purged_while_an_owner_that_missed_it_is_away() -> None:
     """Goal: while an owner that missed a deletion is away, the tombstone is not purged, however old it is. When the owner is
     back it learns of the deletion, and then the tombstone is purged."""
 
@@ -254,7 +256,7 @@ def test_who_was_away_longer_than_anything_resurrects_nothing() -> None:
 
 
 @pytest.mark.parametrize("safeguard", ["purge_by_most", "purge_floor_off"])
-def test_without_the_safeguard_the_dead_come_back(safeguard: str) -> None:
+def test_deleted_values_come_back_if_a_safeguard_is_turned_off(safeguard: str) -> None:
     """Goal (negative controls): deleted values come back if a majority is enough for a purge, or if copies below the floor
     are accepted."""
 
@@ -302,7 +304,7 @@ def test_promises_and_floors_outlive_a_restart() -> None:
     simulate(scenario)
 
 
-def test_a_floor_that_not_all_heard_of_is_told_again() -> None:
+def test_an_owner_that_missed_a_purge_gets_it_in_a_later_pass() -> None:
     """Goal (PURGE-1): an owner that missed the last message of a purge gets it in a later pass. Until then the others do not
     copy its tombstone back."""
 
@@ -321,7 +323,7 @@ def test_a_floor_that_not_all_heard_of_is_told_again() -> None:
     simulate(scenario)
 
 
-def test_a_full_disk_keeps_its_tombstones_for_later() -> None:
+def test_a_purge_that_fails_on_a_full_disk_succeeds_later() -> None:
     """Goal: a purge that fails on a full disk changes nothing, and succeeds later."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -339,7 +341,7 @@ def test_a_full_disk_keeps_its_tombstones_for_later() -> None:
     simulate(scenario)
 
 
-def test_who_slept_through_a_purge_does_not_know_its_outcome() -> None:
+def test_a_coordinator_paused_during_a_purge_reports_an_unknown_outcome() -> None:
     """Goal (FLOOR-4): a coordinator that was paused over a purge raises UnknownOutcome for its change, as that may have
     happened and been deleted since."""
 
@@ -354,7 +356,7 @@ def test_who_slept_through_a_purge_does_not_know_its_outcome() -> None:
     simulate(scenario)
 
 
-def test_floors_are_stored_by_the_attempt_after_a_failed_commit() -> None:
+def test_a_change_of_floors_is_stored_when_it_is_repeated_after_a_lost_commit() -> None:
     """FLOOR-5: the writes of a first attempt to take floors over, or to forget them, are lost. Those of the second attempt
     make the change durable."""
     owner = Owner()

@@ -47,7 +47,7 @@ async def lose_most(world: World, *peers: Peer) -> tuple[Peer, list[Peer], Epoch
     return holder, others, override(holder.replica.epoch, holder, *others)
 
 
-def test_nobody_answers_before_everything_is_merged() -> None:
+def test_after_an_override_reads_fail_until_the_survivors_have_merged() -> None:
     """Goal (OVERRIDE-1, OVERRIDE-2): while the only survivor with the row cannot be reached, reads raise Unavailable,
     although a majority of the new owners answers that it has nothing. After the merge all survivors hold the row."""
 
@@ -74,7 +74,7 @@ def test_nobody_answers_before_everything_is_merged() -> None:
     simulate(scenario, peers=7)
 
 
-def test_promises_of_the_generation_before_hold_nothing_up() -> None:
+def test_promises_from_before_an_override_do_not_block_the_merge() -> None:
     """Goal (OVERRIDE-3): rows are merged although their ballots are below a survivor's promise, and the promise stays."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -95,7 +95,7 @@ def test_promises_of_the_generation_before_hold_nothing_up() -> None:
     simulate(scenario, peers=7)
 
 
-def test_a_merge_is_taken_up_again_after_a_restart_and_done_once() -> None:
+def test_a_restart_resumes_an_unfinished_merge_and_does_not_repeat_a_finished_one() -> None:
     """Goal: a survivor that restarts during the merge continues it. One that restarts after it does not merge again."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -115,8 +115,8 @@ def test_a_merge_is_taken_up_again_after_a_restart_and_done_once() -> None:
     simulate(scenario, peers=7)
 
 
-def test_one_that_joins_has_nothing_to_merge() -> None:
-    """Goal: a new peer that joins after an override can vote at once."""
+def test_a_peer_that_joins_after_an_override_has_nothing_to_merge() -> None:
+    """Goal: a new peer whose first epoch follows an override does not begin a recovery."""
 
     async def scenario(world: World, *peers: Peer) -> None:
         epoch = replace(override(peers[0].replica.epoch, *peers[:3]), generation=3)
@@ -130,8 +130,8 @@ def test_one_that_joins_has_nothing_to_merge() -> None:
     simulate(scenario, peers=4)
 
 
-def test_chunks_come_from_survivors_that_own_them_no_more() -> None:
-    """Goal: after the merge all new owners hold a chunk, also if the only survivor that held it no longer owns it."""
+def test_after_an_override_all_new_owners_get_a_chunk_that_one_survivor_held() -> None:
+    """Goal: after an override all new owners get a chunk that only one survivor held."""
 
     async def scenario(world: World, *stores: Store) -> None:
         ordered = owners_first(stores, name_of(LARGE))

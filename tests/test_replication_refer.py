@@ -71,7 +71,7 @@ def test_one_owner_without_the_chunk_gets_a_hint(data: bytes) -> None:
 
 
 @BYTES
-def test_bytes_follow_where_too_few_owners_have_them(data: bytes) -> None:
+def test_adding_a_reference_copies_the_chunk_if_too_few_owners_hold_it(data: bytes) -> None:
     """Goal (P2): if only one of three owners holds the chunk, it is copied until two have chunk and reference. If that is
     not possible the call raises Unavailable."""
 
@@ -108,7 +108,7 @@ def referring(stores: tuple[Store, ...], name: bytes, attempt: bytes) -> int:
     return sum(attempt in store.references(name) for store in stores)
 
 
-def test_many_references_take_a_message_and_a_commit_for_each_owner() -> None:
+def test_many_references_are_sent_and_committed_in_batches() -> None:
     """Goal: references to 300 chunks take two messages to each other owner and two commits there, and send no bytes."""
 
     async def scenario(world: World, *stores: Store) -> None:
@@ -125,7 +125,7 @@ def test_many_references_take_a_message_and_a_commit_for_each_owner() -> None:
 
 
 @pytest.mark.parametrize("away", ["silent", "believed dead"])
-def test_an_owner_that_is_away_gets_hints_for_many(away: str) -> None:
+def test_an_owner_that_is_away_gets_a_hint_for_each_reference_of_a_batch(away: str) -> None:
     """Goal: many references succeed with one of three owners away, and a hint is kept for each of them."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -140,7 +140,7 @@ def test_an_owner_that_is_away_gets_hints_for_many(away: str) -> None:
     simulate_stores(scenario)
 
 
-def test_of_many_chunks_only_those_move_that_too_few_owners_hold() -> None:
+def test_a_batch_of_references_copies_only_the_chunks_that_too_few_owners_hold() -> None:
     """Goal (P2): of many chunks two of three owners have lost one. Only its bytes are sent again. Without a majority the
     whole call raises Unavailable."""
 
@@ -162,7 +162,7 @@ def test_of_many_chunks_only_those_move_that_too_few_owners_hold() -> None:
     simulate_stores(scenario)
 
 
-def test_peers_of_the_first_release_are_asked_for_one_reference_at_a_time() -> None:
+def test_at_format_level_1_references_are_sent_one_at_a_time() -> None:
     """Goal: at format level 1 references are sent one by one, as owners may not know the message for many."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -217,7 +217,7 @@ def test_a_put_that_moves_to_a_new_bucket_moves_no_bytes(content: bytes) -> None
 
 
 @pytest.mark.parametrize("failing", ["the first put", "its move to the new bucket"])
-def test_a_failed_put_takes_all_its_references_along(failing: str) -> None:
+def test_all_references_and_chunks_of_a_failed_put_are_removed(failing: str) -> None:
     """Goal: a large put fails because its bucket is gone, or while it moves to the new bucket of that name. All its chunks
     are removed soon, also those that its manifests list."""
 
@@ -254,7 +254,7 @@ def _fail_at_reference(store: Store, number: int) -> None:
 
 
 @pytest.mark.parametrize("kind", [0, MANIFEST], ids=["chunks", "manifests"])
-def test_what_a_failed_put_referred_to_stays_while_a_head_may_name_it(kind: int) -> None:
+def test_chunks_of_a_failed_put_stay_while_a_head_may_name_them(kind: int) -> None:
     """Goal (GARBAGE-1): a put whose outcome was unknown turns out to have succeeded. None of its chunks is removed."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:

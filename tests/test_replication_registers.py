@@ -20,7 +20,7 @@ from tests.waiting import until
 # --- the plain case
 
 
-def test_put_get_delete_through_any_peer() -> None:
+def test_a_value_can_be_written_read_and_deleted_through_any_peer() -> None:
     """Goal: a value, with its inline bytes, can be read through any peer, and is gone after a deletion. All owners agree in
     the end."""
 
@@ -38,7 +38,7 @@ def test_put_get_delete_through_any_peer() -> None:
     simulate(scenario)
 
 
-def test_agreement_costs_one_round() -> None:
+def test_a_read_takes_one_round_and_writes_nothing_if_the_owners_agree() -> None:
     """Goal: if the owners agree, a read takes one round and writes nothing."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -82,7 +82,7 @@ def test_racing_increments_are_all_counted(seed_key: int) -> None:
     simulate(scenario)
 
 
-def test_two_racing_creators_one_wins() -> None:
+def test_of_concurrent_creations_of_a_key_exactly_one_succeeds() -> None:
     """Goal (P3): if all peers create a key at once, one succeeds and the others get Conflict."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -192,7 +192,7 @@ def test_a_refusal_on_a_chosen_value_needs_no_second_round() -> None:
 # --- damaged rows
 
 
-def test_a_rotten_row_is_outvoted_and_replaced_by_the_next_change() -> None:
+def test_a_damaged_row_is_outvoted_and_replaced_by_the_next_change() -> None:
     """Goal (ACC-4): reads succeed although one owner's row is damaged, and the next change replaces that row."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -213,7 +213,7 @@ def test_a_rotten_row_is_outvoted_and_replaced_by_the_next_change() -> None:
     simulate(scenario)
 
 
-def test_lost_inline_bytes_do_not_keep_a_change_for_ever() -> None:
+def test_lost_inline_bytes_of_an_unchosen_value_do_not_block_a_change() -> None:
     """Goal: one owner has the highest ballot, of a value that was never chosen, and has lost its inline bytes. It abstains,
     and the change goes on from the majority's value in time."""
 
@@ -236,7 +236,7 @@ def test_lost_inline_bytes_do_not_keep_a_change_for_ever() -> None:
 
 
 @pytest.mark.parametrize("first", ["read", "change"])
-def test_a_silent_owner_costs_a_hedge_and_then_nothing(first: str) -> None:
+def test_a_silent_owner_delays_only_the_first_request(first: str) -> None:
     """Goal: an owner that is frozen but alive by gossip delays the first request by less than 0.5 s, and later ones hardly
     at all."""
 
@@ -254,7 +254,7 @@ def test_a_silent_owner_costs_a_hedge_and_then_nothing(first: str) -> None:
     simulate(scenario)
 
 
-def test_a_read_whose_value_does_not_come_takes_it_from_another_owner() -> None:
+def test_a_read_gets_the_value_from_another_owner_if_the_first_does_not_answer() -> None:
     """Goal: if the owner that was asked for the value does not answer, a read gets the value from another one."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -271,7 +271,7 @@ def test_a_read_whose_value_does_not_come_takes_it_from_another_owner() -> None:
     simulate(scenario, peers=5)
 
 
-def test_a_peer_that_owns_nothing_of_a_key_coordinates_it() -> None:
+def test_any_peer_can_coordinate_a_key_but_only_its_owners_store_it() -> None:
     """Goal: any peer can coordinate a key, but only its owners store the row."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -287,7 +287,7 @@ def test_a_peer_that_owns_nothing_of_a_key_coordinates_it() -> None:
 # --- one change at a time, and a bound
 
 
-def test_one_coordinator_does_not_race_itself() -> None:
+def test_changes_of_a_key_through_one_coordinator_run_in_order_of_arrival() -> None:
     """Goal: concurrent changes of one key through one coordinator run one after the other, in the order in which they
     came."""
 
@@ -299,7 +299,7 @@ def test_one_coordinator_does_not_race_itself() -> None:
     simulate(scenario)
 
 
-def test_the_queue_has_a_bound_and_says_slow_down(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changes_beyond_the_queue_limit_of_a_key_get_slow_down(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (P8): if too many changes of one key wait, further ones get SlowDown at once. Other keys are not affected."""
     monkeypatch.setattr(coordinator, "QUEUE_MOST", 4)
 
@@ -315,7 +315,7 @@ def test_the_queue_has_a_bound_and_says_slow_down(monkeypatch: pytest.MonkeyPatc
     simulate(scenario)
 
 
-def test_a_queued_change_keeps_its_budget() -> None:
+def test_time_in_the_queue_counts_towards_the_deadline_of_a_change() -> None:
     """Goal: time in the queue counts towards a change's 5 s."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -334,7 +334,7 @@ def test_a_queued_change_keeps_its_budget() -> None:
     simulate(scenario)
 
 
-def test_a_cancelled_change_lets_the_next_one_in() -> None:
+def test_a_cancelled_change_does_not_block_its_key() -> None:
     """Goal: a cancelled change, running or queued, does not block the key."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -393,7 +393,7 @@ def test_late_accepts_of_a_dead_coordinator_do_not_undo_what_followed() -> None:
 
 
 @pytest.mark.parametrize("coordinator", [0, 1])
-def test_an_owner_with_damaged_inline_bytes_still_says_its_ballot(coordinator: int) -> None:
+def test_the_ballot_of_an_owner_with_damaged_inline_bytes_still_confirms_a_read(coordinator: int) -> None:
     """Goal: one owner is cut off and another has damaged inline bytes. Its ballot still confirms the third owner's value, so
     a read succeeds without a repair."""
 

@@ -135,7 +135,7 @@ def test_a_replica_that_cannot_fetch_the_newer_epoch_refuses() -> None:
     simulate(scenario)
 
 
-def test_an_unconfirmed_peer_votes_on_nothing() -> None:
+def test_an_unconfirmed_peer_abstains_from_every_vote() -> None:
     """Goal (MSG-2): until its identity is confirmed a peer abstains from rows, scans and epochs."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -157,7 +157,7 @@ def test_an_unconfirmed_peer_votes_on_nothing() -> None:
     simulate(scenario)
 
 
-def test_only_owners_answer() -> None:
+def test_a_peer_that_does_not_own_a_partition_answers_not_owner() -> None:
     """Goal (MSG-3): a peer that does not own a partition answers NOT_OWNER, never that a key is missing."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -170,7 +170,7 @@ def test_only_owners_answer() -> None:
     simulate(scenario, peers=5)
 
 
-def test_one_attempt_stays_in_one_epoch() -> None:
+def test_a_change_starts_again_if_the_ring_changes_between_prepare_and_accept() -> None:
     """Goal: if the ring changes between prepare and accept, the change starts again with the new owners. Here a ring of one
     grows to two after the only owner promised. An accept by that owner alone would acknowledge a value with one durable
     copy."""
@@ -192,7 +192,7 @@ def test_one_attempt_stays_in_one_epoch() -> None:
     simulate(scenario, peers=2, founded=False)
 
 
-def test_two_owners_need_both() -> None:
+def test_with_two_owners_reads_and_writes_fail_if_one_is_silent() -> None:
     """Goal: with two owners both are needed. If one is silent, writes and reads raise Unavailable."""
 
     async def scenario(world: World, a: Peer, b: Peer) -> None:

@@ -113,7 +113,7 @@ def test_pages_hold_exactly_the_live_keys(
     simulate(scenario)
 
 
-def test_agreement_needs_no_second_round() -> None:
+def test_a_listing_reads_no_single_keys_if_the_owners_agree() -> None:
     """Goal: if the owners agree, one sends rows and another a digest, and no key is read by itself."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -130,7 +130,7 @@ def test_agreement_needs_no_second_round() -> None:
     simulate(scenario)
 
 
-def test_one_shard_alone() -> None:
+def test_a_scan_of_one_shard_returns_only_its_keys() -> None:
     """Goal: a scan of one shard returns only the keys of that shard."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -143,7 +143,7 @@ def test_one_shard_alone() -> None:
     simulate(scenario)
 
 
-def test_start_end_and_limit() -> None:
+def test_a_page_includes_its_start_excludes_its_end_and_stops_at_its_limit() -> None:
     """Goal: `start` is inclusive and `end` exclusive. An empty `end` means no end. A full page says where it ends."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -336,7 +336,7 @@ def test_a_listing_succeeds_with_one_silent_owner() -> None:
 
 
 @pytest.mark.parametrize("which", [0, 1, 2])
-def test_a_silent_owner_costs_one_hedge(which: int) -> None:
+def test_a_silent_owner_delays_only_the_first_page_by_one_hedge(which: int) -> None:
     """Goal: an owner that is silent but alive by gossip delays a page by HEDGE_S. Later pages ask it last."""
 
     async def scenario(world: World, *peers: Peer) -> None:
@@ -355,7 +355,7 @@ def test_a_silent_owner_costs_one_hedge(which: int) -> None:
     simulate(scenario)
 
 
-def test_a_hedged_page_is_as_whole_as_another() -> None:
+def test_a_hedged_page_is_complete_although_an_owner_missed_changes() -> None:
     """Goal (SCAN-1): a page is complete also if the owner that replaces a silent one, or the other one, has missed a key."""
     for which in range(3):
 
@@ -372,7 +372,7 @@ def test_a_hedged_page_is_as_whole_as_another() -> None:
         simulate(scenario)
 
 
-def test_an_owner_that_is_merely_slow_is_still_heard() -> None:
+def test_the_late_answer_of_a_slow_owner_is_used_if_no_other_is_left() -> None:
     """Goal: if no other owner is left to ask, the late answer of a slow one is used."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -403,7 +403,7 @@ def test_listings_are_complete_with_more_peers_than_replicas() -> None:
 
 
 def test_requests_of_a_page_are_batched_for_each_peer() -> None:
-    """Goal: a page over 16 shards sends each peer at most two requests."""
+    """Goal: a page over 16 shards takes at most two requests to other peers in all."""
     space = Space(SYSTEM, b"scanning", 16, POWER)
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -470,7 +470,7 @@ def test_answers_with_rows_and_with_digests_cover_the_same_range(
     simulate(scenario)
 
 
-def test_tombstones_neither_travel_nor_end_a_page(level: int) -> None:
+def test_from_format_level_2_a_page_skips_thousands_of_tombstones_in_one_round(level: int) -> None:
     """Goal: at format level 2 a page skips thousands of tombstones in one round, without sending them. At level 1 it takes
     many rounds."""
 
@@ -507,7 +507,7 @@ def test_a_row_that_a_flipped_bit_made_a_tombstone_is_listed() -> None:
     simulate(scenario)
 
 
-def test_a_shard_in_doubt_does_not_shorten_the_page(level: int) -> None:
+def test_owners_that_disagree_about_one_shard_do_not_shorten_the_page(level: int) -> None:
     """Goal: if the owners of one shard disagree about a key, the page covers as much as it would otherwise."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -528,7 +528,7 @@ def test_a_shard_in_doubt_does_not_shorten_the_page(level: int) -> None:
 
 
 @pytest.mark.parametrize("purged", [False, True])
-def test_an_owner_behind_the_others_costs_no_reads(purged: bool) -> None:
+def test_no_single_key_is_read_if_two_owners_agree_against_the_third(purged: bool) -> None:
     """Goal: if one owner missed many deletions, or purged its tombstones first, the agreement of the two others is enough.
     No key is read by itself, which would write each tombstone again."""
 
@@ -548,7 +548,7 @@ def test_an_owner_behind_the_others_costs_no_reads(purged: bool) -> None:
     simulate(scenario)
 
 
-def test_doubt_costs_little_while_an_owner_is_silent() -> None:
+def test_a_page_does_not_wait_for_a_silent_owner_if_the_two_others_disagree() -> None:
     """Goal: if two owners disagree and the third is silent, a page still takes less than HEDGE_S."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -567,7 +567,7 @@ def test_doubt_costs_little_while_an_owner_is_silent() -> None:
     simulate(scenario)
 
 
-def test_a_tombstone_that_only_one_owner_holds_hides_nothing() -> None:
+def test_a_key_with_a_tombstone_on_one_owner_is_listed_if_a_read_finds_it() -> None:
     """Goal (SCAN-1): a tombstone that only one owner holds does not hide the key by itself: the key is read, and listed if
     it exists."""
 
@@ -594,7 +594,7 @@ def test_a_tombstone_that_only_one_owner_holds_hides_nothing() -> None:
     st.lists(st.tuples(st.binary(max_size=6), st.integers(0, 5)), max_size=6, unique_by=lambda row: row[0])
 )
 @settings(deadline=None, max_examples=60)
-def test_a_digest_sees_keys_and_ballots_and_nothing_else(rows: list[tuple[bytes, int]]) -> None:
+def test_a_digest_depends_only_on_keys_and_ballots(rows: list[tuple[bytes, int]]) -> None:
     """Goal: digests are equal exactly if keys and ballots are. The rest of the rows does not matter."""
     stored = [
         (key, encode_row(key, ballot_at(n), 0, wrap(b"x", b"", b"op-id-01"))) for key, n in sorted(rows)
@@ -614,7 +614,7 @@ def test_a_digest_sees_keys_and_ballots_and_nothing_else(rows: list[tuple[bytes,
 
 
 @pytest.mark.parametrize("limit", [1, 1000, 5000])
-def test_a_page_is_bounded_whatever_is_asked(limit: int) -> None:
+def test_a_page_has_at_most_1001_rows_whatever_limit_is_requested(limit: int) -> None:
     """Goal (P8): a page holds at most 1,001 rows, whatever limit is requested."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:

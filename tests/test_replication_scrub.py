@@ -37,7 +37,7 @@ async def named(one: Collected, data: bytes, attempt: bytes) -> bytes:
     return name
 
 
-def test_a_flipped_bit_is_found_and_made_good() -> None:
+def test_a_damaged_chunk_is_quarantined_and_replaced_from_another_owner() -> None:
     """Goal (P5, P7): scrub quarantines a damaged chunk, and replaces it once another owner can be reached."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -59,7 +59,7 @@ def test_a_flipped_bit_is_found_and_made_good() -> None:
     simulate_stores(scenario)
 
 
-def test_a_damaged_copy_that_nobody_needs_is_let_go() -> None:
+def test_a_damaged_copy_of_a_dropped_chunk_is_removed_and_not_repaired() -> None:
     """Goal (P7): an owner missed that a chunk was dropped, and its copy is damaged. The copy is removed soon and no longer
     counts as damage to repair."""
 
@@ -83,7 +83,7 @@ def test_a_damaged_copy_that_nobody_needs_is_let_go() -> None:
     simulate_stores(scenario)
 
 
-def test_a_damaged_row_of_a_chunk_is_made_good() -> None:
+def test_a_chunk_whose_row_is_damaged_is_fetched_again() -> None:
     """Goal: if the row that says where a chunk's bytes are is damaged, the chunk is fetched again."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -123,7 +123,7 @@ def test_a_damaged_reference_comes_back_from_another_owner() -> None:
 
 
 @pytest.mark.parametrize("cause", ["full disk", "silent owners"])
-def test_a_reference_that_scrub_cannot_repair_comes_by_a_comparison(cause: str) -> None:
+def test_a_reference_that_scrub_cannot_repair_is_restored_by_the_next_comparison(cause: str) -> None:
     """Goal (P7): if a damaged reference cannot be repaired at once, it no longer counts as a copy. So the next comparison
     with another owner restores it, and not only the next pass."""
 
@@ -147,7 +147,7 @@ def test_a_reference_that_scrub_cannot_repair_comes_by_a_comparison(cause: str) 
     simulate_stores(scenario)
 
 
-def test_damaged_registers_are_accepted_anew() -> None:
+def test_damaged_rows_and_inline_bytes_are_restored_from_other_owners() -> None:
     """Goal (ACC-4): damaged rows and damaged inline bytes are replaced from the other owners."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -166,7 +166,7 @@ def test_damaged_registers_are_accepted_anew() -> None:
     simulate_stores(scenario)
 
 
-def test_a_damaged_register_that_was_met_is_told_and_made_good_at_once() -> None:
+def test_a_damaged_row_that_a_request_finds_is_counted_and_repaired_before_the_next_pass() -> None:
     """Goal: a damaged row that a request finds is counted at once, and repaired without waiting for the next pass."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -188,7 +188,7 @@ def test_a_damaged_register_that_was_met_is_told_and_made_good_at_once() -> None
     simulate_stores(scenario)
 
 
-def test_damaged_rows_of_chunks_and_references_are_told() -> None:
+def test_a_damaged_chunk_row_is_counted_until_it_is_repaired() -> None:
     """Goal: damaged rows of chunks are counted until another owner can be reached and they are repaired."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -205,7 +205,7 @@ def test_damaged_rows_of_chunks_and_references_are_told() -> None:
     simulate_stores(scenario)
 
 
-def test_a_pass_goes_on_where_it_was_and_keeps_its_rate() -> None:
+def test_a_pass_resumes_after_a_restart_and_keeps_to_its_rate_and_interval() -> None:
     """Goal: a pass continues at its position after a restart, reads no faster than its limit, and begins no earlier than
     `every_s` after the last one."""
 
@@ -232,7 +232,7 @@ def test_a_pass_goes_on_where_it_was_and_keeps_its_rate() -> None:
     simulate_stores(scenario)
 
 
-def test_a_pass_reaches_its_rate() -> None:
+def test_a_pass_reads_as_fast_as_its_limit_allows() -> None:
     """Goal: a pass rests only as long as its limit demands, in simulated time."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -262,8 +262,8 @@ def test_progress_is_the_part_of_the_chunks_that_was_read() -> None:
     simulate_stores(scenario)
 
 
-def test_a_start_during_a_pass_leaves_its_progress_true() -> None:
-    """Goal: after an operator's start during a pass, that pass still reports how long it has taken, and the next one
+def test_a_manual_start_during_a_pass_keeps_its_elapsed_time_and_queues_the_next_pass() -> None:
+    """Goal: if an operator starts scrub during a pass, that pass still reports how long it has taken, and the next one
     follows at once."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -283,7 +283,7 @@ def test_a_start_during_a_pass_leaves_its_progress_true() -> None:
     simulate_stores(scenario)
 
 
-def test_a_pass_whose_first_page_fails_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_pass_whose_first_read_fails_is_retried_after_a_back_off(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal (WORK-2): if the first read of a pass fails, it is repeated after a back-off, not when the next pass is due."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:

@@ -35,7 +35,7 @@ def test_an_owner_abstains_if_asked_for_damaged_inline_bytes() -> None:
     owner.run(scenario())
 
 
-def test_a_repair_never_spreads_rotten_inline_bytes() -> None:
+def test_a_repair_never_spreads_damaged_inline_bytes() -> None:
     """Goal (P2, P5): one owner's inline bytes are damaged and another owner missed the write. The repair copies the bytes of
     the third."""
 

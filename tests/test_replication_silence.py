@@ -18,7 +18,7 @@ SIZES = pytest.mark.parametrize("size", [1000, CHUNK_BYTES])
 
 
 @SIZES
-def test_a_put_ends_in_time_when_two_owners_fall_silent(size: int) -> None:
+def test_a_put_fails_within_5_s_when_two_owners_fall_silent(size: int) -> None:
     """Goal: a put without a majority raises Unavailable within 5 s. The error names the silent owner."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -35,7 +35,7 @@ def test_a_put_ends_in_time_when_two_owners_fall_silent(size: int) -> None:
 
 
 @SIZES
-def test_a_get_ends_in_time_when_no_holder_answers(size: int) -> None:
+def test_a_get_fails_within_5_s_when_no_owner_answers(size: int) -> None:
     """Goal: a get of a chunk whose owners are all silent raises Unavailable within 5 s."""
 
     async def scenario(world: World, *stores: Store) -> None:
@@ -53,7 +53,7 @@ def test_a_get_ends_in_time_when_no_holder_answers(size: int) -> None:
     simulate_stores(scenario, peers=4)
 
 
-def test_a_slow_link_stores_and_serves_chunks() -> None:
+def test_a_slow_transfer_succeeds_while_its_bytes_move_and_fails_once_they_stop() -> None:
     """Goal: a transfer that takes 100 s succeeds while its bytes move. Once they stop, the request raises Unavailable within
     about 5 s."""
 
@@ -88,7 +88,7 @@ async def story_of(act: Awaitable[bytes]) -> str:
         return str(error)
 
 
-def test_no_link_is_too_slow_to_have_an_end() -> None:
+def test_an_endless_transfer_is_cut_off_although_its_bytes_move() -> None:
     """Goal (P8): a transfer that never ends is cut off after LONGEST_S, although its bytes move."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -100,9 +100,9 @@ def test_no_link_is_too_slow_to_have_an_end() -> None:
     simulate_stores(scenario)
 
 
-def test_who_ends_transfers_now_and_then_is_slow_and_not_silent() -> None:
-    """Goal: the watchdog gives up SILENT_S after too few of the needed owners were heard. It does not count time in which no
-    owner is waited for."""
+def test_the_watchdog_gives_up_only_when_too_few_needed_owners_were_heard() -> None:
+    """Goal: the watchdog gives up once fewer owners than needed were heard for SILENT_S. It does not give up while no
+    owner is needed."""
 
     async def scenario(world: World, *_: object) -> None:
         env = world.peers[0].env

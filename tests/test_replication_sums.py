@@ -46,7 +46,9 @@ def is_damaged(key: bytes, row: bytes) -> bool:
 @given(STEPS, st.integers(0, 10))
 @example([("put", KEYS[0], 1), ("delete", KEYS[0], 0), ("full", KEYS[0], 1), ("damage", KEYS[0], 0)], 0)
 @example([("put", KEYS[0], 4), ("full", KEYS[0], 0), ("put", KEYS[0], 5), ("count", KEYS[0], 0)], 1)
-def test_sums_are_those_of_the_rows(steps: list[tuple[str, bytes, int]], before: int) -> None:
+def test_running_totals_match_the_rows_after_any_writes_damage_and_failed_commits(
+    steps: list[tuple[str, bytes, int]], before: int
+) -> None:
     """Goal (SUM-1, SUM-2): rows are written, overwritten, deleted and damaged while they are counted two at a time. Some
     commits wait for others, and some fail. In the end the sums are those of the rows."""
     owner = Owner()

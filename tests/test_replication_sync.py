@@ -45,7 +45,7 @@ def digest_by_hand(peer: Peer) -> bytes:
     return b"".join(leaf.to_bytes(8, "big") for leaf in leaves)
 
 
-def test_a_digest_dropped_while_a_pull_waits_for_an_answer() -> None:
+def test_a_pull_succeeds_if_its_digest_is_dropped_while_it_waits_for_an_answer() -> None:
     """Goal: if the digest is dropped during a pull, it is built again and the pull succeeds."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -71,7 +71,7 @@ def test_a_digest_dropped_while_a_pull_waits_for_an_answer() -> None:
     st.integers(0, 2**32),
 )
 @settings(deadline=None, max_examples=150)
-def test_a_digest_built_beside_commits_is_that_of_the_rows(
+def test_a_digest_built_during_commits_matches_the_final_rows(
     events: list[tuple[int, int, str]], there: int, seed: int
 ) -> None:
     """Goal (DIGEST-1, DIGEST-2): a digest that is built while rows are committed, anywhere around the scan's position,
@@ -156,7 +156,7 @@ def test_a_commit_that_failed_leaves_the_digest_as_it_was() -> None:
 # --- pulling
 
 
-def test_a_pull_brings_what_was_missed_and_costs_what_differs() -> None:
+def test_a_pull_transfers_only_the_rows_that_were_missed() -> None:
     """Goal: an owner that missed ten keys of 400 gets exactly these, with inline bytes and tombstones. For the others only
     digests are sent."""
 
@@ -211,7 +211,7 @@ def test_a_write_during_a_digest_rebuild_is_seen_by_the_next_exchange() -> None:
     simulate(scenario)
 
 
-def test_what_is_newer_here_stays() -> None:
+def test_a_pull_from_an_owner_with_older_rows_changes_nothing() -> None:
     """Goal (COPY-1): a pull from an owner with older rows changes nothing."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -260,7 +260,7 @@ def test_a_damaged_row_is_pulled_from_the_other_owners() -> None:
     simulate(scenario)
 
 
-def test_ranges_hold_a_partition_and_nothing_else() -> None:
+def test_the_key_ranges_of_a_partition_cover_exactly_its_rows() -> None:
     """Goal: the ranges of a partition cover exactly its rows. Ranges of neighbouring partitions touch."""
     for partition in (0, 1, 255, 256, (1 << 16) - 1):
         for start, end in ranges_of(partition):

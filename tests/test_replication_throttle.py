@@ -31,7 +31,7 @@ class Work:
         self.done.append(item)
 
 
-def test_several_things_at_once_and_half_as_many_beside_clients() -> None:
+def test_background_work_halves_its_concurrency_while_clients_are_busy() -> None:
     """Goal (WORK-4): background work runs up to its limit of items at once. While clients are busy it runs half as many, and
     only for a share of the time."""
 
@@ -53,7 +53,7 @@ def test_several_things_at_once_and_half_as_many_beside_clients() -> None:
     simulate(scenario)
 
 
-def test_an_error_ends_it_when_what_was_under_way_has_ended() -> None:
+def test_an_error_stops_new_items_and_is_raised_once_the_running_ones_have_ended() -> None:
     """Goal: after an error no further item begins. The error is raised once the running ones have ended."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -64,7 +64,7 @@ def test_an_error_ends_it_when_what_was_under_way_has_ended() -> None:
     simulate(scenario)
 
 
-def test_a_rest_is_bounded() -> None:
+def test_the_rest_after_a_long_item_has_an_upper_limit() -> None:
     """Goal (WORK-4): the rest after a long item lasts at most REST_MOST_S."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -76,7 +76,7 @@ def test_a_rest_is_bounded() -> None:
     simulate(scenario)
 
 
-def test_activity_is_a_rate() -> None:
+def test_a_peer_counts_as_busy_by_its_requests_per_second() -> None:
     """Goal: a peer counts as busy by its requests per second, and no longer when they stop."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -96,7 +96,7 @@ def test_activity_is_a_rate() -> None:
     simulate(scenario)
 
 
-def test_changes_make_their_owners_busy() -> None:
+def test_changes_count_as_activity_on_every_owner() -> None:
     """Goal: requests for rows count as activity on every owner, not only on the coordinator."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -108,7 +108,7 @@ def test_changes_make_their_owners_busy() -> None:
     simulate(scenario)
 
 
-def test_who_is_late_is_tried_by_one_request_at_a_time() -> None:
+def test_a_late_peer_is_avoided_with_back_off_and_tried_by_one_request_at_a_time() -> None:
     """Goal: a late peer is avoided for a second, then one request tries it. If it is late again, the time doubles up to
     LATE_MOST_S. If not, it counts as prompt."""
 
@@ -135,7 +135,7 @@ def test_who_is_late_is_tried_by_one_request_at_a_time() -> None:
     simulate(scenario)
 
 
-def test_a_frozen_owner_costs_one_hedge_now_and_then() -> None:
+def test_only_a_few_of_many_reads_wait_for_a_silent_owner() -> None:
     """Goal: if an owner is frozen but alive by gossip, only a few of many reads wait for it."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:

@@ -60,7 +60,7 @@ def test_exactly_sixteen_operations_are_remembered(count: int) -> None:
     assert len(value) == 1 + 8 * len(remembered) + len(b"payload")
 
 
-def test_nothing_and_never_written_are_absence_without_history() -> None:
+def test_an_unwritten_register_has_no_payload_and_no_history() -> None:
     """Goal: a register that was never written has no payload and certainly no operation."""
     for value in (b"", NEVER_WRITTEN):
         assert payload_of(value) is None
@@ -81,7 +81,9 @@ def test_an_empty_payload_is_not_a_tombstone() -> None:
 
 @given(st.binary(max_size=40), BALLOTS, st.integers(0, 2**63 - 1), st.binary(max_size=80))
 @settings(deadline=None, max_examples=100)
-def test_rows_come_back(key: bytes, ballot: bytes, side_id: int, value: bytes) -> None:
+def test_an_encoded_row_decodes_to_the_same_ballot_and_value(
+    key: bytes, ballot: bytes, side_id: int, value: bytes
+) -> None:
     """Goal: a row decodes to what was encoded, with its ballot where scans expect it."""
     row = encode_row(key, ballot, side_id, value)
     assert decode_row(key, row) == Accepted(ballot, value, side_id)
@@ -109,7 +111,7 @@ def test_a_row_under_another_key_is_corrupt() -> None:
         decode_row(b"yours", row)
 
 
-def test_yesterdays_bytes_are_read() -> None:
+def test_rows_of_format_1_stay_readable() -> None:
     """Goal: rows in format 1 stay readable. A change of the format needs a new version number, not a change of this test."""
     row = bytes.fromhex(
         "520cac6701000000000000002a0000000000000001000000010000000000000007016f702d69642d303168656c6c6f"
@@ -121,7 +123,7 @@ def test_yesterdays_bytes_are_read() -> None:
 
 @given(PAYLOADS, BALLOTS, st.integers(0, 2**64 - 1), st.integers(0, 90), st.integers(0, 255))
 @settings(deadline=None, max_examples=200)
-def test_loops_over_rows_read_the_same_payload(
+def test_reading_only_the_payload_agrees_with_decoding_the_whole_row(
     payload: bytes | None, ballot: bytes, side_id: int, at: int, flip: int
 ) -> None:
     """Goal: `payload_in` returns the same payload as decoding the whole row, and raises Corrupt for the same damage."""
