@@ -24,14 +24,14 @@ def sound(result: Result) -> None:
     assert result.ok, "\n".join([*result.problems, summary(result)])
 
 
-def test_two_hundred_members_come_and_go() -> None:
+def test_fast_churn_of_200_members_removes_no_living_one_and_ends_in_agreement() -> None:
     """Goal: with 200 members and fast churn no living member is removed, and in the end all members agree."""
     result = run_seed(2, Options(seconds=180.0, pace=QUICK))
     sound(result)
     assert result.epochs > 10 and result.answers["acknowledged"] > 300
 
 
-def test_forty_members_for_an_hour() -> None:
+def test_an_hour_of_faults_among_40_members_removes_no_living_one_and_ends_in_agreement() -> None:
     """Goal: over an hour with 40 members, real periods and every kind of fault, no living member is removed, and in the end
     all members agree."""
     result = run_seed(3, Options(members=40, seconds=3600.0, pace=replace(Pace(), away_long_s=800.0)))
@@ -49,7 +49,7 @@ def test_a_seed_repeats_a_run_exactly() -> None:
 
 
 @pytest.mark.parametrize("second", ["down", "frozen"])
-def test_overlapping_absences_are_one(second: str) -> None:
+def test_overlapping_absences_count_as_one(second: str) -> None:
     """Goal: an absence lasts from the beginning of its first reason to the end of its last one."""
     fleet = Run(1, Options(members=3)).fleet
     machine = fleet.machines[0]
@@ -62,7 +62,7 @@ def test_overlapping_absences_are_one(second: str) -> None:
     assert not fleet.is_away(machine)
 
 
-def test_rates_of_gossip_cover_the_time_of_the_faults(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gossip_traffic_is_counted_only_during_the_phase_of_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: traffic is counted over the same time as the members' seconds, however long the run goes on afterwards."""
     run = Run(
         1, Options(members=12, seconds=60.0, pace=replace(Pace(), away_long_s=10.0, evict_after_s=200.0))
@@ -83,7 +83,7 @@ def test_rates_of_gossip_cover_the_time_of_the_faults(monkeypatch: pytest.Monkey
     assert [result.datagrams, result.udp_bytes, result.tcp_bytes] == sent
 
 
-def test_hasty_removal_is_caught() -> None:
+def test_the_check_reports_members_that_are_removed_too_early() -> None:
     """Goal (negative control): if members are removed too early, the check reports false removals. With the normal wait the
     same run passes."""
     options = Options(members=16, seconds=300.0)
@@ -92,7 +92,7 @@ def test_hasty_removal_is_caught() -> None:
     sound(run_seed(1, options))
 
 
-def test_the_command_tells_what_happened() -> None:
+def test_the_command_prints_the_events_and_the_verdict() -> None:
     """Goal: the command prints what happened and the verdict."""
     level = logging.getLogger("peer").level
     result = CliRunner().invoke(ring_churn, ["--members", "12", "--hours", "0.05", "--seed", "3", "--story"])
@@ -103,7 +103,7 @@ def test_the_command_tells_what_happened() -> None:
 
 
 @pytest.mark.full
-def test_two_hundred_members_for_two_hours() -> None:
+def test_two_hours_of_churn_of_200_members_remove_no_living_one_and_end_in_agreement() -> None:
     """Goal: over two hours no living member is removed, every kind of fault occurs, and in the end all members agree."""
     result = run_seed(1, Options())
     sound(result)
@@ -111,6 +111,6 @@ def test_two_hundred_members_for_two_hours() -> None:
 
 
 @pytest.mark.full
-def test_two_hundred_members_for_a_day() -> None:
+def test_a_day_of_churn_of_200_members_removes_no_living_one_and_ends_in_agreement() -> None:
     """Goal: over a virtual day with 200 members no living member is removed, and in the end all members agree."""
     sound(run_seed(2, Options(seconds=86_400.0)))

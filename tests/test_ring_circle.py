@@ -28,7 +28,9 @@ def test_walk_meets_every_member_once(cluster: list[Member], partition: int) -> 
 
 @settings(deadline=None, max_examples=40)
 @given(clusters(), st.integers(0, 255), st.randoms(use_true_random=False))
-def test_order_is_the_walk_of_some(cluster: list[Member], partition: int, rng: random.Random) -> None:
+def test_ordering_some_members_gives_the_order_of_the_walk(
+    cluster: list[Member], partition: int, rng: random.Random
+) -> None:
     """Goal: `order`, which sorts a few members by bisection, gives the order in which a walk meets them."""
     circle = Circle(cluster)
     some = {one.id for one in cluster if rng.random() < 0.5}
@@ -45,7 +47,7 @@ def test_walk_does_not_depend_on_the_order_of_members() -> None:
         assert list(one.walk(partition, POWER)) == list(other.walk(partition, POWER))
 
 
-def test_first_places_follow_weight() -> None:
+def test_a_member_is_first_in_walks_in_proportion_to_its_weight() -> None:
     """Goal: a member of three times the weight is the first one in about three times as many walks."""
     cluster = [*members(9, weight=10**12), member(10, weight=3 * 10**12)]
     circle = Circle(cluster)
@@ -60,7 +62,7 @@ def test_a_tiny_member_still_has_a_token() -> None:
     assert all(cluster[-1].id in Circle(cluster).walk(partition, POWER) for partition in (0, 100, 255))
 
 
-def test_a_join_leaves_the_order_of_the_others() -> None:
+def test_a_join_does_not_change_the_order_of_the_other_members() -> None:
     """Goal: with equal weights a new member does not change the order of the others."""
     cluster = members(8)
     before, after = Circle(cluster), Circle([*cluster, member(9)])
@@ -70,7 +72,7 @@ def test_a_join_leaves_the_order_of_the_others() -> None:
         assert walk == list(before.walk(partition, POWER))
 
 
-def test_the_size_of_the_circle_is_bounded() -> None:
+def test_the_number_of_tokens_is_bounded_however_uneven_the_weights() -> None:
     """Goal: the number of tokens is bounded by the number of members, however uneven their weights are."""
     cluster = [dataclasses.replace(one, weight=8**at) for at, one in enumerate(members(20))]
     circle = Circle(cluster)

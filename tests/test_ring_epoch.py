@@ -69,7 +69,7 @@ def test_the_stored_encoding_never_changes() -> None:
 
 @settings(deadline=None, max_examples=40)
 @given(clusters(least=2), st.integers(1, 4), st.integers(0, 9), st.integers(0, 1 << 40), st.text(max_size=40))
-def test_encoding_round_trip(
+def test_an_encoded_epoch_decodes_to_an_equal_one(
     cluster: list[Member], replicas: int, generation: int, number: int, secret: str
 ) -> None:
     """Goal: a decoded epoch equals the encoded one, for any cluster and any change under way."""
@@ -88,7 +88,7 @@ def test_encoding_round_trip(
     assert again == one and again.encode() == one.encode()
 
 
-def test_order_and_members() -> None:
+def test_epochs_sort_by_generation_and_number_and_find_members_by_id() -> None:
     """Goal: epochs are ordered by generation, then by number. Members are sorted, and are found by id. The repr contains no
     secret."""
     assert epoch(generation=2, number=1).order > epoch(number=9).order > epoch().order == (1, 7)
@@ -121,13 +121,13 @@ def test_order_and_members() -> None:
         ({"root_secret_key": "s" * 1025}, "root key"),
     ],
 )
-def test_contradictions_are_refused(changes: dict[str, Any], message: str) -> None:
+def test_invalid_or_contradictory_fields_are_refused(changes: dict[str, Any], message: str) -> None:
     """Goal: an epoch with invalid or contradictory fields cannot be created, so it can never be proposed or stored."""
     with pytest.raises(ValueError, match=message):
         epoch(**changes)
 
 
-def test_previous_owners_may_be_gone() -> None:
+def test_the_previous_table_may_name_an_owner_that_is_no_longer_a_member() -> None:
     """Goal: the previous table of a joint epoch may name an owner that is no longer a member, such as a dead one that is
     removed."""
     alone = epoch(kind="joint", members=PEERS[:1], table=FIRST_ALONE, previous=BOTH)
@@ -187,7 +187,7 @@ def test_odd_fields_decode_or_raise_value_error(kind: str, field: int, inner: in
     assert Epoch.decode(one.encode()) == one
 
 
-def test_a_newer_encoding_is_named() -> None:
+def test_a_newer_encoding_and_unsorted_members_are_refused_with_the_reason() -> None:
     """Goal: an epoch in a newer encoding is refused, and the error names that encoding and the one that this version reads.
     An epoch whose members are not sorted is refused, too."""
     with pytest.raises(ValueError, match="unknown epoch encoding 2; this version of Atoll reads 1"):
@@ -200,7 +200,9 @@ def test_a_newer_encoding_is_named() -> None:
 
 @settings(deadline=None, max_examples=150)
 @given(clusters(most=20), st.data())
-def test_voters(cluster: list[Member], data: st.DataObject) -> None:
+def test_at_most_five_voters_are_spread_over_zones_and_change_little_on_a_leave(
+    cluster: list[Member], data: st.DataObject
+) -> None:
     """Goal: up to five members all vote. Of more members five vote, spread over zones and chosen by ids and zones alone. If
     a member leaves, at most one other voter changes."""
     voters = choose_voters(cluster)
@@ -219,7 +221,7 @@ def test_voters(cluster: list[Member], data: st.DataObject) -> None:
         assert len(set(voters) - {left.id} - set(others)) <= 1, "a leave replaces at most one other voter"
 
 
-def test_voters_of_a_small_and_a_large_ring() -> None:
+def test_all_members_of_a_small_ring_vote_and_at_most_two_in_each_of_three_zones() -> None:
     """Goal: of nine members in three zones at most two of each zone vote, so that a majority survives the loss of any zone.
     In smaller rings all members vote."""
     assert epoch().voters() == (PEERS[0].id, PEERS[1].id)

@@ -81,13 +81,13 @@ def test_a_dead_member_is_removed_when_its_time_has_come() -> None:
     assert to_remove(epoch, {}, AFTER_S) is None
 
 
-def test_automatic_removal_can_be_off() -> None:
+def test_a_removal_time_of_0_turns_automatic_removal_off() -> None:
     """Goal: with the time set to 0 no member is ever removed, and the reason says so."""
     four = members(4)
     assert why_not(epoch_of(four), dead_for(1e9, four[0]), 0) == "automatic removal is off"
 
 
-def test_never_below_as_many_members_as_replicas() -> None:
+def test_no_member_is_removed_if_fewer_members_than_replicas_would_be_left() -> None:
     """Goal (EVICT-2): no member is removed if fewer members than replicas would be left. Drained members do not count."""
     three, five = members(3), members(5)
     assert why_not(epoch_of(three), dead_for(1e6, three[0])) == "2 peers would be left for 3 replicas"
@@ -104,7 +104,7 @@ def test_a_drained_member_that_dies_is_removed() -> None:
     assert now is not None and now.member == four[0].id
 
 
-def test_never_while_an_owner_set_has_lost_its_majority() -> None:
+def test_no_member_is_removed_while_a_partition_has_lost_its_majority() -> None:
     """Goal (EVICT-3): no member is removed while the owners of any partition have lost their majority."""
     six = members(6, zones=2)
     east = [one for one in six if one.zone == "zone-0"][:2]
@@ -115,7 +115,7 @@ def test_never_while_an_owner_set_has_lost_its_majority() -> None:
     assert "lost" in why_not(epoch_of(two, 2), dead_for(1e6, two[0]))  # of two owners both are needed
 
 
-def test_never_while_more_than_one_zone_is_dead() -> None:
+def test_no_member_is_removed_while_more_than_one_zone_is_dead() -> None:
     """Goal: no member is removed while two whole zones are dead, as that looks like a network partition. Dead members in
     zones that are otherwise alive do not prevent a removal."""
     zones = [member(at, zone=f"zone-{at // 4}") for at in range(40)]
@@ -132,7 +132,7 @@ def test_never_while_more_than_one_zone_is_dead() -> None:
     assert to_remove(epoch, dead_for(1e6, hosts[0]), AFTER_S) is not None
 
 
-def test_one_at_a_time_the_longest_dead_first() -> None:
+def test_the_member_that_was_dead_longest_is_removed_first() -> None:
     """Goal (EVICT-5): of several members that can be removed, the one that was dead longest is first."""
     rack = [*members(9), *(member(at, zone="rack") for at in (100, 101))]
     epoch = epoch_of(rack, 1)  # no partition has two owners
@@ -147,8 +147,8 @@ def test_one_at_a_time_the_longest_dead_first() -> None:
 # --- while the ring changes (EVICT-4)
 
 
-def test_a_change_that_can_end_comes_first() -> None:
-    """Goal: during a change of the ring a dead member is removed only if the change waits for it."""
+def test_a_change_that_does_not_wait_for_a_dead_member_defers_its_removal() -> None:
+    """Goal: during a change of the ring, a dead member that the change does not wait for is not removed."""
     five = members(5)
     base = epoch_of(five)
     joint = joint_of(base, removed(base, five[0].id))
@@ -156,7 +156,7 @@ def test_a_change_that_can_end_comes_first() -> None:
     assert why_not(joint, dead_for(1e6, five[0])) == "the ring is being changed; that must end first"
 
 
-def test_a_joiner_that_died_is_given_up() -> None:
+def test_a_join_is_aborted_if_the_joiner_dies() -> None:
     """Goal: if a joining member dies, its join is given up and the former members are restored."""
     three, new = members(3), member(9)
     base = epoch_of(three)
@@ -210,7 +210,7 @@ def test_a_change_of_replicas_is_made_anew_without_a_dead_member() -> None:
     assert anew.replicas == 3 and anew.member(dead.id) is None
 
 
-def test_more_replicas_than_are_left_are_given_up() -> None:
+def test_raising_the_replicas_is_aborted_if_a_death_leaves_too_few_members() -> None:
     """Goal: one of four members dies while the replicas are raised to four. It is removed, and the number of replicas stays
     three."""
     four = members(4)
@@ -262,7 +262,7 @@ class Watch:
         return now.member if now is not None else None
 
 
-def test_counting_begins_with_the_first_look() -> None:
+def test_the_time_dead_counts_from_the_first_check_of_this_peer() -> None:
     """Goal: the time for which a member was dead counts from this peer's first check."""
     five = members(5)
     watch = Watch(epoch_of(five), five[0])
@@ -272,8 +272,8 @@ def test_counting_begins_with_the_first_look() -> None:
     assert watch.due == five[1].id
 
 
-def test_the_time_begins_again_after_a_member_was_alive() -> None:
-    """Goal: if a dead member was alive in between, its time begins again."""
+def test_the_time_dead_is_reset_when_a_member_was_alive_in_between() -> None:
+    """Goal: if a dead member was alive in between, the time for which it has been dead counts from 0 again."""
     five = members(5)
     watch = Watch(epoch_of(five), five[0])
     watch.update([five[1]], AFTER_S - 1)
@@ -282,8 +282,9 @@ def test_the_time_begins_again_after_a_member_was_alive() -> None:
     assert watch.due is None and watch.seen.dead_s() == {five[1].id: 29.0 + 1.0}
 
 
-def test_all_times_begin_again_after_a_pause() -> None:
-    """Goal: after a pause of this peer's process all times begin again, as it cannot know what happened meanwhile."""
+def test_all_times_dead_are_reset_after_a_pause_of_this_peer() -> None:
+    """Goal: after a pause of its process a peer counts from 0 how long each member has been dead, as it cannot know what
+    happened meanwhile."""
     five = members(5)
     watch = Watch(epoch_of(five), five[0])
     watch.update([five[1]], AFTER_S - 1)
@@ -292,8 +293,8 @@ def test_all_times_begin_again_after_a_pause() -> None:
     assert watch.due is None and watch.seen.dead_s() == {five[1].id: 0.0} and watch.seen.restarts == 1
 
 
-def test_all_times_begin_again_after_a_peer_was_cut_off() -> None:
-    """Goal: after this peer was cut off from the majority all times begin again."""
+def test_all_times_dead_are_reset_after_this_peer_was_cut_off() -> None:
+    """Goal: after a peer was cut off from the majority, it counts from 0 how long each member has been dead."""
     five = members(5)
     watch = Watch(epoch_of(five), five[0])
     watch.update(five[2:], 10 * AFTER_S)
@@ -302,8 +303,9 @@ def test_all_times_begin_again_after_a_peer_was_cut_off() -> None:
     assert not watch.seen.apart and watch.due is None
 
 
-def test_the_time_begins_again_when_a_member_answers_a_call() -> None:
-    """Goal: if a member that gossip considers dead answers a call, its time begins again."""
+def test_the_time_dead_is_reset_when_a_member_answers_a_call() -> None:
+    """Goal: if a member that gossip considers dead answers a call, the time for which it has been dead counts from 0
+    again."""
     five = members(5)
     watch = Watch(epoch_of(five), five[0])
     watch.update([five[1]], AFTER_S)
@@ -323,7 +325,7 @@ def test_in_a_joint_epoch_a_majority_of_both_rings_must_be_alive() -> None:
     assert watch.seen.apart
 
 
-def test_voters_take_turns() -> None:
+def test_only_living_voters_remove_members_and_take_turns_by_id() -> None:
     """Goal (EVICT-6): only living voters remove members, one after the other in the order of their ids."""
     nine = members(9)
     epoch = epoch_of(nine)
@@ -346,7 +348,7 @@ def test_a_joining_member_never_gives_up_its_own_join() -> None:
 @pytest.mark.parametrize(
     "seconds, words", [(4.2, "4 s"), (99, "99 s"), (240, "4 min"), (900, "15 min"), (9000, "2.5 h")]
 )
-def test_lengths_of_time_in_words(seconds: float, words: str) -> None:
+def test_durations_are_rounded_to_a_readable_unit(seconds: float, words: str) -> None:
     """Goal: times are rounded to a readable unit for `status`."""
     assert duration_text(seconds) == words
 

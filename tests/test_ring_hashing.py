@@ -16,7 +16,7 @@ from ring.members import MAX_WEIGHT, Member, by_id
 from tests.ring_samples import member, members
 
 
-def test_partition_of_known_keys() -> None:
+def test_the_partitions_of_known_keys_never_change() -> None:
     """Goal: known keys are in the same partitions as ever. Stored data is found by them, so these values must never
     change."""
     assert mmh3.mmh3_x64_128_uintdigest(b"foo") == 0x7EAF87E42BBA7D87E271865701F54561
@@ -44,7 +44,7 @@ def test_keys_spread_evenly() -> None:
 
 
 @pytest.mark.parametrize("power", [7, 17, 0, -1, True, "12", None])
-def test_partition_power_is_checked(power: object) -> None:
+def test_a_partition_power_that_is_no_integer_from_8_to_16_is_refused(power: object) -> None:
     """Goal: a partition power that is not a whole number from 8 to 16 is refused."""
     with pytest.raises(ValueError, match="partition power"):
         check_partition_power(power)
@@ -69,7 +69,7 @@ def test_partition_power_is_checked(power: object) -> None:
         ("weight", True),
     ],
 )
-def test_members_are_checked(field: str, value: Any) -> None:
+def test_a_member_with_an_invalid_field_is_refused(field: str, value: Any) -> None:
     """Goal: a member with an invalid field cannot be created."""
     with pytest.raises(ValueError):
         dataclasses.replace(member(1), **{field: value})

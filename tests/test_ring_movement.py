@@ -118,7 +118,9 @@ def test_a_join_takes_its_fair_share_and_no_more(size: int, zones: int | None) -
 
 @pytest.mark.parametrize("zones", [1, None])
 @pytest.mark.parametrize("size", [4, 5, 8, 12, 24, 48])
-def test_a_leave_moves_what_it_held(size: int, zones: int | None) -> None:
+def test_a_leave_moves_at_most_a_fifth_more_replicas_than_the_member_held(
+    size: int, zones: int | None
+) -> None:
     """Goal: with equal weights a leave moves the replicas of the member that left, and at most 20 % more."""
     cluster = members(size, zones=zones)
     old = place(None, cluster, 3, POWER)

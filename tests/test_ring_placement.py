@@ -51,7 +51,9 @@ def check_balanced(table: Table, cluster: Sequence[Member]) -> None:
 
 @settings(deadline=None, max_examples=100)
 @given(clusters(most=16), st.integers(1, 5))
-def test_founding(cluster: list[Member], replicas: int) -> None:
+def test_the_first_table_of_any_cluster_keeps_all_placement_rules(
+    cluster: list[Member], replicas: int
+) -> None:
     """Goal: the first table of any cluster keeps all rules at once."""
     table = place(None, cluster, replicas, POWER)
     check_step(None, table, cluster)
@@ -60,7 +62,9 @@ def test_founding(cluster: list[Member], replicas: int) -> None:
 
 @settings(deadline=None, max_examples=80)
 @given(clusters(), st.integers(1, 4), st.data())
-def test_one_join_or_leave(cluster: list[Member], replicas: int, data: st.DataObject) -> None:
+def test_a_join_or_leave_keeps_all_rules_and_is_balanced_within_three_steps(
+    cluster: list[Member], replicas: int, data: st.DataObject
+) -> None:
     """Goal: after each of several joins and leaves, with any weights, the table keeps all rules. Only balance (RING-3) may
     need up to two more steps."""
     zones = sorted({one.zone for one in cluster} | {"zone-new"})
@@ -84,7 +88,9 @@ def test_one_join_or_leave(cluster: list[Member], replicas: int, data: st.DataOb
 
 @pytest.mark.parametrize("weights", [(1,), (1, 2, 4, 8)])
 @pytest.mark.parametrize("zones", [1, 2, 3, 5, None])
-def test_growing_and_shrinking_a_peer_at_a_time(zones: int | None, weights: tuple[int, ...]) -> None:
+def test_growing_or_shrinking_by_one_member_is_balanced_in_one_step(
+    zones: int | None, weights: tuple[int, ...]
+) -> None:
     """Goal: while a cluster grows from one member to twelve and shrinks to one again, every table is balanced after one
     step."""
     cluster = [
@@ -101,7 +107,7 @@ def test_growing_and_shrinking_a_peer_at_a_time(zones: int | None, weights: tupl
 
 @settings(deadline=None, max_examples=80)
 @given(clusters(), clusters(), st.integers(1, 5), st.integers(1, 5), st.randoms(use_true_random=False))
-def test_any_change_converges(
+def test_any_change_converges_to_a_balanced_table(
     before: list[Member], fresh: list[Member], was: int, replicas: int, rng: random.Random
 ) -> None:
     """Goal: if members, weights, zones and the number of replicas change at once, repeated steps lead to a balanced table.
@@ -138,7 +144,9 @@ def test_the_order_of_members_does_not_matter(
 
 @settings(deadline=None, max_examples=80)
 @given(clusters(least=3, most=12), st.integers(2, 5))
-def test_distinct_zones_whenever_there_are_enough(cluster: list[Member], replicas: int) -> None:
+def test_replicas_are_in_distinct_zones_whenever_there_are_enough(
+    cluster: list[Member], replicas: int
+) -> None:
     """Goal: if there are at least as many zones as replicas, the replicas of a partition are all in different zones,
     whatever the weights. This also holds after a join."""
     table = place(place(None, cluster[:-1], replicas, POWER), cluster, replicas, POWER)
@@ -148,7 +156,7 @@ def test_distinct_zones_whenever_there_are_enough(cluster: list[Member], replica
             assert len({zone_of[owner] for owner in table.owners(partition)}) == replicas
 
 
-def test_the_ring_does_not_depend_on_labels() -> None:
+def test_placement_does_not_depend_on_names_or_addresses() -> None:
     """Goal: placement depends on ids, zones and weights alone, not on names and addresses."""
     cluster = members(6, zones=3)
     renamed = [dataclasses.replace(one, name="x", host="y", peer_port=1) for one in cluster]
@@ -175,7 +183,7 @@ def test_a_ring_that_grows_to_three_members_adds_replicas() -> None:
         assert all(table.partitions_of(one.id) == 4096 for one in members(size))
 
 
-def test_more_and_fewer_replicas() -> None:
+def test_changing_the_number_of_replicas_adds_or_drops_owners_and_moves_few() -> None:
     """Goal: if the number of replicas rises, owners are added, and if it falls, owners are dropped. Hardly any replica
     moves, and the table is balanced at once."""
     cluster = members(9, zones=5)
@@ -204,7 +212,7 @@ def test_all_members_can_be_replaced_at_once() -> None:
 
 
 @pytest.mark.parametrize("zones", [1, 3, 5, None])
-def test_three_hundred_members(zones: int | None) -> None:
+def test_three_hundred_members_and_one_more_are_each_balanced_in_one_step(zones: int | None) -> None:
     """Goal: 4,096 partitions over 300 members are balanced in one step. One more member is balanced in one step, too, and
     gets no more than its fair share."""
     cluster = members(301, zones=zones)
@@ -215,7 +223,7 @@ def test_three_hundred_members(zones: int | None) -> None:
     assert moved(table, grown) <= 41 and live_losses(table, grown, cluster) <= 1
 
 
-def test_replicas_are_mixed() -> None:
+def test_a_member_shares_partitions_with_nearly_all_others() -> None:
     """Goal: a member shares partitions with nearly all others, so that many can help when its data must be restored."""
     cluster = members(30)
     table = place(None, cluster, 3, 12)
@@ -242,7 +250,9 @@ def test_replicas_are_mixed() -> None:
         (members(2), 3, 9, "fixed at 8 when the cluster was founded"),
     ],
 )
-def test_bad_input(cluster: list[Member], replicas: int, power: int, message: str) -> None:
+def test_invalid_members_replicas_or_partition_powers_are_refused_with_the_reason(
+    cluster: list[Member], replicas: int, power: int, message: str
+) -> None:
     """Goal: members, replicas and partition powers that cannot be placed are refused with the reason."""
     previous = place(None, members(3), 3, 8)
     with pytest.raises(ValueError, match=message):

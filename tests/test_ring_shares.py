@@ -31,7 +31,9 @@ def shares_by_name(cluster: list[Member], replicas: int) -> dict[str, Fraction]:
         ({"a": 9, "b": 9, "c": 9}, 5, {"a": (1, 2), "b": (1, 2), "c": (1, 2)}),
     ],
 )
-def test_zone_bounds(sizes: dict[str, int], replicas: int, expected: dict[str, tuple[int, int]]) -> None:
+def test_zone_bounds_spread_replicas_as_evenly_as_the_sizes_of_zones_allow(
+    sizes: dict[str, int], replicas: int, expected: dict[str, tuple[int, int]]
+) -> None:
     """Goal (SHARE-2): replicas are in different zones if there are enough, and are otherwise spread as evenly as the sizes
     of the zones allow."""
     assert zone_bounds(sizes, replicas) == expected
@@ -109,7 +111,9 @@ def test_no_other_share_grows_when_a_member_joins(cluster: list[Member], replica
 
 @settings(deadline=None, max_examples=100)
 @given(clusters(), st.integers(1, 5), st.data())
-def test_whole_targets(cluster: list[Member], replicas: int, data: st.DataObject) -> None:
+def test_rounding_to_whole_partitions_keeps_the_sum_and_is_off_by_less_than_one(
+    cluster: list[Member], replicas: int, data: st.DataObject
+) -> None:
     """Goal: shares are rounded to whole partitions. The sum stays exact, and the share of each member and each zone changes
     by less than one partition."""
     shares = list(fair_shares(cluster, replicas).values())
@@ -136,7 +140,7 @@ def test_rounding_moves_nothing() -> None:
     assert whole_targets([Fraction(3, 5)] * 5, [0, 1, 2, 3, 4], held, 256) == held
 
 
-def test_no_members_have_no_shares() -> None:
+def test_a_cluster_without_members_is_refused() -> None:
     """Goal: a cluster without members is refused, and the error says so."""
     with pytest.raises(ValueError, match="at least one member"):
         fair_shares([], 3)

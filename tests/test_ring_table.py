@@ -30,7 +30,7 @@ def test_the_stored_encoding_never_changes() -> None:
     assert two().encode() == YESTERDAY
 
 
-def test_lookups() -> None:
+def test_a_table_lists_owners_in_order_and_counts_the_replicas_of_a_member() -> None:
     """Goal: owners are listed in order of preference. `partitions_of` counts all replicas of a member, and is 0 for an
     unknown one."""
     table = two()
@@ -59,7 +59,7 @@ def test_a_full_table_takes_about_24_kib() -> None:
 
 @settings(deadline=None, max_examples=40)
 @given(clusters(), st.integers(1, 6))
-def test_encoding_round_trip(cluster: list[Member], replicas: int) -> None:
+def test_an_encoded_table_decodes_to_an_equal_one(cluster: list[Member], replicas: int) -> None:
     """Goal: a decoded table equals the encoded one and has the same owners."""
     table = place(None, cluster, replicas, POWER)
     again = Table.decode(table.encode())
@@ -110,7 +110,7 @@ def test_damaged_bytes_decode_or_raise_value_error(at: int, value: int, longer: 
         (YESTERDAY[:5] + YESTERDAY[5:13] * 2 + YESTERDAY[21:], "ascending"),
     ],
 )
-def test_malformed_bytes_are_named(data: bytes, message: str) -> None:
+def test_malformed_bytes_are_refused_with_the_reason(data: bytes, message: str) -> None:
     """Goal: the error says what is wrong with the bytes."""
     with pytest.raises(ValueError, match=message):
         Table.decode(data)
@@ -134,7 +134,7 @@ def test_contradictory_rows_are_refused(rows: tuple[tuple[int, ...], ...]) -> No
         Table(IDS, 8, 3, rows)
 
 
-def test_moves() -> None:
+def test_a_move_names_the_source_and_target_of_a_replica_that_changes_owner() -> None:
     """Goal: a move names the member that fetches a replica and the one that gives it up, or None if the replica was
     missing. Another order of the same owners is no move."""
     ids = (*IDS, "ffff000000000000")
@@ -148,7 +148,7 @@ def test_moves() -> None:
     assert moved(Table(ids[:1], 8, 2, ((0,),) * 256), Table(ids[1:2], 8, 2, ((0,),) * 256)) == 256
 
 
-def test_moves_between_different_powers() -> None:
+def test_tables_of_different_partition_powers_cannot_be_compared() -> None:
     """Goal: tables with different partition powers cannot be compared."""
     with pytest.raises(ValueError, match="partition powers"):
         list(moves(place(None, [member(1)], 1, 8), place(None, [member(1)], 1, 9)))

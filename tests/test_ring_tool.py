@@ -8,7 +8,7 @@ import pytest
 from tools.ring_table import main, measure
 
 
-def test_measures_one_join_and_one_leave() -> None:
+def test_ten_equal_members_are_measured_as_balanced_with_little_movement() -> None:
     """Goal: ten equal members are balanced. A new member gets its fair share, and after a leave at most 20 % more moves
     than the replicas that left."""
     row = measure(10, 1, "equal", replicas=3, partition_power=8, seed=1)
@@ -17,13 +17,15 @@ def test_measures_one_join_and_one_leave() -> None:
     assert 76 <= row.leave.minimum <= row.leave.moved <= 77 * 1.2
 
 
-def test_three_members_lose_one() -> None:
+def test_a_leave_moves_nothing_if_fewer_members_than_replicas_are_left() -> None:
     """Goal: if fewer members are left than replicas are wanted, nothing moves, and the minimum is 0."""
     row = measure(3, 3, "uneven", replicas=3, partition_power=8, seed=1)
     assert (row.leave.moved, row.leave.minimum) == (0, 0)
 
 
-def test_prints_a_row_for_every_choice(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_row_is_printed_for_each_combination_of_size_zones_and_weights(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     """Goal: sizes and zones can be chosen. Each combination with each kind of weights has its own line, which is not
     shortened."""
     chosen = ["--size", "3", "--size", "10", "--zones", "1", "--zones", "3", "--partition-power", "8"]
@@ -34,7 +36,7 @@ def test_prints_a_row_for_every_choice(capsys: pytest.CaptureFixture[str]) -> No
     assert any("256 partitions, 3 replicas" in line for line in lines)
 
 
-def test_bad_options(capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_option_exits_with_code_2_and_is_named(capsys: pytest.CaptureFixture[str]) -> None:
     """Goal: an invalid option ends the command with exit code 2 and an error that names the option."""
     assert main(["--size", "1"]) == 2
     assert "--size" in capsys.readouterr().err
