@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from gossip.broadcast import Broadcasts
 
 
-def test_least_sent_first_then_newest() -> None:
+def test_the_least_sent_news_is_taken_first_and_of_that_the_newest() -> None:
     """Goal: news that was sent less often comes first, and of that the newest."""
     queue = Broadcasts("me", 100)
     for name in ("a", "b", "c"):
@@ -18,7 +18,7 @@ def test_least_sent_first_then_newest() -> None:
     assert queue.take(60, 4) == [b"d" * 30, b"a" * 30]
 
 
-def test_own_news_lead_every_datagram() -> None:
+def test_news_about_the_member_itself_is_sent_first() -> None:
     """Goal: a member's news about itself is always sent first."""
     queue = Broadcasts("me", 100)
     queue.put("me", b"m" * 30)
@@ -50,7 +50,7 @@ def test_newer_news_replace_older() -> None:
         max_size=60,
     )
 )
-def test_bounds_hold(steps: list[tuple[str, int, int]]) -> None:
+def test_the_queue_and_each_take_stay_within_their_size_limits(steps: list[tuple[str, int, int]]) -> None:
     """Goal: the queue never exceeds its bound. `take` never exceeds the given size or returns a piece twice, and finally
     empties the queue."""
     queue = Broadcasts("0", 10)
@@ -67,7 +67,7 @@ def test_bounds_hold(steps: list[tuple[str, int, int]]) -> None:
     assert len(queue) == 0 and queue.take(1400, 6) == []
 
 
-def test_what_was_sent_most_is_dropped_first() -> None:
+def test_a_full_queue_drops_the_news_that_was_sent_most_often() -> None:
     """Goal: a full queue drops the piece that was sent most often, and never the member's news about itself."""
     queue = Broadcasts("me", 3)
     queue.put("me", b"m" * 30)

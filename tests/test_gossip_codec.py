@@ -19,7 +19,9 @@ CLUSTER = "ab" * 16
 
 @settings(deadline=None, max_examples=150)
 @given(ids, st.lists(messages, max_size=12))
-def test_what_is_packed_is_unpacked(sender: str, content: list[Message]) -> None:
+def test_a_packed_datagram_unpacks_to_the_same_sender_and_messages(
+    sender: str, content: list[Message]
+) -> None:
     """Goal: a datagram returns its messages in order, and has the expected length."""
     encoded = [encode(message) for message in content]
     body = pack(sender, encoded)
@@ -27,7 +29,7 @@ def test_what_is_packed_is_unpacked(sender: str, content: list[Message]) -> None
     assert unpack(body) == (sender, content, 0)
 
 
-def test_yesterdays_bytes_are_read() -> None:
+def test_datagrams_of_format_1_are_decoded_and_encoded_unchanged() -> None:
     """Goal: bytes of format 1 are still decoded, and encoded in the same way."""
     body = bytes.fromhex(
         "dc000601c40800000000000000aa"
@@ -56,7 +58,7 @@ def test_unknown_kinds_and_further_fields_are_skipped() -> None:
 
 @settings(deadline=None, max_examples=200)
 @given(st.one_of(st.binary(max_size=120), junk.map(msgpack.packb)))
-def test_nonsense_is_malformed(body: bytes) -> None:
+def test_invalid_bytes_raise_malformed(body: bytes) -> None:
     """Goal: invalid bytes always raise Malformed."""
     with pytest.raises(Malformed):
         unpack(body)
@@ -64,7 +66,9 @@ def test_nonsense_is_malformed(body: bytes) -> None:
 
 @settings(deadline=None, max_examples=200)
 @given(st.lists(st.tuples(st.integers(0, 8), st.lists(junk, max_size=6)), max_size=4))
-def test_well_formed_nonsense_is_malformed_or_understood(content: list[tuple[int, list[object]]]) -> None:
+def test_messages_with_arbitrary_fields_decode_or_raise_malformed(
+    content: list[tuple[int, list[object]]],
+) -> None:
     """Goal: known messages with arbitrary fields are decoded or raise Malformed."""
     try:
         unpack(pack("0" * 16, [msgpack.packb([kind, *fields]) for kind, fields in content]))
@@ -74,7 +78,7 @@ def test_well_formed_nonsense_is_malformed_or_understood(content: list[tuple[int
 
 @settings(deadline=None, max_examples=150)
 @given(st.lists(messages, min_size=1, max_size=4), st.data())
-def test_damaged_datagrams_are_malformed_or_understood(content: list[Message], data: st.DataObject) -> None:
+def test_damaged_datagrams_decode_or_raise_malformed(content: list[Message], data: st.DataObject) -> None:
     """Goal: a damaged, truncated or doubled datagram is decoded or raises Malformed."""
     body = bytearray(pack("0" * 16, [encode(message) for message in content]))
     for _ in range(data.draw(st.integers(1, 4))):
@@ -103,7 +107,7 @@ entries = st.lists(st.tuples(records, st.integers(0, 99), st.integers(0, 99), st
 
 @settings(deadline=None, max_examples=60)
 @given(ids, entries)
-def test_exchanges_carry_memberships(sender: str, content: Entries) -> None:
+def test_an_encoded_exchange_decodes_to_the_same_membership_or_probe(sender: str, content: Entries) -> None:
     """Goal: encoding and decoding an exchange preserves memberships and probes."""
     rows = [(encode_record(of), *rest) for of, *rest in content]
     payload = exchange.encode_state(CLUSTER, sender, exchange.STATE, rows)  # type: ignore[arg-type]
@@ -114,7 +118,7 @@ def test_exchanges_carry_memberships(sender: str, content: Entries) -> None:
     assert (probe.sender, probe.kind, probe.member) == (sender, exchange.PROBE, sender)
 
 
-def test_another_clusters_exchange_is_a_strangers() -> None:
+def test_an_exchange_of_another_cluster_raises_stranger() -> None:
     """Goal: an exchange of another cluster raises Stranger, so that two clusters never merge."""
     payload = exchange.encode_state(CLUSTER, "0" * 16, exchange.STATE, [(encode_record(record(1)), 1, 0, 0)])
     with pytest.raises(Stranger):
@@ -123,7 +127,7 @@ def test_another_clusters_exchange_is_a_strangers() -> None:
 
 @settings(deadline=None, max_examples=200)
 @given(st.one_of(st.binary(max_size=80), junk.map(msgpack.packb)), junk, st.integers(0, 6))
-def test_nonsense_in_exchanges_is_typed(noise: bytes, content: object, kind: int) -> None:
+def test_an_invalid_exchange_raises_only_gossip_errors(noise: bytes, content: object, kind: int) -> None:
     """Goal: an invalid exchange raises only GossipError."""
     for payload in (noise, msgpack.packb([1, CLUSTER, bytes(8), kind, content])):
         try:

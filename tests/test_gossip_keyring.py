@@ -23,7 +23,7 @@ def ring(*keys: bytes, cluster: str = CLUSTER, seed: int = 1) -> Keyring:
 
 @settings(deadline=None, max_examples=60)
 @given(st.binary(max_size=DATAGRAM_BYTES - SEAL_BYTES))
-def test_sealed_opens_to_the_same(body: bytes) -> None:
+def test_a_sealed_datagram_opens_to_the_same_bytes(body: bytes) -> None:
     """Goal: a sealed datagram is SEAL_BYTES longer and opens to the same bytes. Sealing again gives other bytes."""
     sender, receiver = ring(ONE), ring(ONE, seed=2)
     sealed = sender.seal(body)
@@ -33,7 +33,7 @@ def test_sealed_opens_to_the_same(body: bytes) -> None:
     assert sender.seal(body) != sealed
 
 
-def test_every_byte_is_protected() -> None:
+def test_a_changed_cut_or_extended_datagram_is_refused() -> None:
     """Goal: a datagram that was changed, cut or extended anywhere raises Stranger."""
     sender, receiver = ring(ONE), ring(ONE, seed=2)
     sealed = sender.seal(b"alive")
@@ -50,7 +50,7 @@ def test_every_byte_is_protected() -> None:
             assert receiver.open(sealed) == b"alive"
 
 
-def test_other_keys_and_other_clusters_stay_out() -> None:
+def test_a_datagram_of_another_key_or_cluster_is_refused() -> None:
     """Goal: a datagram sealed with another key, or by another cluster with the same key, raises Stranger."""
     sealed = ring(ONE).seal(b"alive")
     for other in (ring(TWO), ring(ONE, cluster="cd" * 16)):
@@ -58,7 +58,7 @@ def test_other_keys_and_other_clusters_stay_out() -> None:
             other.open(sealed)
 
 
-def test_rotation_has_no_gap() -> None:
+def test_members_one_step_apart_in_a_key_rotation_can_read_each_other() -> None:
     """Goal: during a rotation of keys, from [old] through [old, new] and [new, old] to [new], members one step apart can
     read each other's datagrams."""
     steps = [(ONE,), (ONE, TWO), (TWO, ONE), (TWO,)]
@@ -70,7 +70,7 @@ def test_rotation_has_no_gap() -> None:
         rings[3].open(rings[0].seal(b"x"))
 
 
-def test_a_removed_key_opens_nothing_more() -> None:
+def test_a_removed_key_no_longer_opens_datagrams() -> None:
     """Goal: a removed key no longer opens datagrams, not even of senders that were known."""
     sender, receiver = ring(ONE), ring(ONE, TWO, seed=2)
     assert receiver.open(sender.seal(b"x")) == b"x"
@@ -79,7 +79,7 @@ def test_a_removed_key_opens_nothing_more() -> None:
         receiver.open(sender.seal(b"x"))
 
 
-def test_strangers_use_no_memory_and_members_little() -> None:
+def test_derived_keys_are_cached_only_for_members_and_at_most_4096() -> None:
     """Goal: derived keys are cached for members alone, and for 4,096 of them at most."""
     receiver = ring(ONE)
     for seed in range(50):

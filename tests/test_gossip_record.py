@@ -14,14 +14,14 @@ from tests.gossip_strategies import junk, largest_record, record, records
 
 @settings(deadline=None, max_examples=150)
 @given(records)
-def test_what_is_encoded_is_decoded(original: Record) -> None:
+def test_an_encoded_record_decodes_to_an_equal_one(original: Record) -> None:
     """Goal: encoding a record loses nothing, and every record fits into a datagram beside a ping."""
     raw = encode_record(original)
     assert decode_record(raw) == original
     assert len(raw) < 700
 
 
-def test_the_largest_record_is_the_largest() -> None:
+def test_a_record_with_every_field_at_its_limit_is_below_the_size_limit() -> None:
     """Goal: a record with every field at its limit stays below RECORD_BYTES."""
     raw = encode_record(largest_record(1, incarnation=INCARNATION_MAX))
     assert 600 < len(raw) < 700
@@ -49,13 +49,13 @@ def test_the_largest_record_is_the_largest() -> None:
         {"flags": frozenset({"f" * 25})},
     ],
 )
-def test_a_field_out_of_its_bounds_is_our_own_mistake(wrong: dict[str, object]) -> None:
+def test_creating_a_record_with_an_invalid_field_raises_value_error(wrong: dict[str, object]) -> None:
     """Goal: a record with an invalid field raises ValueError when it is created."""
     with pytest.raises(ValueError):
         record(1, **wrong)
 
 
-def test_yesterdays_bytes_are_read() -> None:
+def test_records_of_format_level_1_are_decoded_and_encoded_unchanged() -> None:
     """Goal: a record of format level 1 is still decoded, and encoded in the same way."""
     raw = bytes.fromhex(
         "9dc40800000000000000ffa6706565722d31a831302e302e302e31cd1cea"
@@ -73,7 +73,7 @@ def _facts(of: Record) -> dict[str, object]:
     return {name: getattr(of, name) for name in Record.__slots__}
 
 
-def test_fields_of_later_versions_are_left_alone() -> None:
+def test_fields_of_later_versions_are_ignored() -> None:
     """Goal: additional fields of a later version are ignored."""
     fields = msgpack.unpackb(encode_record(record(4)))
     assert decode_record(msgpack.packb([*fields, {"disks": 3}, "more"])) == record(4)
@@ -81,7 +81,7 @@ def test_fields_of_later_versions_are_left_alone() -> None:
 
 @settings(deadline=None, max_examples=150)
 @given(st.one_of(st.binary(max_size=80), junk.map(msgpack.packb)))
-def test_nonsense_is_malformed(raw: bytes) -> None:
+def test_invalid_bytes_raise_malformed(raw: bytes) -> None:
     """Goal: invalid bytes always raise Malformed."""
     with pytest.raises(Malformed):
         decode_record(raw)
@@ -89,7 +89,7 @@ def test_nonsense_is_malformed(raw: bytes) -> None:
 
 @settings(deadline=None, max_examples=150)
 @given(junk, st.integers(0, 12))
-def test_right_shape_wrong_fields_are_malformed_or_right(value: object, place: int) -> None:
+def test_a_record_with_an_arbitrary_field_decodes_or_raises_malformed(value: object, place: int) -> None:
     """Goal: a record with an arbitrary value in one field is decoded or raises Malformed."""
     good = msgpack.unpackb(encode_record(record(4)))
     good[place] = value
@@ -99,7 +99,7 @@ def test_right_shape_wrong_fields_are_malformed_or_right(value: object, place: i
         pass
 
 
-def test_a_record_beyond_any_bound_is_malformed() -> None:
+def test_a_record_above_the_size_limit_raises_malformed() -> None:
     """Goal: a record above RECORD_BYTES raises Malformed, although later versions may add fields."""
     fields = msgpack.unpackb(encode_record(record(4)))
     with pytest.raises(Malformed):

@@ -26,7 +26,7 @@ def filled(count: int, seed: int = 1) -> tuple[Roster[Seat], list[Seat]]:
 
 @settings(deadline=None, max_examples=50)
 @given(st.integers(1, 40), st.integers(0, 2**32))
-def test_a_round_is_a_permutation(count: int, seed: int) -> None:
+def test_a_round_draws_each_member_once(count: int, seed: int) -> None:
     """Goal: n draws return each of n members once, so no member waits for more than 2n - 1 draws."""
     roster, _ = filled(count, seed)
     for _ in range(3):
@@ -34,7 +34,7 @@ def test_a_round_is_a_permutation(count: int, seed: int) -> None:
         assert sorted(drawn) == list(range(count))
 
 
-def test_rounds_differ() -> None:
+def test_each_round_has_another_order() -> None:
     """Goal: each round has another order."""
     roster, _ = filled(20)
     rounds = {tuple(roster.draw().number for _ in range(20)) for _ in range(10)}  # type: ignore[union-attr]
@@ -43,7 +43,9 @@ def test_rounds_differ() -> None:
 
 @settings(deadline=None, max_examples=100)
 @given(st.lists(st.tuples(st.sampled_from(["add", "remove", "draw"]), st.integers(0, 2**16)), max_size=80))
-def test_indexes_stay_right_through_any_changes(steps: list[tuple[str, int]]) -> None:
+def test_the_roster_holds_exactly_its_members_after_any_joins_leaves_and_draws(
+    steps: list[tuple[str, int]],
+) -> None:
     """Goal: after any sequence of joins, leaves and draws the roster has exactly its members, each at its recorded
     position."""
     roster, present = filled(3)
@@ -66,7 +68,7 @@ def test_indexes_stay_right_through_any_changes(steps: list[tuple[str, int]]) ->
 
 @settings(deadline=None, max_examples=50)
 @given(st.integers(0, 60), st.integers(1, 5), st.integers(0, 2**32))
-def test_samples_are_different_acceptable_members(count: int, wanted: int, seed: int) -> None:
+def test_a_sample_has_distinct_members_that_meet_the_condition(count: int, wanted: int, seed: int) -> None:
     """Goal: a sample has different members that all fulfil the condition, and as many as wanted if there are enough."""
     roster, _ = filled(count, seed)
     sample = roster.sample(wanted, lambda seat: seat.number % 7 != 0)
@@ -76,7 +78,7 @@ def test_samples_are_different_acceptable_members(count: int, wanted: int, seed:
         assert len(sample) == min(wanted, sum(1 for number in range(count) if number % 7))
 
 
-def test_nobody_to_draw() -> None:
+def test_an_empty_roster_returns_no_member() -> None:
     """Goal: an empty roster returns None, or an empty sample."""
     roster, _ = filled(0)
     assert roster.draw() is None and roster.pick() is None

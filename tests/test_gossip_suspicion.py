@@ -9,7 +9,7 @@ from gossip.config import Config
 from gossip.suspicion import Suspicion
 
 
-def test_confirmations_shorten_the_time() -> None:
+def test_each_further_accuser_shortens_the_time_to_refute() -> None:
     """Goal: one accuser gives the longest time to refute, and each further one shortens it down to the shortest."""
     suspicion = Suspicion("a", 100.0, 4.0, 24.0, 2)
     deadlines = [suspicion.deadline]
@@ -23,7 +23,7 @@ def test_confirmations_shorten_the_time() -> None:
     assert list(suspicion.accusers) == ["a", "b", "c"]
 
 
-def test_few_members_cannot_confirm() -> None:
+def test_a_cluster_too_small_for_confirmations_uses_the_shortest_time_to_refute() -> None:
     """Goal: in a cluster too small for confirmations the shortest time applies at once."""
     config = Config()
     assert [config.confirmations_wanted(members) for members in (2, 3, 4, 10)] == [0, 0, 2, 2]
@@ -31,7 +31,7 @@ def test_few_members_cannot_confirm() -> None:
     assert not Suspicion("a", 0.0, 4.0, 24.0, 0).confirm("b")
 
 
-def test_the_defaults_are_those_of_the_specification() -> None:
+def test_default_timeouts_and_retransmissions_grow_with_the_cluster() -> None:
     """Goal: the time to refute is 4 to 24 s with ten members, and 12 to 72 s with a thousand. Transmissions and the interval
     of exchanges grow with the cluster, too."""
     config = Config()

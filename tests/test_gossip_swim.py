@@ -113,7 +113,7 @@ def test_a_ping_is_answered_where_it_came_from() -> None:
     assert bench.swim.stats.misdirected == 1
 
 
-def test_a_probe_goes_direct_then_through_others_and_tcp_then_accuses() -> None:
+def test_a_probe_tries_a_ping_then_relays_and_tcp_then_suspects_the_target() -> None:
     """Goal: a probe first goes directly, then through three other members and TCP. Without an answer the target is
     suspected, and gets the accusation itself."""
     bench = Bench(5, late_s=10.0)
@@ -137,7 +137,7 @@ def test_a_probe_goes_direct_then_through_others_and_tcp_then_accuses() -> None:
 
 
 @pytest.mark.parametrize("how", ["direct", "relayed", "tcp"])
-def test_any_answer_ends_the_probe(how: str) -> None:
+def test_a_direct_relayed_or_tcp_ack_of_the_target_ends_the_probe(how: str) -> None:
     """Goal: an ack of the target ends a probe, whether direct, relayed or over TCP. Acks of other members do not count."""
     bench = Bench(4)
     _, ping = bench.until(Ping)
@@ -156,7 +156,7 @@ def test_any_answer_ends_the_probe(how: str) -> None:
     assert bench.swim.stats.probes_failed == 0
 
 
-def test_a_tcp_answer_of_another_member_is_none() -> None:
+def test_a_tcp_answer_of_another_member_does_not_count_for_the_target() -> None:
     """Goal: a TCP answer by another member, which now has the target's address, does not count for the target."""
     bench = Bench(1)
     bench.until(Ping)
@@ -168,7 +168,7 @@ def test_a_tcp_answer_of_another_member_is_none() -> None:
     assert bench.state(1) == SUSPECT
 
 
-def test_nacks_spare_our_own_health() -> None:
+def test_a_failed_probe_with_nacks_from_the_relays_does_not_worsen_local_health() -> None:
     """Goal: if the relays report no answer of the target, the member's own network works, and its health score stays."""
     bench = Bench(5)
     _, ping = bench.until(Ping)
@@ -192,7 +192,7 @@ def test_a_relay_pings_and_passes_the_answer_on() -> None:
     assert bench.hear(Ack(ping.sequence, member_id(2)), sender=2) == []
 
 
-def test_relays_are_bounded_and_forgotten() -> None:
+def test_relay_requests_beyond_the_limit_are_refused_and_unanswered_ones_expire() -> None:
     """Goal: requests to relay beyond the bound are refused and counted. Unanswered ones are forgotten."""
     bench = Bench(2, max_relays=4)
     for sequence in range(6):
@@ -214,7 +214,7 @@ def test_everyone_is_probed_once_per_round() -> None:
     assert bench.clock < 20.0
 
 
-def test_a_suspect_hears_of_its_accusation_from_every_probe() -> None:
+def test_a_ping_to_a_suspect_carries_the_accusation() -> None:
     """Goal: a ping to a suspect carries the accusation, so that the suspect can refute it."""
     bench = Bench(1)
     bench.hear(Claim(SUSPECT, member_id(1), 1, 0, member_id(2)))
@@ -254,7 +254,7 @@ def test_a_suspect_that_stays_silent_dies_and_is_forgotten() -> None:
     assert len(bench.swim.members.gone) == 0
 
 
-def test_the_accused_is_reminded_by_all_who_believe_it() -> None:
+def test_a_member_that_believes_an_accusation_repeats_it_to_the_suspect() -> None:
     """Goal: a member that believes an accusation sends it to the suspect three times within the shortest time to refute. The
     answer clears the suspect even if the gossip of it was lost."""
     bench = Bench(1, tcp_probe=False)
@@ -270,7 +270,7 @@ def test_the_accused_is_reminded_by_all_who_believe_it() -> None:
     assert bench.state(1) == ALIVE
 
 
-def test_a_restart_overrules_everything_of_the_earlier_life() -> None:
+def test_a_higher_boot_number_overrules_all_claims_about_an_earlier_boot() -> None:
     """Goal: a higher boot number counts more than any incarnation: a restarted member is alive at once, and claims about its
     former run are void."""
     bench = Bench(3)
@@ -285,8 +285,8 @@ def test_a_restart_overrules_everything_of_the_earlier_life() -> None:
         assert bench.state(1) == ALIVE
 
 
-def test_left_is_final_for_its_incarnation() -> None:
-    """Goal: a member that left is neither suspected nor declared dead. Only its own newer record makes it alive again."""
+def test_a_member_that_left_keeps_that_state_until_it_sends_a_newer_record() -> None:
+    """Goal: a member that left is not declared dead. Only its own newer record makes it alive again."""
     bench = Bench(2)
     bench.hear(Claim(LEFT, member_id(1), 1, 1, member_id(1)))
     assert bench.state(1) == LEFT
@@ -331,7 +331,7 @@ def test_beliefs_do_not_depend_on_order_or_repetition(content: list[Message]) ->
 
 @settings(deadline=None, max_examples=100)
 @given(st.lists(st.one_of(messages, facts), max_size=12))
-def test_nobody_makes_up_an_incarnation_of_another(content: list[Message]) -> None:
+def test_a_member_never_reports_a_higher_incarnation_of_another_than_it_heard(content: list[Message]) -> None:
     """Goal: GOSSIP-2. A member never reports a higher incarnation of another one than it heard of."""
     bench = Bench(2, max_members=6)
     bench.hear(*content)
@@ -351,7 +351,7 @@ def test_nobody_makes_up_an_incarnation_of_another(content: list[Message]) -> No
             assert (message.boot, message.incarnation) <= heard[message.member]
 
 
-def test_members_are_bounded() -> None:
+def test_at_the_member_limit_a_new_member_replaces_only_a_dead_one() -> None:
     """Goal: when the number of members reaches its bound, a new one replaces a dead one, but never a living one."""
     bench = Bench(max_members=3)
     for number in range(1, 6):
@@ -381,7 +381,7 @@ def test_an_accusation_is_refuted(state: int) -> None:
     assert any(to == HERE and type(m) is Alive for to, m in said)
 
 
-def test_a_later_boot_of_ours_is_noticed() -> None:
+def test_a_process_that_hears_of_a_later_boot_of_its_id_stops_refuting() -> None:
     """Goal: a process that hears of a later boot under its own id marks itself as superseded, and no longer refutes
     anything."""
     bench = Bench(1)
@@ -391,7 +391,7 @@ def test_a_later_boot_of_ours_is_noticed() -> None:
     assert bench.swim.me.life == (1, 0)
 
 
-def test_updates_raise_the_incarnation_once() -> None:
+def test_only_an_update_that_changes_the_record_raises_the_incarnation() -> None:
     """Goal: a change of the member's own record raises its incarnation. An update without a change does not."""
     bench = Bench(1)
     bench.swim.update(0.0, epoch=(0, 3), flags=frozenset({"full"}))
@@ -399,7 +399,7 @@ def test_updates_raise_the_incarnation_once() -> None:
     assert (bench.swim.me.incarnation, bench.swim.me.epoch, bench.swim.me.flags) == (1, (0, 3), {"full"})
 
 
-def test_leaving_is_told_and_not_refuted() -> None:
+def test_a_leaving_member_announces_it_and_stops_probing_and_refuting() -> None:
     """Goal: a member that leaves tells the others, sends no more probes, and refutes no accusations."""
     bench = Bench(3)
     bench.swim.leave(0.0)
@@ -429,7 +429,7 @@ def test_exchanges_make_two_members_agree() -> None:
     assert one.swim.members.known[member_id(1)].record.incarnation == 4
 
 
-def test_old_deaths_of_an_exchange_are_only_suspicions() -> None:
+def test_a_death_learned_in_an_exchange_counts_only_as_a_suspicion() -> None:
     """Goal: a death learned in an exchange counts only as a suspicion, so that members beyond a healed partition can refute
     it."""
     one, two = Bench(3), Bench(3)
@@ -461,7 +461,7 @@ def test_bad_exchanges_change_nothing(content: object, kind: int) -> None:
 # Pauses and limits
 
 
-def test_a_pause_accuses_nobody_and_fetches_the_truth() -> None:
+def test_after_a_pause_a_member_accuses_no_other_and_requests_the_membership() -> None:
     """Goal: after 30 s in which the process did not run, no deadline has passed. The member lowers its own health, and
     requests the membership from another one."""
     bench = Bench(5)
@@ -479,7 +479,7 @@ def test_a_pause_accuses_nobody_and_fetches_the_truth() -> None:
     assert len(bench.exchanges()) == 1
 
 
-def test_a_storm_of_accusations_leaves_one_timer_per_member() -> None:
+def test_repeated_accusations_and_refutations_do_not_accumulate_timers() -> None:
     """Goal: repeated accusations and refutations do not accumulate timers."""
     bench = Bench(30)
     for incarnation in range(200):
@@ -515,7 +515,7 @@ def test_datagrams_stay_under_1400_bytes(others: int, content: list[Message], se
         swim.outbox.clear()
 
 
-def test_our_record_is_ours() -> None:
+def test_a_record_is_immutable() -> None:
     """Goal: a record is immutable."""
     with pytest.raises(AttributeError):
         record(1).name = "other"  # type: ignore[misc]

@@ -35,8 +35,8 @@ def test_timers_fire_in_order() -> None:
     assert timers.next_clock() == float("inf")
 
 
-def test_a_pause_moves_every_deadline_back() -> None:
-    """Goal: a pause of the process moves all deadlines back by its length."""
+def test_a_pause_postpones_every_deadline_by_its_length() -> None:
+    """Goal: a pause of the process postpones all deadlines by its length."""
     timers = Timers(0.0, 0.1)
     timers.at(0.5, nothing, "probe")
     timers.at(4.0, nothing, "suspicion")
@@ -50,7 +50,7 @@ def test_a_pause_moves_every_deadline_back() -> None:
     assert timers.next_clock() == pytest.approx(64.0)
 
 
-def test_a_loop_that_is_always_late_still_gets_its_timers() -> None:
+def test_timers_fire_even_if_the_event_loop_is_always_late() -> None:
     """Goal: timers fire even if every turn of the event loop is late enough to count as a pause."""
     timers = Timers(0.0, 0.1)
     clock, fired = 0.0, 0
@@ -66,7 +66,9 @@ def test_a_loop_that_is_always_late_still_gets_its_timers() -> None:
 
 @settings(deadline=None, max_examples=100)
 @given(st.lists(st.floats(0.0, 30.0), min_size=1, max_size=40), st.floats(0.0, 1e6))
-def test_awake_time_never_runs_backwards_or_ahead(steps: list[float], start: float) -> None:
+def test_time_without_pauses_never_runs_backwards_or_ahead_of_the_clock(
+    steps: list[float], start: float
+) -> None:
     """Goal: the time without pauses never goes back and never exceeds the clock. Calling at `next_clock` always makes the
     next timer fire."""
     timers = Timers(start, 0.1)
