@@ -36,7 +36,9 @@ def book_of(*records: Record) -> AddressBook:
 @given(
     st.permutations([(boot, incarnation) for boot in (1, 2, 3) for incarnation in (0, 4)]), st.integers(0, 6)
 )
-def test_an_older_life_never_replaces_a_newer_one(lives: list[tuple[int, int]], restart: int) -> None:
+def test_the_address_of_the_highest_boot_and_incarnation_wins_in_any_order(
+    lives: list[tuple[int, int]], restart: int
+) -> None:
     """Goal (ADDR-1): the address with the highest (boot, incarnation) counts, in whatever order a member's addresses are
     learnt, also if this peer restarts in between."""
     book = book_of()
@@ -51,7 +53,7 @@ def test_an_older_life_never_replaces_a_newer_one(lives: list[tuple[int, int]], 
     assert book.of(TWO) is None
 
 
-def test_where_to_look() -> None:
+def test_latest_addresses_are_listed_before_those_with_which_members_joined() -> None:
     """Goal: `places` returns the latest addresses first, then those with which members joined, and only those of the wanted
     members."""
     book = book_of(said(TWO, "moved", 2), said("f" * 16, "stranger", 1))
@@ -63,7 +65,7 @@ def test_where_to_look() -> None:
     assert book.of(TWO) is None
 
 
-def test_addresses_are_given_away_anew() -> None:
+def test_after_a_swap_of_addresses_a_member_is_sought_at_former_addresses_of_others() -> None:
     """Goal (ADDR-3): if two members swapped addresses and a peer knows the new address of one, it looks for the other at
     that one's former address. In a ring of two, where each peer holds the other's address, it looks at its own former
     addresses. A peer never calls itself."""
@@ -83,7 +85,7 @@ def test_addresses_are_given_away_anew() -> None:
     assert len(again.places()) < 20 and again.places()[2] == ("host-98", 7402)
 
 
-def test_only_news_are_kept() -> None:
+def test_only_a_new_address_or_boot_of_a_member_marks_the_book_as_changed() -> None:
     """Goal: only a new address or a new boot of a member of the ring marks the book as changed, which causes a write."""
     changes = 0
     book = book_of()
@@ -97,7 +99,7 @@ def test_only_news_are_kept() -> None:
         assert changes == writes
 
 
-def test_it_survives_in_the_directory(tmp_path: Path) -> None:
+def test_addresses_and_seeds_are_restored_from_the_data_directory(tmp_path: Path) -> None:
     """Goal: after a restart the book has its addresses and seeds, also if the ring was noted without them meanwhile. The
     list for a peer that lost its database begins with the seeds, followed by the members' last addresses."""
     directory = DataDir.open(tmp_path / "data")
@@ -121,7 +123,7 @@ def test_it_survives_in_the_directory(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "book", [None, 7, {}, {"members": {"a": 1}, "seeds": []}, {"members": [], "seeds": [1]}]
 )
-def test_what_is_damaged_or_missing_is_no_reason_to_stay_down(tmp_path: Path, book: object) -> None:
+def test_a_damaged_or_missing_book_is_read_as_empty(tmp_path: Path, book: object) -> None:
     """Goal: a damaged or missing book, or one in an earlier format, is read as an empty one and raises nothing."""
     directory = DataDir.open(tmp_path / "data")
     for content in ({"id": "c", "peers": [["a", 1]], "book": book}, [], {"id": "c", "peers": [["a", 1]]}):

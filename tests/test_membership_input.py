@@ -21,7 +21,7 @@ from tests.membership_world import CLUSTER, KEY, Town, address_of, run
 from tests.waiting import until
 
 
-def test_strangers_and_other_clusters_are_dropped_and_counted() -> None:
+def test_noise_and_packets_of_other_keys_or_clusters_are_dropped_and_counted() -> None:
     """Goal: noise and packets sealed with another key or for another cluster are counted, change nothing and get no
     answer."""
 
@@ -72,7 +72,9 @@ noise = st.binary(max_size=DATAGRAM_BYTES + 60)
 
 @settings(deadline=None, max_examples=150)
 @given(st.one_of(noise, st.tuples(st.booleans(), noise)))
-def test_no_datagram_raises(content: bytes | tuple[bool, bytes]) -> None:
+def test_any_datagram_is_accepted_or_counted_as_dropped_and_never_raises(
+    content: bytes | tuple[bool, bytes],
+) -> None:
     """Goal: any datagram, also one sealed with the right key, is either accepted as a packet or dropped and counted. None
     raises."""
     packets: list[Packet] = []
@@ -87,7 +89,7 @@ def test_no_datagram_raises(content: bytes | tuple[bool, bytes]) -> None:
     assert len(packets) + counters["strangers"] + counters["malformed"] == 1
 
 
-def test_a_stopped_member_answers_nothing() -> None:
+def test_a_stopped_member_refuses_exchanges() -> None:
     """Goal: a member that was stopped refuses exchanges over TCP, although its process still runs."""
 
     async def story(town: Town) -> None:

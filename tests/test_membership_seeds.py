@@ -64,7 +64,9 @@ def test_remembered_addresses_come_before_the_seeds() -> None:
     run(story)
 
 
-def test_new_addresses_are_for_when_it_is_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_member_calls_the_addresses_of_a_new_ring_only_once_it_is_alone(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Goal: a member with living contacts does not call the addresses of a new ring. Once it is alone, it does."""
     monkeypatch.setattr("peer.membership.service.ALONE_FIRST_S", 0.02)
     monkeypatch.setattr("peer.membership.service.MISSING_S", 1e6)
@@ -109,8 +111,11 @@ def test_members_that_all_start_alone_find_each_other(monkeypatch: pytest.Monkey
     run(story)
 
 
-def test_of_many_remembered_addresses_each_has_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Goal: a member tries at most ADDRESSES_MOST remembered addresses at a time, and reaches each of 100 in turn."""
+def test_many_remembered_addresses_are_tried_in_batches_until_one_answers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: a member tries at most ADDRESSES_MOST remembered addresses at a time, and in the end reaches the only one of
+    100 that answers."""
 
     async def story(town: Town) -> None:
         book = book_of()
@@ -128,7 +133,7 @@ def test_of_many_remembered_addresses_each_has_its_turn(monkeypatch: pytest.Monk
     run(story)
 
 
-def test_a_cut_off_member_finds_its_way_back() -> None:
+def test_a_cut_off_member_finds_the_others_again_when_its_network_is_back() -> None:
     """Goal: a member that was cut off, and believes all others dead, finds them by itself once its network is back."""
 
     async def story(town: Town) -> None:
@@ -157,9 +162,11 @@ def test_a_cut_off_member_finds_its_way_back() -> None:
 
 
 @pytest.mark.parametrize("named", [False, True])
-def test_who_is_missing_is_called(monkeypatch: pytest.MonkeyPatch, named: bool) -> None:
-    """Goal: the others keep calling a member that left in order, at its last address or where its host name points now. So
-    it is found when it starts again without knowing any member."""
+def test_a_member_that_left_is_called_until_it_is_found_after_its_restart(
+    monkeypatch: pytest.MonkeyPatch, named: bool
+) -> None:
+    """Goal: the others keep calling a member that left gracefully, at its last address or where its host name points now.
+    So it is found when it starts again without knowing any member."""
     monkeypatch.setattr("peer.membership.service.MISSING_S", 0.1)
     where: list[tuple[str, int]] = []
     monkeypatch.setattr(
@@ -182,7 +189,7 @@ def test_who_is_missing_is_called(monkeypatch: pytest.MonkeyPatch, named: bool) 
     run(story)
 
 
-def test_another_member_at_the_address_of_a_lost_one() -> None:
+def test_a_new_member_at_the_address_of_a_dead_one_is_not_mistaken_for_it() -> None:
     """Goal: if a new member starts at the address of a dead one, it is known under its own id. The dead one stays dead, and
     pings meant for it are counted as misdirected."""
 
@@ -198,7 +205,7 @@ def test_another_member_at_the_address_of_a_lost_one() -> None:
     run(story)
 
 
-def test_names_of_members_are_resolved() -> None:
+def test_a_member_that_advertises_a_host_name_is_reachable() -> None:
     """Goal: a member that advertises a host name instead of an address can be reached."""
 
     async def story(town: Town) -> None:
