@@ -1,6 +1,6 @@
 # Alerts for a cluster of Atoll peers, scraped as prometheus.yaml beside this file does it (job "atoll", one cluster a job).
-# Each names the section of the documentation that says what to do. What a peer says of the cluster is its own view, so
-# the worst view counts: one peer that is cut off is reason enough to look.
+# Each names the section of the documentation that says what to do. Each peer reports its own view of the cluster. The
+# alerts use the worst view, so that they also fire if a single peer is cut off.
 groups:
   - name: atoll-availability
     rules:
@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions have lost their majority"
-          description: Requests for what lies there are answered with 503. Bring peers back; nothing acknowledged is lost.
+          description: Requests for their keys fail with 503. Bring the missing peers back; then no acknowledged write is lost.
           runbook: docs/troubleshoot.md#a-lost-majority
       - alert: AtollNoFailureTolerated
         expr: min by (job) (atoll_ring_tolerated_failures) < 1 and on (job) max by (job) (atoll_ring_partitions{state="unavailable"}) == 0
@@ -26,7 +26,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The cluster has been degraded for half an hour
-          description: It heals by itself, but something keeps it from that, or it is a lot. `atoll status` names the reasons.
+          description: Its repair is blocked, or has much to copy. `atoll status` names the reasons.
           runbook: docs/troubleshoot.md#health-codes
       - alert: AtollPeerDown
         expr: up{job="atoll"} == 0
@@ -34,14 +34,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus"
-          description: The peer is down, cut off from Prometheus, or refuses its key.
+          description: The peer is down, is cut off from Prometheus, or refuses the key that Prometheus sends.
           runbook: docs/troubleshoot.md#a-dead-peer
       - alert: AtollPeerDead
         expr: max by (job) (atoll_gossip_members{state="dead"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} peers are dead for the others"
+          summary: "{{ $value }} peers are considered dead by the others"
           description: They are removed from the ring after --evict-after, and their data is copied anew.
           runbook: docs/troubleshoot.md#a-dead-peer
       - alert: AtollPeersDisagree
@@ -49,8 +49,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The peers do not agree on who is alive
-          description: Some cannot reach others, perhaps one way only. `atoll top` shows who believes what (4, views).
+          summary: The peers disagree on which peers are alive
+          description: Some peers cannot reach others, perhaps in one direction only. See page 4 of `atoll top`.
           runbook: docs/troubleshoot.md#a-dead-peer
       - alert: AtollEpochsDiffer
         expr: max by (job) (atoll_ring_epoch_number) != min by (job) (atoll_ring_epoch_number)
@@ -58,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The peers are in different epochs
-          description: Somebody has not heard of the last change of the ring for ten minutes.
+          description: After ten minutes a peer still lacks the last change of the ring. Check its network and its log.
           runbook: docs/operate.md#changing-the-ring
       - alert: AtollPeerNotReady
         expr: atoll_peer_ready == 0
@@ -86,7 +86,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of requests fail"
-          description: Answers of 500 and above. What they say is in the answers, and in the logs under their request id.
+          description: These are answers with status 500 or above. Search the peers' logs for their request ids.
           runbook: docs/troubleshoot.md#where-to-look
       - alert: AtollSlowRequests
         expr: |
@@ -95,14 +95,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "One of a hundred {{ $labels.operation }} takes {{ $value | humanizeDuration }}"
-          description: A slow disk, a blocked peer or a burst. Puts and gets are left out, as their time is the client's, too.
+          summary: "The 99th percentile of {{ $labels.operation }} is {{ $value | humanizeDuration }}"
+          description: Look for a slow disk, a blocked peer or a burst. Puts and gets do not count, as clients can slow them.
           runbook: docs/troubleshoot.md#slow-disks-read-only-disks-blocked-peers
       - alert: AtollBuffersExhausted
         expr: increase(atoll_buffers_timeouts_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Requests on {{ $labels.instance }} waited in vain for a buffer ({{ $labels.pool }})"
+          summary: "Requests on {{ $labels.instance }} timed out waiting for a buffer ({{ $labels.pool }})"
           description: They were answered with SlowDown. Spread clients over more peers, or add peers.
           runbook: docs/settings.md#fixed-limits-of-a-peer
 
@@ -114,7 +114,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} takes no new chunks: its disk is full"
-          description: Below the floor of free space, or beyond --capacity. It serves reads and deletions.
+          description: Its free space is below the floor, or it has reached --capacity. It still serves reads and deletions.
           runbook: docs/troubleshoot.md#full-disks
       - alert: AtollDiskFillsUp
         expr: predict_linear(atoll_disk_free_bytes[6h], 3 * 86400) < atoll_disk_floor_bytes
@@ -122,7 +122,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within three days"
-          description: As fast as it filled up in the last six hours. Add peers, or free space.
+          description: The estimate uses the rate of the last six hours. Add peers, or free space.
           runbook: docs/troubleshoot.md#full-disks
       - alert: AtollCapacityUsed
         expr: atoll_disk_used_bytes / atoll_disk_capacity_bytes > 0.85
@@ -138,7 +138,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} takes no writes"
-          description: The kernel refuses them. The peer serves reads, and goes on by itself once it can write.
+          description: The kernel refuses writes. The peer serves reads, and recovers by itself once it can write.
           runbook: docs/troubleshoot.md#slow-disks-read-only-disks-blocked-peers
       - alert: AtollDiskSlow
         expr: atoll_peer_flag{flag="slow"} > 0
@@ -146,22 +146,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow"
-          description: Syncs, commits or writes of half a second and more. Others answer in its place; it is asked last.
+          description: Syncs, commits or writes take half a second or more. The other peers ask this one last.
           runbook: docs/troubleshoot.md#slow-disks-read-only-disks-blocked-peers
       - alert: AtollEventLoopBlocked
         expr: increase(atoll_event_loop_standstills_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} stood still ({{ $labels.cause }})"
-          description: It answered nobody for a second or more. Its log says where it hung; "stopped" means the whole process.
+          summary: "{{ $labels.instance }} stalled ({{ $labels.cause }})"
+          description: It did not answer for a second or more. Its log says where it hung. "stopped" means the whole process.
           runbook: docs/troubleshoot.md#slow-disks-read-only-disks-blocked-peers
       - alert: AtollFewDescriptors
         expr: process_open_fds{job="atoll"} / process_max_fds{job="atoll"} > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has nearly all the files open that it may"
-          description: Raise its limit of open files, or find who keeps so many connections.
+          summary: "{{ $labels.instance }} is near its limit of open files"
+          description: Raise the limit, or find the clients that keep so many connections open.
           runbook: docs/settings.md#fixed-limits-of-a-peer
 
   - name: atoll-healing
@@ -172,22 +172,22 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} chunks could not be fetched from any owner"
-          description: While peers are down they may have them. If none is, the last copies are damaged.
+          description: Peers that are down may have these chunks. If all peers are up, the last copies are damaged.
           runbook: docs/troubleshoot.md#background-repair
       - alert: AtollDamage
         expr: atoll_repair_damaged_chunks + atoll_repair_damaged_rows > 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} holds damaged data that is not mended yet"
-          description: Scrub or a read found it; it is taken anew from the others. A disk that does so again is dying.
+          summary: "{{ $labels.instance }} holds damaged data that is not repaired yet"
+          description: Scrub or a read found it, and the peer fetches good copies. If damage recurs, replace the disk.
           runbook: docs/troubleshoot.md#background-repair
       - alert: AtollHintsDropped
         expr: increase(atoll_hints_total{event="dropped"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} had no room to note all that a peer missed"
-          description: Nothing is lost, but all peers have to compare what they hold before all copies are sure to be there.
+          summary: "{{ $labels.instance }} dropped hints for lack of room"
+          description: Nothing is lost. Copies may be missing until all peers have compared their data.
           runbook: docs/troubleshoot.md#background-repair
       - alert: AtollWorkerFailing
         expr: atoll_worker_failing > 0
@@ -195,7 +195,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.worker }} fails on {{ $labels.instance }}"
-          description: "`atoll repair status` shows its last error. It is tried again by itself, at most a minute later."
+          description: "`atoll repair status` shows its last error. The worker retries within a minute."
           runbook: docs/troubleshoot.md#background-repair
       - alert: AtollWorkerPaused
         expr: atoll_worker_paused > 0
@@ -203,15 +203,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.worker }} has been paused on {{ $labels.instance }} for a day"
-          description: Somebody paused it; `atoll repair resume` lets it go on.
+          description: An operator paused it. `atoll repair resume` resumes it.
           runbook: docs/troubleshoot.md#background-repair
       - alert: AtollBacklogOld
         expr: atoll_worker_oldest_item_age_seconds{worker="hints"} > 3600 and on (job) max by (job) (atoll_gossip_members{state="dead"}) == 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps changes for others that are an hour old"
-          description: All peers live, and yet somebody does not fetch what it missed.
+          summary: "{{ $labels.instance }} has kept hints for others for an hour"
+          description: All peers are alive, but one does not fetch the writes that it missed. See `atoll repair status`.
           runbook: docs/troubleshoot.md#background-repair
 
   - name: atoll-surroundings
@@ -222,7 +222,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A peer's clock is more than five seconds off
-          description: Times of objects are wrong there. See to its time synchronisation.
+          description: Objects stored through this peer get wrong times. Check its time synchronisation.
           runbook: docs/troubleshoot.md#health-codes
       - alert: AtollCertificate
         expr: atoll_tls_certificate_unusable > 0 or atoll_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -230,12 +230,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within two weeks, or a new one cannot be used"
-          description: Clients will refuse this peer. `atoll status` says what is wrong; those of `--tls auto` renew themselves.
+          description: Clients will refuse this peer. `atoll status` says what is wrong. With `--tls auto` renewal is automatic.
           runbook: docs/security.md#certificates-of-another-authority
       - alert: AtollWrongKey
         expr: increase(atoll_rpc_refused_total{reason="wrong_key"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Somebody without the cluster's key knocked at the peer port of {{ $labels.instance }}"
-          description: A peer of another cluster, a wrong cluster.key, or a stranger. The log names the address.
+          summary: "A caller without the cluster key connected to the peer port of {{ $labels.instance }}"
+          description: It may be a peer of another cluster, or one with a wrong cluster.key. The log names its address.
           runbook: docs/security.md#keys

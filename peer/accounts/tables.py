@@ -3,12 +3,12 @@
 | space | key | record |
 | 2 | tenant 8 | Tenant |
 | 3 | user 8 | User |
-| 4 | e-mail address, in lower case | Reference to a user |
+| 4 | e-mail address, case-folded | Reference to a user |
 | 5 | user 8, number 4 | AccessKey |
 | 6 | user 8, hash of the token 16 | Session |
 | 7 | user 8, hash of the token 16 | Link |
 | 11 | time in µs 8, member 8, number 2 | Audited |
-| 12 | kind of name, the name in lower case | Reference to a user or tenant |
+| 12 | kind of name, the name case-folded | Reference to a user or tenant |
 | 13 | user 8, kind, id | Proof |
 | 14 | hash of what is counted 16 | Tries |
 

@@ -39,7 +39,7 @@ def of_requests(apis: Sequence[Requests]) -> Families:
     )
     yield histogram(
         "atoll_http_request_duration_seconds",
-        "Seconds from a request's head to its answer: whole, if it is streamed, else ready to be sent.",
+        "Seconds from a request's headers until its answer is ready; for a streamed answer, until it is sent.",
         ["api", "operation"],
         (
             ((api.api, name), one.took)

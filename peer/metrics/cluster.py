@@ -75,7 +75,7 @@ def _ring(replica: Replica) -> Families:
     )
     yield gauge(
         "atoll_ring_epoch_generation",
-        "Generation of the ring: it grows with an operator's override.",
+        "Generation of the ring: it grows with each `atoll recover epoch`.",
         epoch.generation,
     )
     yield gauge(

@@ -26,7 +26,7 @@ def of_space(sources: Sources) -> Families:
     """The families about disk space."""
     files, directory = sources.files.stats, sources.directory
     for name, text, value in (
-        ("used", "Bytes of live chunks, whole records.", files["live_bytes"]),
+        ("used", "Bytes of live chunks, with headers and padding.", files["live_bytes"]),
         (
             "capacity",
             "Bytes this peer may hold (--capacity), or the size of its file system.",
@@ -59,8 +59,8 @@ def _behaviour(vitals: Vitals) -> Families:
         disks["segments"] = vitals.segments
     yield histogram(
         "atoll_disk_operation_duration_seconds",
-        "Seconds of each commit of the database, sync of a segment, and write to one; `disk` is `rows` for both if they"
-        " share one.",
+        "Seconds of each database commit, segment sync and segment write. If database and segments share a disk, `disk`"
+        " is `rows`.",
         ["disk", "operation"],
         (((disk, what), took) for disk, one in disks.items() for what, took in one.took.items()),
     )
@@ -70,10 +70,10 @@ def _rows(store: SqliteRows) -> Families:
     """Metrics of the database's commits, queue and write-ahead log."""
     rows = store.stats
     for name, text, key in (
-        ("commits", "Commits of the database, each of everything that waited.", "groups"),
+        ("commits", "Commits of the database; each takes all waiting batches.", "groups"),
         ("batches", "Batches committed; many share a commit.", "batches"),
         ("written", "Rows written.", "rows"),
-        ("checkpoints", "Times the database's log was copied into it.", "checkpoints"),
+        ("checkpoints", "Checkpoints of the database's log.", "checkpoints"),
     ):
         yield counter(f"atoll_rows_{name}", text, rows[key])
     yield counters(
@@ -94,7 +94,7 @@ def _segments(chunks: ChunkFiles) -> Families:
     for name, text, key in (
         ("appends", "Chunks appended.", "appends"),
         ("appended_bytes", "Bytes of chunks appended.", "append_bytes"),
-        ("syncs", "Syncs; appends at once share one.", "syncs"),
+        ("syncs", "Syncs; concurrent appends share one.", "syncs"),
         ("reads", "Chunks read.", "reads"),
         ("read_bytes", "Bytes of chunks read.", "read_bytes"),
         ("corrupt_reads", "Reads that found a chunk damaged.", "corrupt"),

@@ -26,7 +26,7 @@ def of_peer_port(stats: Stats) -> Families:
     kind = ["kind"]
     for name, text, numbers in (
         ("calls", "Calls to other peers.", (stats.calls, stats.bulk_calls, stats.exchanges)),
-        ("requests", "Calls of other peers.", (stats.requests, stats.bulk_served, stats.exchanges_served)),
+        ("requests", "Calls from other peers.", (stats.requests, stats.bulk_served, stats.exchanges_served)),
     ):
         yield counters(
             f"atoll_rpc_{name}",
@@ -35,17 +35,17 @@ def of_peer_port(stats: Stats) -> Families:
             each(dict(zip(("calls", "bulk", "gossip"), numbers, strict=True))),
         )
     yield counters(
-        "atoll_rpc_received_bytes", "Bytes received from peers, sealed.", kind,
+        "atoll_rpc_received_bytes", "Encrypted bytes received from peers.", kind,
         each({"calls": stats.bytes_in, "bulk": stats.bulk_bytes_in + stats.bulk_served_in}),
     )  # fmt: skip
     yield counters(
-        "atoll_rpc_sent_bytes", "Bytes sent to peers, sealed.", kind,
+        "atoll_rpc_sent_bytes", "Encrypted bytes sent to peers.", kind,
         each({"calls": stats.bytes_out, "bulk": stats.bulk_bytes_out + stats.bulk_served_out}),
     )  # fmt: skip
     yield counters(
         "atoll_rpc_failed_calls",
-        "Calls to other peers that failed: no answer in time, too many waiting, connection lost. `bulk` counts those late"
-        " among `failed`.",
+        "Calls to other peers that failed: `timed_out`, `overloaded` (too many waiting) or `lost` (the connection). For"
+        " `bulk`, `failed` includes `timed_out`.",
         ["kind", "reason"],
         [
             (("calls", "timed_out"), stats.calls_timed_out),
@@ -56,7 +56,7 @@ def of_peer_port(stats: Stats) -> Families:
         ],
     )
     yield counters(
-        "atoll_rpc_dials", "Connections to peers begun, those of `gossip` for one exchange each.", kind,
+        "atoll_rpc_dials", "Attempts to connect to peers; `gossip` makes one for each exchange.", kind,
         each({"calls": stats.dials, "bulk": stats.bulk_dials, "gossip": stats.exchanges}),
     )  # fmt: skip
     yield counters(
@@ -65,7 +65,7 @@ def of_peer_port(stats: Stats) -> Families:
     )  # fmt: skip
     yield counter("atoll_rpc_accepted", "Connections of peers accepted.", stats.accepted)
     yield gauges(
-        "atoll_rpc_connections", "Connections with peers that are open now; of `bulk` those they made.", kind,
+        "atoll_rpc_connections", "Open connections with peers; for `bulk` only inbound ones.", kind,
         each({"calls": stats.links, "bulk": stats.bulk_connections}),
     )  # fmt: skip
     refused = {

@@ -70,7 +70,7 @@ class Metrics:
         yield from healing.families(replica, sources.chunks, sources.healing)
         yield from usage.families(self._accounts)
         yield counters(
-            "atoll_notifications", "What became of events that this peer was to send, by result.", ["result"],
+            "atoll_notifications", "Webhook events that this peer has handled, by result.", ["result"],
             each(self._sender.detail),
         )  # fmt: skip
         yield from disk.families(sources)

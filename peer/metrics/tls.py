@@ -25,7 +25,7 @@ def families(certificates: Certificates | None) -> Families:
     )  # fmt: skip
     yield counters(
         "atoll_tls_connections",
-        "Connections to the S3 and the API port by what became of their handshake: done, failed or too late, plain HTTP,"
+        "Connections to the S3 and the API port by the outcome of their handshake: done, failed or too late, plain HTTP,"
         " dropped because too many were under way.",
         ["outcome"],
         each({outcome: counts[outcome] for outcome in OUTCOMES}) if counts is not None else [],

@@ -7,16 +7,16 @@ from peer.metrics.families import Families, counter, counters, each, gauge
 
 
 def families(accounts: Accounts) -> Families:
-    """Metrics of usage and quota refusals. Usage covers only the partitions whose first owner this peer is."""
+    """Metrics of usage and quota refusals. Usage covers only the partitions that have this peer as first owner."""
     held = accounts.usage.first()
     yield gauge(
         "atoll_usage_bytes",
-        "Bytes of objects, old versions and parts, in the partitions whose first owner this peer is.",
+        "Bytes of objects, old versions and parts in the partitions that have this peer as first owner.",
         held.bytes,
     )
     yield gauge(
         "atoll_usage_objects",
-        "Objects and old versions, in the partitions whose first owner this peer is.",
+        "Objects and old versions in the partitions that have this peer as first owner.",
         held.objects,
     )
     yield counter(

@@ -173,7 +173,7 @@ def recover_epoch(data: Path, lost: tuple[str, ...], accept_data_loss: bool) -> 
 
     Use this only if so many peers are lost for good that the others cannot decide anything. Run it once, on one survivor.
     Then start that peer and all other survivors; they merge their data before they answer. Data that only lost peers had is
-    gone. A lost peer that returns is refused, but `atoll recover export` can still read its disk.
+    gone. A lost peer that returns joins under a new id; before you start it, save its objects with `atoll recover export`.
     """
     override = plan(data, lost)
     _show(override, accept_data_loss)
