@@ -1,4 +1,4 @@
-"""A restart reads all options that a start has accepted and written to DIR/peer.json."""
+"""The options of a start: which are refused, which cause a warning, and which a restart reads from DIR/peer.json."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from peer.errors import Invalid
+from peer.runtime.preflight import warn_of_options
 from peer.runtime.settings import PEER_FILE, PeerConfig, remembered
 
 
@@ -31,3 +32,20 @@ def test_printable_options_are_remembered(tmp_path: Path) -> None:
     config = PeerConfig(data=tmp_path, code_hook="send --to 'Zoë B'", smtp_password="not\tremembered")
     (tmp_path / PEER_FILE).write_text(json.dumps(config.to_json()))
     assert remembered(tmp_path)["code_hook"] == config.code_hook
+
+
+@pytest.mark.parametrize(
+    ("options", "warned"),
+    [
+        ({"registration": "open", "registration_domains": "example.org"}, True),
+        ({"registration": "open", "registration_domains": "example.org", "smtp": "smtp://localhost"}, False),
+        ({"registration": "open"}, False),
+        ({"registration": "off", "registration_domains": "example.org"}, False),
+    ],
+)
+def test_domains_of_registration_without_a_mail_server_cause_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, options: dict[str, Any], warned: bool
+) -> None:
+    """Goal: an operator learns at the start that the domains keep no stranger out, because no address is confirmed."""
+    warn_of_options(PeerConfig(data=tmp_path, **options))
+    assert ("anyone can register" in caplog.text) == warned

@@ -46,6 +46,15 @@ def refuse_options(config: PeerConfig) -> None:
         )
 
 
+def warn_of_options(config: PeerConfig) -> None:
+    """Log a warning if `--registration-domains` cannot keep strangers out, because no address can be confirmed."""
+    if config.registration == "open" and config.registration_domains and not config.smtp:
+        log.warning(
+            "without a mail server, anyone can register by typing an address of --registration-domains;"
+            " name one with --smtp, or use --registration off"
+        )
+
+
 def try_ports(config: PeerConfig) -> None:
     """Bind each port and release it, so that a port in use is reported before anything is written. Raises StartupError."""
     _resolve(config.host)

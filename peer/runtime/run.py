@@ -96,6 +96,7 @@ async def _serve(config: PeerConfig, life: Life) -> None:
     loop.add_signal_handler(signal.SIGHUP, ignore_hangup if config.serves_tls else stop.set)
     await try_packages()
     preflight.refuse_options(config)
+    preflight.warn_of_options(config)
     tls_options.check(config)
     masterkeys.check(config)
     preflight.try_ports(config)
