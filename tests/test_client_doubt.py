@@ -129,6 +129,11 @@ def test_the_plan_of_a_ring_change_is_retried_like_a_read() -> None:
     assert ClusterOperations.set_replicas.make(None, 3).request.repeat is Repeat.SAME_RESULT
 
 
+def test_an_abort_of_a_ring_change_is_not_retried_after_a_lost_answer() -> None:
+    """Goal: a retry cannot cancel the next change, such as the join that began after the first attempt's abort."""
+    assert ClusterOperations.abort_change.make(None).request.repeat is Repeat.NEVER
+
+
 def test_a_sign_out_whose_retry_is_denied_succeeds_unless_it_is_for_all_sessions() -> None:
     """Goal: if the retry of a sign-out is denied, this session has ended. Whether the user's others have is unknown."""
 

@@ -150,8 +150,10 @@ class ClusterOperations:
 
     @Operation
     def abort_change(self) -> Call[dict[str, Any]]:
-        """Cancel the change of the ring that is under way. Raises Conflict if there is none."""
-        return _change_ring("ring/abort", "abort the change of the ring", None, plan=False)
+        """Cancel the change of the ring that is under way. Raises Conflict if there is none. After a lost answer it
+        raises UnknownOutcome instead of retrying, because a retry could cancel the next change."""
+        path, what = "/v1/cluster/ring/abort", "abort the change of the ring"
+        return send("POST", path, what, None, dict[str, Any], Repeat.NEVER, silence_s=wire.RING_SILENCE_S)
 
 
 def cluster(patience_s: float | None = None) -> Call[ClusterInfo]:
