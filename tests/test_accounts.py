@@ -36,7 +36,7 @@ async def outcomes(*works: object) -> tuple[list[object], list[AtollError]]:
     return [one for one in ended if not isinstance(one, BaseException)], failed
 
 
-def test_a_name_belongs_to_one_user() -> None:
+def test_of_concurrent_registrations_of_one_name_or_email_only_one_succeeds() -> None:
     """Goal: if three peers register one name at once, spelt with other capitals or accents, one user gets it. The same holds
     for an e-mail address. The registrations that fail leave nothing behind."""
 
@@ -70,14 +70,14 @@ def test_a_name_belongs_to_one_user() -> None:
     simulate(scenario)
 
 
-def test_a_letter_without_a_unicode_name() -> None:
+def test_a_letter_without_a_unicode_name_is_allowed_and_hides_no_mix_of_alphabets() -> None:
     """Goal: a letter for which Python knows no name is allowed, and does not hide a mix of similar alphabets."""
     assert check_name("a\U00017000") == "a\U00017000"
     with pytest.raises(Invalid, match="mixes alphabets"):
         check_name("a\U00017000\u0430")
 
 
-def test_a_name_is_free_a_day_after_its_peer_died() -> None:
+def test_the_name_of_an_unfinished_registration_is_free_after_a_day() -> None:
     """USER-3: a peer dies after it wrote a user's record and before it activated the user. The name stays reserved for a
     day. Then another user can take it, and the first one can no longer be activated."""
 
@@ -96,7 +96,7 @@ def test_a_name_is_free_a_day_after_its_peer_died() -> None:
 
 
 @pytest.mark.parametrize("way", ["wanted by two", "taken by a new user", "taken back"])
-def test_an_address_that_changes_hands_has_one_owner(way: str) -> None:
+def test_an_email_address_has_one_owner_despite_concurrent_changes(way: str) -> None:
     """Goal (NAME-1, NAME-2): an e-mail address has one owner, although a user's change to it overlaps at any moment with
     another change of the new or the former address."""
 
@@ -128,7 +128,7 @@ def test_an_address_that_changes_hands_has_one_owner(way: str) -> None:
     simulate(scenario)
 
 
-def test_an_address_is_free_if_its_peer_dies_in_a_change() -> None:
+def test_an_email_address_reserved_by_a_stalled_change_is_freed_and_that_change_fails() -> None:
     """USER-3: a peer reserves an e-mail address and dies before it writes the address into the user's record. Ten minutes
     later another user can take the address. If the first change was only slow, it then fails."""
 
@@ -157,7 +157,7 @@ def test_an_address_is_free_if_its_peer_dies_in_a_change() -> None:
     simulate(scenario)
 
 
-def test_a_session_that_has_ended_is_not_kept() -> None:
+def test_a_concurrent_password_change_does_not_revive_a_signed_out_session() -> None:
     """Goal (SESSION-1): a session ended by "sign out everywhere" stays ended, although a peer that has not heard of it yet
     changes the password and tries to keep that session."""
 
@@ -202,9 +202,9 @@ def test_a_new_password_ends_sessions_that_begin_meanwhile() -> None:
     simulate(scenario)
 
 
-def test_a_link_signs_in_once() -> None:
-    """Goal (PROOF-1): a sign-in link opened through three peers at once begins one session. A new password makes the link
-    void, and the link does not replace the second factor."""
+def test_a_sign_in_link_works_once_expires_and_does_not_replace_the_second_factor() -> None:
+    """Goal (PROOF-1): a sign-in link opened through three peers at once begins one session. A link is void after LINK_S
+    or a new password, and does not replace the second factor. A disabled user gets no link."""
 
     async def scenario(world: World, *peers: Peer) -> None:
         all_three = [accounts_of(peer) for peer in peers]
@@ -233,9 +233,9 @@ def test_a_link_signs_in_once() -> None:
 
 
 @pytest.mark.parametrize("way", ["key revoked", "user disabled", "tenant disabled", "user deleted"])
-def test_a_revoked_key_stops_everywhere(way: str) -> None:
-    """Goal: a key in constant use is refused by every peer TRUSTED_S after the key was revoked, or its user or tenant
-    disabled or deleted. Before that, peers check it without waiting for a read."""
+def test_every_peer_refuses_a_revoked_key_once_its_cache_has_expired(way: str) -> None:
+    """Goal: a key in constant use is refused by every peer TRUSTED_S after the key was revoked, its user disabled or
+    deleted, or its tenant disabled. While the key is valid and in use, it stays in every peer's cache."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         every = [accounts_of(peer) for peer in (a, b, c)]
@@ -272,7 +272,7 @@ def test_a_revoked_key_stops_everywhere(way: str) -> None:
     simulate(scenario)
 
 
-def test_without_a_majority_credentials_run_out() -> None:
+def test_an_isolated_peer_accepts_a_cached_key_for_a_while_and_then_answers_503() -> None:
     """Goal: a peer that is cut off accepts a key for TRUSTED_S more. Then it answers 503 and not 403, as it cannot know
     whether the key is still valid."""
 
@@ -290,7 +290,7 @@ def test_without_a_majority_credentials_run_out() -> None:
     simulate(scenario)
 
 
-def test_without_a_majority_operators_see_the_cluster() -> None:
+def test_an_isolated_peer_accepts_only_passes_for_cluster_views() -> None:
     """Goal (PASS-3): a peer that reaches no other one accepts a pass for cluster views for PASS_S, and no other pass."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -311,9 +311,9 @@ def test_without_a_majority_operators_see_the_cluster() -> None:
     simulate(scenario)
 
 
-def test_an_old_pass_is_good_for_a_new_one() -> None:
-    """Goal (PASS-1): any peer exchanges an expired pass for a new one while its session lasts, so that a page that slept
-    goes on. Other requests refuse the expired pass."""
+def test_an_expired_pass_is_accepted_only_for_renewal_while_its_session_lasts() -> None:
+    """Goal (PASS-1): another peer accepts an expired pass for renewal while its session lasts, so that a browser page
+    goes on after a sleep. Other requests refuse the expired pass."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
@@ -329,9 +329,9 @@ def test_an_old_pass_is_good_for_a_new_one() -> None:
     simulate(scenario)
 
 
-def test_keys_do_what_they_were_made_for() -> None:
-    """Goal: a key with grants may only read or write the buckets and prefixes granted to it, and never has an operator's
-    rights."""
+def test_a_key_with_grants_is_limited_to_them_and_wrong_credentials_are_refused() -> None:
+    """Goal: a key with grants may only read or write the buckets and prefixes granted to it, and has no operator's
+    rights. A key without grants has its user's rights. Wrong credentials get 403, and missing ones 401."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         here, there = accounts_of(a), accounts_of(b)
@@ -361,7 +361,7 @@ async def _needs_operator(who: object) -> None:
     who.need_operator()  # type: ignore[attr-defined]
 
 
-def test_sessions_end_when_they_are_not_used() -> None:
+def test_a_session_ends_at_its_idle_limit_or_its_maximum_age() -> None:
     """Goal: a session ends after `session_idle_s` without use, and after `session_most_s` even if it is used."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
@@ -379,7 +379,7 @@ def test_sessions_end_when_they_are_not_used() -> None:
     simulate(scenario)
 
 
-def test_the_records_are_those_that_the_manual_describes() -> None:
+def test_the_page_on_formats_lists_the_fields_of_every_record_in_order() -> None:
     """Goal: docs/internals/formats.md names the fields of each kind of record, in their order."""
     page = (Path(__file__).parent.parent / "docs" / "internals" / "formats.md").read_text()
     told = dict(re.findall(r"^\| (\d+) \|[^|]*\| `([^`]*, more)`", page, re.MULTILINE))
@@ -396,7 +396,7 @@ def test_the_records_are_those_that_the_manual_describes() -> None:
 
 
 @pytest.mark.parametrize("password", ["password1", "PassWord1", "ｐassword1", "iloveyou", "short"])
-def test_passwords_that_are_guessed_first_are_refused(password: str) -> None:
+def test_common_and_short_passwords_are_refused(password: str) -> None:
     """Goal: common passwords are refused in any capitals or width of letters, as are those of fewer than 8 characters."""
     with pytest.raises(Invalid) as refused:
         check_password(password)
