@@ -65,7 +65,7 @@ def target(cluster: FakeCluster, bucket: str = "bench") -> Target:
 # --- numbers
 
 
-def test_percentile_of_nothing_and_of_one() -> None:
+def test_the_percentile_of_no_values_is_none_and_of_one_value_is_that_value() -> None:
     """Goal: the percentile of no values is None, and that of one value is this value."""
     assert percentile([], 0.5) is None
     assert percentile([7.0], 0.99) == 7.0
@@ -73,7 +73,9 @@ def test_percentile_of_nothing_and_of_one() -> None:
 
 @given(st.lists(st.floats(0, 1e6), min_size=1, max_size=60), st.floats(0.01, 1.0))
 @settings(max_examples=60, deadline=None)
-def test_percentile_law(values: list[float], part: float) -> None:
+def test_a_percentile_is_the_smallest_value_that_covers_its_share_of_the_values(
+    values: list[float], part: float
+) -> None:
     """Goal: a percentile is the smallest value that is not exceeded by at least that part of all values."""
     found = percentile(values, part)
     assert found in values
@@ -82,7 +84,7 @@ def test_percentile_law(values: list[float], part: float) -> None:
     assert len(smaller) < part * len(values) + 1e-6
 
 
-def test_medians_are_over_rounds() -> None:
+def test_a_summary_takes_medians_of_rates_over_rounds_and_sums_errors() -> None:
     """Goal: the rates are medians over rounds, errors are summed, and rounds without a CPU time do not count for operations
     per CPU-second."""
     rounds = [
@@ -97,13 +99,13 @@ def test_medians_are_over_rounds() -> None:
     assert result.errors == {"status 503": 3}
 
 
-def test_nothing_measured_is_none() -> None:
+def test_percentiles_are_none_without_a_successful_operation() -> None:
     """Goal: without a successful operation, percentiles are None and not 0."""
     result = summarise("get-4k", 1, 4096, [Round(elapsed_s=1.0)])
     assert (result.p50_ms, result.ops_per_cpu_s, result.ops_s) == (None, None, 0.0)
 
 
-def test_figures_are_judged_both_ways() -> None:
+def test_a_rate_must_reach_its_bound_and_a_latency_must_not_exceed_it() -> None:
     """Goal: a rate has to reach its bound, and a time must not exceed it. Without a bound the figure is "reported", without
     a measurement it is "missing"."""
     rate = next(figure for figure in FIGURES if figure.label == "put 4 KiB")
@@ -121,7 +123,7 @@ def test_figures_are_judged_both_ways() -> None:
     ]
 
 
-def test_report_relates_to_the_floor() -> None:
+def test_a_figure_is_also_reported_as_a_share_of_its_bare_measurement() -> None:
     """Goal: a figure is also given as a part of the bare measurement that belongs to it."""
     result = Result("put-4k", 32, 4096, 5, 9, 3000.0, 12.0, 0.0, 5.0, 50.0, 2000.0, 6.0, 0.0, 0.1, 0.2, {})
     report = Report({}, {}, [result], [Floor("bare aiohttp, put 4 KiB", "ops", 9000.0, 8000.0)], figures=True)
@@ -134,7 +136,7 @@ def test_report_relates_to_the_floor() -> None:
 
 @given(st.integers(0, 300_000), st.sampled_from([1 << 20, 64 << 10, 4 << 10]))
 @settings(max_examples=25, deadline=None)
-def test_bodies_are_checkable_and_never_equal(size: int, chunk_bytes: int) -> None:
+def test_a_generated_body_is_verifiable_and_has_no_two_equal_chunks(size: int, chunk_bytes: int) -> None:
     """Goal: a generated body has the wanted size, no two equal chunks, and is recognised by its name. One wrong byte is
     noticed."""
     bodies = Bodies("seed", chunk_bytes)
@@ -191,7 +193,7 @@ CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5;x=y\r\nhello\
 
 @given(st.lists(st.integers(0, 500), max_size=6))
 @settings(max_examples=50, deadline=None)
-def test_answers_in_any_pieces(cuts: list[int]) -> None:
+def test_an_answer_is_parsed_alike_however_it_is_split(cuts: list[int]) -> None:
     """Goal: status, length and body of an answer do not depend on how it is cut into pieces."""
     plain = b"HTTP/1.1 200 OK\r\ncontent-LENGTH: 11\r\nETag: x\r\n\r\nhello world"
     assert exchange(plain, cuts, keep=True) == ([(200, 11, b"hello world")], [])
@@ -212,14 +214,14 @@ def test_answers_in_any_pieces(cuts: list[int]) -> None:
         (CHUNKED.replace(b"5;", b"zz;"), "malformed"),
     ],
 )
-def test_nonsense_loses_the_connection(answer: bytes, words: str) -> None:
+def test_a_malformed_answer_ends_the_connection_with_a_reason(answer: bytes, words: str) -> None:
     """Goal: a malformed answer ends the connection with a reason, and is not counted as an answer."""
     told, lost = exchange(answer, [])
     assert told == [] and len(lost) == 1 and words in lost[0]
 
 
 @pytest.mark.parametrize("url", ["https://127.0.0.1:1", "127.0.0.1:7401", "http://host:1/path"])
-def test_endpoints_that_are_none(url: str) -> None:
+def test_an_unusable_endpoint_address_is_refused(url: str) -> None:
     """Goal: an unusable address is refused, and the message shows a right one."""
     with pytest.raises(ValueError, match="not an API address"):
         Endpoint.of(url)
@@ -233,8 +235,8 @@ def test_endpoints_that_are_none(url: str) -> None:
 # --- load
 
 
-def test_put_get_head_delete_against_a_cluster(cluster: FakeCluster) -> None:
-    """Goal: every operation succeeds, is counted once, and reaches all peers."""
+def test_puts_gets_heads_and_deletes_succeed_and_are_counted(cluster: FakeCluster) -> None:
+    """Goal: puts, gets, heads and deletes succeed and are counted with their bytes. The puts reach all peers."""
     aim, bodies = target(cluster), Bodies("seed", 64 << 10)
     names = [f"k/{i}" for i in range(30)]
 
@@ -273,7 +275,7 @@ def test_requests_to_the_s3_port_are_signed() -> None:
         assert call.request.content_length == length
 
 
-def test_listing_by_s3_is_signed_and_walked() -> None:
+def test_an_s3_listing_is_signed_and_follows_continuation_tokens() -> None:
     """Goal: a listing over S3 is signed, follows the continuation tokens, and begins again after the last page."""
     end, source = Endpoint("127.0.0.1", 7400), S3List(S3Heads("bench", ACCESS_KEY, SECRET_KEY), "a/", 2)
     pages = [
@@ -294,7 +296,7 @@ def test_listing_by_s3_is_signed_and_walked() -> None:
     assert source.judge(200, 0, b"<r/>") == "no keys" and source.judge(503, 0, b"") == "status 503"
 
 
-def test_listing_by_s3_is_verified() -> None:
+def test_verify_checks_the_order_and_number_of_keys_in_an_s3_listing() -> None:
     """Goal: with --verify, the keys of a listing over S3 must ascend, also between pages, and be as many as were stored.
     A wrong listing does not affect the next one."""
     runner = Runner(AsyncMock(), Bodies("seed"), Plan(keys=3, verify=True), lambda _: None)
@@ -308,7 +310,7 @@ def test_listing_by_s3_is_verified() -> None:
         assert [source.judge(200, len(page), page) for page in (first, last)] == ["", wrong]
 
 
-def test_ratios_are_those_of_each_turn() -> None:
+def test_ratios_are_computed_within_each_turn() -> None:
     """Goal: ratios are computed within each turn, so a turn in which the machine was slow does not change them. A turn with
     errors raises BenchError."""
     turns = [(100.0, 80.0, 400.0), (10.0, 8.0, 40.0), (90.0, 72.0, 360.0)]
@@ -322,7 +324,7 @@ def test_ratios_are_those_of_each_turn() -> None:
         )
 
 
-def test_bare_server_answers_all_that_is_compared() -> None:
+def test_the_bare_server_answers_every_small_operation_that_is_compared() -> None:
     """Goal: the bare server answers every small operation that `--beside` compares."""
 
     async def story() -> list[float]:
@@ -382,7 +384,7 @@ def test_wrong_bytes_and_refusals_are_errors(cluster: FakeCluster) -> None:
     assert one.ops > 0
 
 
-def test_listing_is_walked_and_checked(cluster: FakeCluster) -> None:
+def test_a_listing_is_read_to_its_last_page_and_a_wrong_key_count_is_an_error(cluster: FakeCluster) -> None:
     """Goal: a listing is followed to its last page, and a wrong number of keys is an error."""
     aim, bodies = target(cluster), Bodies("seed")
     names = [f"list/{i:03d}" for i in range(25)]
@@ -399,7 +401,7 @@ def test_listing_is_walked_and_checked(cluster: FakeCluster) -> None:
     assert asyncio.run(story(26, False)).errors["wrong number of keys"] > 0
 
 
-def test_a_silent_peer_meets_the_deadline() -> None:
+def test_a_request_to_a_silent_peer_ends_at_its_deadline() -> None:
     """Goal: a request to a peer that never answers ends at its deadline, and the run goes on."""
     with silent_server() as port:
         end = Endpoint("127.0.0.1", port)
@@ -410,7 +412,7 @@ def test_a_silent_peer_meets_the_deadline() -> None:
             asyncio.run(ask(end, [b"GET / HTTP/1.1\r\n\r\n"], 0.1))
 
 
-def test_a_peer_that_is_not_there() -> None:
+def test_refused_connections_are_counted_as_errors() -> None:
     """Goal: refused connections are counted as errors, and the round ends."""
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
@@ -420,8 +422,8 @@ def test_a_peer_that_is_not_there() -> None:
     assert one.ops == 0 and sum(one.errors.values()) >= 1
 
 
-def test_preparing_ends_without_a_peer() -> None:
-    """Goal: a round without a time limit ends although a peer stays down or silent."""
+def test_a_round_without_a_time_limit_ends_although_its_peers_are_down_or_silent() -> None:
+    """Goal: a round without a time limit ends although one peer stays down and the other one silent."""
     with socket.socket() as unused, silent_server() as silent:
         unused.bind(("127.0.0.1", 0))
         spread = [[Endpoint("127.0.0.1", port)] for port in (unused.getsockname()[1], silent)]
@@ -430,7 +432,7 @@ def test_preparing_ends_without_a_peer() -> None:
     assert one.ops == 0 and {what.partition(":")[0] for what in one.errors} == {"connect", "connection"}
 
 
-def test_large_bodies_on_threads(cluster: FakeCluster) -> None:
+def test_large_bodies_are_stored_and_read_back_and_wrong_bytes_are_errors(cluster: FakeCluster) -> None:
     """Goal: large bodies are stored and read back whole, and wrong or missing bytes are counted as errors."""
     aim, bodies, size = target(cluster), Bodies("seed", 64 << 10), (1 << 20) + 777
     asyncio.run(aim.make_bucket())
@@ -476,8 +478,10 @@ def silent_server() -> Iterator[int]:
 # --- a whole run
 
 
-def test_whole_run_leaves_nothing(cluster: FakeCluster, tmp_path: Path) -> None:
-    """Goal: every small workload succeeds, and the run deletes its bucket and files."""
+def test_a_run_of_small_workloads_succeeds_and_deletes_its_bucket_and_files(
+    cluster: FakeCluster, tmp_path: Path
+) -> None:
+    """Goal: seven workloads with small bodies succeed in one run, and the run deletes its bucket and files."""
     names = ["put-4k", "get-4k", "head", "put-above", "get-128k", "list", "put-one"]
     said: list[str] = []
     access = Access(cluster.urls, ACCESS_KEY, SECRET_KEY)
@@ -491,7 +495,7 @@ def test_whole_run_leaves_nothing(cluster: FakeCluster, tmp_path: Path) -> None:
     assert any("deleting the bucket" in words for words in said)
 
 
-def test_large_workloads_and_one_that_cannot_run(
+def test_large_workloads_succeed_and_a_note_replaces_an_unmeasurable_cold_read(
     cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: the workloads with large bodies succeed. If the cache cannot be emptied, a note replaces the cold figure."""
@@ -530,7 +534,7 @@ def test_interrupted_run_cleans_up(cluster: FakeCluster, tmp_path: Path) -> None
     ("error", "why"),
     [(asyncio.CancelledError(), "interrupted"), (TimeoutError(), "timed out"), (BenchError("full"), "full")],
 )
-def test_a_bucket_that_stays(error: BaseException, why: str) -> None:
+def test_a_failed_deletion_of_the_bucket_is_reported_with_its_reason(error: BaseException, why: str) -> None:
     """Goal: if the bucket is not deleted, the message gives the reason."""
     said: list[str] = []
     with suppress(asyncio.CancelledError):
@@ -540,7 +544,9 @@ def test_a_bucket_that_stays(error: BaseException, why: str) -> None:
     assert f"was not deleted ({why})" in said[-1]
 
 
-def test_wrong_credentials_and_nobody_there(cluster: FakeCluster, tmp_path: Path) -> None:
+def test_a_run_with_wrong_credentials_or_no_reachable_peer_fails_with_a_message(
+    cluster: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: a run that cannot begin says that no peer answers, and why."""
     options = Options(["put-4k"], QUICK, tmp_path)
     with pytest.raises(BenchError, match=r"no peer answers.*status 401"):
@@ -549,7 +555,7 @@ def test_wrong_credentials_and_nobody_there(cluster: FakeCluster, tmp_path: Path
         asyncio.run(run(options, Access(["http://127.0.0.1:1"], ACCESS_KEY, SECRET_KEY), lambda words: None))
 
 
-def test_comparisons_are_printed_in_lines(
+def test_name_and_jsonl_output_print_a_line_for_each_comparison(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: with `--beside`, `-o name` and `-o jsonl` print a line for each comparison."""
@@ -585,14 +591,16 @@ def test_command_prints_json(
 # --- the machine
 
 
-def test_floor_of_the_disk(tmp_path: Path) -> None:
+def test_the_disk_floor_measures_commits_and_appends_and_leaves_no_file(tmp_path: Path) -> None:
     """Goal: commits and appends are measured, and no file remains."""
     for floor in (group_commit(tmp_path, 0.05), segment_append(tmp_path, 0.05)):
         assert floor.per_s > 0 and floor.per_cpu_s > 0
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_floor_that_sqlite_cannot_measure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_sqlite_error_while_measuring_the_floor_becomes_a_bench_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: an error of SQLite, as on a full disk, becomes a message of the bench, and nothing is left behind."""
     full = sqlite3.OperationalError("database or disk is full")
     monkeypatch.setattr("tools.bench.floor.group_commit", Mock(side_effect=full))
@@ -612,21 +620,21 @@ def test_a_tmpfs_is_noticed_behind_a_link(tmp_path: Path, monkeypatch: pytest.Mo
     assert [bool(_disk_notes(path)) for path in paths] == [True, True, True, False, False]
 
 
-def test_floor_of_http() -> None:
+def test_the_http_floor_measures_puts_and_gets_of_a_bare_server() -> None:
     """Goal: the bare HTTP server is measured with the bench's own clients."""
     floors = asyncio.run(http_server(4, 0.1, 10))
     assert [floor.name for floor in floors] == ["bare aiohttp, put 4 KiB", "bare aiohttp, get 4 KiB"]
     assert all(floor.per_cpu_s > 0 for floor in floors)
 
 
-def test_cpu_of_a_process() -> None:
+def test_cpu_time_is_read_for_a_running_process_and_none_for_a_missing_one() -> None:
     """Goal: the CPU time of a process is read from the kernel. It is None for a process that does not exist."""
     used = cpu_of_pid(os.getpid())
     assert used is not None and used > 0
     assert cpu_of_pid(1 << 22) is None
 
 
-def test_forgetting_needs_files(tmp_path: Path) -> None:
+def test_dropping_the_page_cache_finds_open_segments_and_fails_without_any(tmp_path: Path) -> None:
     """Goal: the open segments of a process can be dropped from the page cache. Without any, BenchError is raised."""
     path = tmp_path / "segments" / "1"
     path.parent.mkdir()
@@ -637,7 +645,7 @@ def test_forgetting_needs_files(tmp_path: Path) -> None:
         forget_files([None])
 
 
-def test_a_deadline_below_a_second_is_one() -> None:
+def test_a_deadline_below_a_second_also_ends_requests_with_large_bodies() -> None:
     """Goal: a deadline of a fraction of a second also bounds requests with large bodies."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = Endpoint("127.0.0.1", silent.getsockname()[1])
