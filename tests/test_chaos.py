@@ -123,7 +123,7 @@ def test_an_audit_counts_a_register_without_an_intact_copy(world: ClusterWorld, 
     assert (keys.count(key), keys.count(nowhere)) == (3, 0)
 
 
-def test_an_audit_of_nothing(tmp_path: Path) -> None:
+def test_an_audit_of_directories_without_data_raises_not_found(tmp_path: Path) -> None:
     """Goal: an audit of directories without a peer's data raises NotFound."""
     with pytest.raises(NotFound):
         audit([tmp_path])
@@ -148,7 +148,7 @@ class FakeClient:
         return self.value
 
 
-def test_what_a_key_may_hold() -> None:
+def test_a_read_must_return_the_last_acknowledged_write_or_one_of_unknown_outcome() -> None:
     """Goal: a read has to return a version that the key may hold: the last acknowledged one, or any whose write had an
     unknown outcome."""
     worker = Worker(0, lambda: pytest.fail("it connects to nobody"), 1)
@@ -171,7 +171,7 @@ def test_what_a_key_may_hold() -> None:
 
 
 @pytest.mark.parametrize("away", ["silent", "restarted", "restarted after it answered"])
-def test_moved_bytes_are_those_of_one_healing(
+def test_moved_bytes_exclude_what_peers_received_before_the_fault(
     away: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """Goal: what a peer had received before a fault does not count, whether its process goes on or is a new one."""
@@ -207,7 +207,7 @@ def test_moved_bytes_are_those_of_one_healing(
     assert run.outcome.struck[0].moved_bytes == 320
 
 
-def test_availability_and_outage() -> None:
+def test_failed_and_slow_operations_lower_availability_and_count_as_an_outage() -> None:
     """Goal: failed and very slow operations lower the availability. An outage lasts from one success to the next."""
     told = [(0.0, 0.1, ""), (1.0, 0.1, ""), (1.2, 6.0, ""), (2.0, 0.1, "Unavailable: no"), (4.0, 0.1, "")]
     operations = [Operation("get", begun_s, took_s, failure) for begun_s, took_s, failure in told]
@@ -220,7 +220,7 @@ def test_availability_and_outage() -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
-def test_a_dropped_machine_is_silent() -> None:
+def test_packets_to_a_cut_off_machine_are_lost_silently_until_it_is_restored() -> None:
     """Goal: packets to a machine that was cut off are lost without an error, and arrive again once it is restored."""
 
     def ping(network: Network, by: int, to: int) -> subprocess.CompletedProcess[str]:
@@ -285,7 +285,7 @@ def chaos(directory: Path, plan: Plan) -> None:
     assert {struck.fault for struck in outcome.struck} | set(outcome.skipped) == set(plan.faults)
 
 
-def test_a_short_run(tmp_path: Path) -> None:
+def test_a_short_run_with_a_killed_peer_and_damaged_bytes_loses_no_data(tmp_path: Path) -> None:
     """Goal: no data is lost when one peer is killed and one has damaged bytes under load."""
     chaos(
         tmp_path / "run",
@@ -296,6 +296,6 @@ def test_a_short_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.full
-def test_a_run_with_every_fault(large_path: Path) -> None:
-    """Goal: no data is lost when every fault that this machine allows strikes for three minutes."""
+def test_a_run_with_every_fault_loses_no_data(large_path: Path) -> None:
+    """Goal: no data is lost in a run of three minutes with every fault that this machine allows."""
     chaos(large_path / "run", Plan(seconds=180.0, port=7790))

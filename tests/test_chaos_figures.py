@@ -14,7 +14,7 @@ from tools.chaos.load import Operation, Worker
 from tools.chaos.rebuild import Rebuild
 
 
-def test_what_clients_saw_of_an_outage() -> None:
+def test_an_outage_is_summarised_by_errors_rates_and_slowest_requests() -> None:
     """Goal: all errors count. The slowest request is given for the first five seconds after the fault and for the time after
     that. The rate before the fault is the one to compare with."""
     told = [
@@ -30,7 +30,7 @@ def test_what_clients_saw_of_an_outage() -> None:
     assert found.quiet_s == pytest.approx(2.5)
 
 
-def test_a_load_that_died_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_that_ends_a_load_thread_is_reported_as_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: an error that ends the thread of a load is among its findings, so that the run does not pass."""
     connect = mock.Mock(side_effect=OSError("too many open files"))
     monkeypatch.setattr(mixed, "AsyncClient", connect)
@@ -40,7 +40,7 @@ def test_a_load_that_died_is_a_problem(monkeypatch: pytest.MonkeyPatch) -> None:
         assert load.wrong == ["the load ended early: OSError: too many open files"]
 
 
-def test_figures_against_aims() -> None:
+def test_each_figure_is_compared_with_its_aim_and_an_unmeasured_one_misses_it() -> None:
     """Goal: each figure is compared with its aim in the right direction, and one without a measurement has not reached
     it."""
     found = outage.judge("drop", [Operation("put", 1.0, 3.0, "")], 0.5, 9.0)
@@ -66,7 +66,9 @@ def test_bodies_of_the_mixed_load_differ() -> None:
 
 
 @pytest.mark.full
-def test_small_runs(large_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_small_outage_and_rebuild_runs_end_without_problems(
+    large_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: killing a peer under load causes no errors, and after the loss of a peer all copies are restored."""
     monkeypatch.setattr(outage, "HOLD_S", 6.0)
     told: list[str] = []

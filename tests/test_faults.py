@@ -52,7 +52,7 @@ def cut_off() -> None:
     assert socket.create_connection(server.getsockname(), WAIT_S)
 
 
-def test_a_peer_that_is_cut_off() -> None:
+def test_a_cut_network_breaks_connections_and_drops_datagrams_until_it_is_restored() -> None:
     """Goal: without its network a process loses its connections, and can neither send nor receive. Afterwards it can
     again."""
     in_a_process(cut_off)
@@ -69,6 +69,6 @@ def full() -> None:
     assert os.statvfs("/").f_bfree
 
 
-def test_a_disk_without_room() -> None:
+def test_a_simulated_full_disk_reports_no_free_space_and_its_real_size() -> None:
     """Goal: file systems report no free space, and their other figures are unchanged."""
     in_a_process(full)
