@@ -16,7 +16,7 @@ from tools.gossip_world import World
 NO_TCP = replace(Config(), tcp_probe=False)
 
 
-def test_the_formula() -> None:
+def test_the_formula_for_failed_probes_gives_known_values() -> None:
     """Goal: the expected share of failed probes, with which the simulation is compared, is right."""
     assert expected_failure(0.0) == 0.0
     assert expected_failure(0.3) == pytest.approx(0.51 * 0.7599**3)
@@ -49,7 +49,7 @@ def test_a_crash_is_noticed_by_all() -> None:
     assert 1.8 < report.packets_per_s < 2.2
 
 
-def test_loss_kills_nobody_healthy() -> None:
+def test_packet_loss_gets_no_healthy_member_declared_dead() -> None:
     """Goal: with 10 and 30 % loss a crashed member is declared dead, and no healthy one."""
     for loss in (0.1, 0.3):
         report = measure(40, loss, 40.0, 3)
@@ -80,13 +80,13 @@ def test_stalled_members_do_not_make_healthy_ones_look_dead(length_s: float) -> 
     assert lossy.false_deaths == 0
 
 
-def test_without_the_safeguards_stalls_do_harm() -> None:
-    """Goal: without the safeguards, the same stalls do cause false suspicions."""
+def test_without_the_safeguards_stalls_cause_false_suspicions() -> None:
+    """Goal (negative control): without the safeguards, members that stall repeatedly do suspect healthy ones."""
     report = stalls(24, 8, 1.5, 1, replace(Config(), late_s=1e12), drain_first=False)
     assert report.false_suspicions > 0
 
 
-def test_members_that_all_stop_together_all_live() -> None:
+def test_no_member_is_declared_dead_if_all_stall_together() -> None:
     """Goal: if all members stall together, as on a suspended machine, none is declared dead."""
     world = World(9, 0.0, 4)
     for index in range(9):
@@ -96,7 +96,7 @@ def test_members_that_all_stop_together_all_live() -> None:
     assert all(m.state == ALIVE for node in world.nodes.values() for m in node.swim.members.known.values())
 
 
-def test_a_stalled_member_that_was_declared_dead_is_back_at_once() -> None:
+def test_a_member_declared_dead_during_a_stall_is_alive_again_within_seconds() -> None:
     """Goal: a member declared dead during a stall of a minute is alive for the others again within seconds."""
     world = World(10, 0.0, 8)
     world.stall(world.nodes[3], 2.0, 60.0)
@@ -109,7 +109,7 @@ def test_a_stalled_member_that_was_declared_dead_is_back_at_once() -> None:
 
 
 @pytest.mark.parametrize("minutes", [1, 30])
-def test_the_halves_of_a_partition_find_each_other(minutes: int) -> None:
+def test_the_sides_of_a_network_partition_merge_when_it_ends(minutes: int) -> None:
     """Goal: the two sides of a partition declare each other dead, and merge by themselves when the network is repaired."""
     world = World(12, 0.0, 9)
     world.islands = [index % 3 == 0 for index in range(12)]
@@ -136,7 +136,7 @@ def test_the_command_prints_a_line_for_each_run() -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("loss", [0.0, 0.05, 0.1])
-def test_a_thousand_members(loss: float) -> None:
+def test_a_crash_among_a_thousand_members_is_noticed_by_all_without_false_deaths(loss: float) -> None:
     """Goal: among a thousand members a crash is noticed by all, and no healthy member is declared dead."""
     report = measure(1000, loss, 30.0, 1)
     _, longest = Config().suspicion_s(1000)
@@ -146,7 +146,7 @@ def test_a_thousand_members(loss: float) -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("length_s", [0.2, 2.0, 20.0, 60.0])
-def test_stalls_among_two_hundred(length_s: float) -> None:
+def test_stalls_among_two_hundred_members_cause_no_false_deaths(length_s: float) -> None:
     """Goal: repeated stalls among two hundred members, with 5 % loss, cause no false deaths."""
     report = stalls(200, 60, length_s, 1, loss=0.05)
     assert report.false_deaths == 0

@@ -66,7 +66,7 @@ def test_a_crashed_member_is_suspected_then_dead_and_comes_back_at_once() -> Non
     run(story)
 
 
-def test_leaving_differs_from_dying() -> None:
+def test_a_member_that_leaves_is_seen_as_left_and_never_as_dead() -> None:
     """Goal: a member that leaves in order is "left" at all others, and never "dead"."""
 
     async def story(town: Town) -> None:
@@ -81,7 +81,7 @@ def test_leaving_differs_from_dying() -> None:
     run(story)
 
 
-def test_updates_reach_everyone() -> None:
+def test_a_new_epoch_and_new_flags_of_a_member_reach_all_others() -> None:
     """Goal: a member's new epoch and flags spread to all others."""
 
     async def story(town: Town) -> None:
@@ -97,9 +97,9 @@ def test_updates_reach_everyone() -> None:
     run(story)
 
 
-def test_the_key_rotates_without_a_gap() -> None:
-    """Goal: members that seal with different keys of the same ring accept each other's packets. After a key is removed,
-    packets sealed with it are counted as strangers."""
+def test_members_accept_each_other_during_a_key_rotation_and_refuse_a_removed_key() -> None:
+    """Goal: members that seal with different keys of the same keyring accept each other's packets. After a key is
+    removed, packets sealed with it are counted as strangers."""
 
     async def story(town: Town) -> None:
         old, new = KEY, bytes(32)
@@ -124,7 +124,7 @@ def test_the_key_rotates_without_a_gap() -> None:
     run(story)
 
 
-def test_a_port_in_use_is_named() -> None:
+def test_the_error_for_a_udp_port_in_use_names_the_port_and_its_option() -> None:
     """Goal: if the UDP port is taken, the error names it and the option `--peer-port`."""
 
     async def story(town: Town) -> None:
@@ -158,7 +158,7 @@ class Responder(threading.Thread):
                     self.answered.set()
 
 
-def test_a_late_loop_accuses_nobody() -> None:
+def test_an_ack_that_arrives_while_the_event_loop_is_blocked_causes_no_suspicion() -> None:
     """Goal: an answer that arrived while the event loop was blocked still counts after its deadline, whichever callback runs
     first."""
 
@@ -190,7 +190,7 @@ def test_a_late_loop_accuses_nobody() -> None:
     run(story)
 
 
-def test_it_runs_on_uvloop() -> None:
+def test_members_join_and_probe_each_other_on_uvloop() -> None:
     """Goal: membership works on uvloop, the peer's event loop, as on asyncio's own."""
 
     async def main() -> None:
@@ -207,7 +207,7 @@ def test_it_runs_on_uvloop() -> None:
     uvloop.run(main())
 
 
-def test_the_older_of_two_processes_hears_of_it_once() -> None:
+def test_the_older_of_two_processes_with_one_id_is_told_once_that_it_is_superseded() -> None:
     """Goal: if a second process starts under the same id with a higher boot, the older process is told once that it is
     superseded, and the later one is not."""
 
@@ -225,7 +225,9 @@ def test_the_older_of_two_processes_hears_of_it_once() -> None:
     run(story)
 
 
-def test_a_change_is_logged_once_by_name(caplog: pytest.LogCaptureFixture) -> None:
+def test_each_change_of_state_is_logged_once_with_the_name_of_the_member(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     """Goal: each change of a member's state is logged in one line, with the member's name."""
 
     async def story(town: Town) -> None:
