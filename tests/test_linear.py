@@ -203,7 +203,7 @@ BAD = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_good_histories(name: str) -> None:
+def test_a_linearizable_history_is_accepted_with_an_order_that_explains_it(name: str) -> None:
     """Goal: a linearizable history is accepted, with an order that explains it."""
     ops = history(GOOD[name])
     verdict = check_key(ops)
@@ -212,7 +212,7 @@ def test_good_histories(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_bad_histories(name: str) -> None:
+def test_a_history_that_is_not_linearizable_is_refused_with_the_stuck_operations(name: str) -> None:
     """Goal: a history that is not linearizable is refused, and the verdict names the operations at which the search was
     stuck."""
     verdict = check_key(history(BAD[name]))
@@ -280,7 +280,7 @@ def tiny_histories(draw: st.DrawFn) -> list[Op]:
 
 @settings(deadline=None, max_examples=600)
 @given(tiny_histories())
-def test_agrees_with_the_definition(ops: list[Op]) -> None:
+def test_the_checker_agrees_with_brute_force_on_tiny_histories(ops: list[Op]) -> None:
     """Goal: on tiny histories the checker always agrees with `brute_force`."""
     verdict = check_key(ops)
     assert verdict.ok == brute_force(ops)
@@ -338,7 +338,7 @@ def recorded(rng: random.Random, count: int, clients: int, unknown_share: float)
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_long_histories_of_many_clients(seed: int) -> None:
+def test_a_long_history_of_many_clients_is_accepted_within_few_steps(seed: int) -> None:
     """Goal: the checker needs few steps for 700 operations of ten concurrent clients."""
     rng = random.Random(seed)
     ops = recorded(rng, count=700, clients=10, unknown_share=0.08)
@@ -348,7 +348,7 @@ def test_long_histories_of_many_clients(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_one_wrong_answer_in_a_long_history(seed: int) -> None:
+def test_one_stale_read_in_a_long_history_is_found(seed: int) -> None:
     """Goal: one stale read among 500 operations is found within few steps."""
     rng = random.Random(100 + seed)
     ops = recorded(rng, count=500, clients=8, unknown_share=0.05)
@@ -360,14 +360,14 @@ def test_one_wrong_answer_in_a_long_history(seed: int) -> None:
     assert not check_key(ops, max_steps=100_000).ok
 
 
-def test_a_limit_is_not_a_verdict() -> None:
+def test_a_search_that_reaches_its_step_limit_raises_undecided() -> None:
     """Goal: a search that reaches its limit of steps raises Undecided."""
     ops = recorded(random.Random(1), count=100, clients=5, unknown_share=0)
     with pytest.raises(linear.Undecided):
         check_key(ops, max_steps=3)
 
 
-def test_keys_are_judged_apart() -> None:
+def test_each_key_gets_its_own_verdict() -> None:
     """Goal: each key has its own verdict."""
     good = Op("a", "put", "x", 0, 1, value="1")
     bad = Op("a", "get", "y", 2, 3, output="1")
@@ -379,13 +379,13 @@ def test_keys_are_judged_apart() -> None:
 @pytest.mark.parametrize(
     "op", [Op("a", "frob", "k", 0, 1), Op("a", "put", "k", 2, 1), Op("a", "get", "k", 0, 1, "mismatch")]
 )
-def test_nonsense_is_refused(op: Op) -> None:
+def test_an_impossible_operation_raises_value_error(op: Op) -> None:
     """Goal: an impossible operation raises ValueError."""
     with pytest.raises(ValueError, match=r"no such|answered before"):
         check_key([op])
 
 
-def test_an_order_that_is_no_longer_than_a_dead_end() -> None:
+def test_the_verdict_has_the_complete_order_and_not_an_equally_long_dead_end() -> None:
     """Goal: a good verdict has the order that explains every answer, not an equally long one that cannot be finished."""
     ops = history("""
         0 9 delete -> ok

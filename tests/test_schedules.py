@@ -61,7 +61,7 @@ def one_copy(base: Epoch) -> Epoch:
 
 
 @pytest.mark.parametrize("deaf", [False, True])
-def test_two_peers_that_take_each_other_for_the_owner_do_not_both_let_go(deaf: bool) -> None:
+def test_two_peers_that_take_each_other_for_the_owner_do_not_both_delete_a_chunk(deaf: bool) -> None:
     """Schedule 1: two peers hold a chunk, and by its own epoch each considers the other one the only owner. Both ask each
     other at the same moment, to delete their own copy. While they disagree at least one keeps it (`deaf`: the peer that is
     behind cannot learn the newer epoch). Afterwards only the owner has it."""
@@ -198,7 +198,7 @@ async def _look(peer: Peer, how: int) -> bytes | str | None:
 
 @pytest.mark.parametrize("gateways", [2, 3, 5, 8])
 @pytest.mark.parametrize("late_s", [0.0, 0.002, 0.15])
-def test_gateways_race_to_create(gateways: int, late_s: float) -> None:
+def test_of_gateways_that_race_to_create_a_key_exactly_one_succeeds(gateways: int, late_s: float) -> None:
     """Schedule 6, in the simulator (over HTTP: test_cluster_schedules): several gateways create one key at once, and
     messages to one owner are late. One succeeds, the others get Conflict, and all read the same value. Without a majority
     each gets Unavailable, and nothing changes."""
@@ -311,7 +311,7 @@ def test_a_peer_with_another_replica_count_is_refused_until_it_knows_the_ring() 
 
 @pytest.mark.parametrize("restarted", [False, True])
 @pytest.mark.parametrize("corrected_s", [0.0, -HOUR_S])
-def test_a_clock_an_hour_ahead_does_not_decide_who_was_last(corrected_s: float, restarted: bool) -> None:
+def test_a_later_write_wins_over_one_from_a_clock_an_hour_ahead(corrected_s: float, restarted: bool) -> None:
     """Schedule 15: a peer whose clock is an hour ahead writes a key, then its clock is corrected, and another peer
     overwrites the key. The last acknowledged write counts, also after restarts. So does a later deletion, also after its
     tombstone is purged."""

@@ -24,15 +24,15 @@ def test_chunks_survive_crashes() -> None:
 
 
 @pytest.mark.parametrize("name", CONTROLS)
-def test_a_broken_order_is_caught(name: str) -> None:
-    """Goal: each rule about the order of disk operations, once dropped, shows within a few seeds; the same seed is sound
-    with it."""
+def test_a_dropped_rule_on_the_order_of_disk_operations_is_caught(name: str) -> None:
+    """Goal (negative controls): without one of the rules on the order of disk operations, a check fails within a few
+    seeds. With the rule the same seed passes."""
     caught = hunt(name)
     assert caught is not None, CONTROLS[name]
     assert not run_chunk_seed(caught[0]).problems
 
 
-def test_a_seed_repeats_itself() -> None:
+def test_the_same_seed_gives_the_same_run() -> None:
     """Goal: the same seed gives the same run."""
     assert run_chunk_seed(3).counts == run_chunk_seed(3).counts
     assert run_chunk_seed(3).digest == run_chunk_seed(3).digest

@@ -51,7 +51,7 @@ class SimBench:
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("check", ROWS_CONTRACT, ids=lambda check: check.__name__)
-def test_rows(check: Callable[[RowsBench], None], seed: int) -> None:
+def test_simulated_rows_pass_the_storage_contract(check: Callable[[RowsBench], None], seed: int) -> None:
     """Goal: the simulated rows pass the contract suite of `peer/storage/rows.py`."""
     bench = SimBench(seed)
     try:
@@ -109,7 +109,9 @@ class SimChunksBench:
 
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("check", CHUNKS_CONTRACT, ids=lambda check: check.__name__)
-def test_chunks(check: Callable[[ChunksBench], None], seed: int) -> None:
+def test_segments_over_simulated_files_pass_the_storage_contract(
+    check: Callable[[ChunksBench], None], seed: int
+) -> None:
     """Goal: segments over simulated files pass the contract suite of the disk's chunk store."""
     bench = SimChunksBench(seed)
     try:

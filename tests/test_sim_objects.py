@@ -37,7 +37,7 @@ def explain(totals: Totals) -> str:
 
 
 @pytest.mark.parametrize("part", range(PARTS))
-def test_nothing_referenced_goes_and_all_garbage_does(
+def test_referenced_data_survives_faults_and_all_garbage_is_collected(
     part: int, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     """Goal (P2, P3, P5 to P8): clients put, copy, overwrite, remove and read objects and versions that share chunks.
@@ -58,14 +58,14 @@ def test_nothing_referenced_goes_and_all_garbage_does(
 
 
 @pytest.mark.parametrize("peers", [1, 2])
-def test_clusters_of_other_sizes_are_as_clean(peers: int) -> None:
+def test_clusters_of_one_and_two_peers_pass_all_checks(peers: int) -> None:
     """Goal: the simulation of objects finds no problem with one and with two peers."""
     for seed in range(4):
         result = run_object_seed(seed, ObjectOptions(peers=peers))
         assert not result.problems, f"seed {seed}: {result.problems[:3]}"
 
 
-def test_what_expires_is_what_was_judged() -> None:
+def test_expiry_removes_old_objects_and_spares_those_that_replaced_them() -> None:
     """Goal: objects expire by lifecycle rules while clients replace them and peers die. Newer objects stay, and the chunks
     of expired ones are removed."""
     expired = 0
@@ -93,14 +93,14 @@ def test_a_missing_safeguard_is_caught(name: str) -> None:
     assert control.run(caught[0], unsafe=False).problems == []
 
 
-def test_a_seed_repeats_itself_in_another_process() -> None:
+def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     """Goal: the same seed gives the same run in another process, with and without its story."""
     told = run_object_seed(9, story=True)
     assert digests_elsewhere("tools.sim.object_world", "run_object_seed", 9) == {told.digest}
 
 
 @pytest.mark.full
-def test_half_a_virtual_hour_of_eight_peers() -> None:
+def test_eight_peers_lose_no_object_and_leave_no_garbage_in_half_a_virtual_hour() -> None:
     """Goal: over half an hour with real periods no acknowledged object is lost, and no garbage is left."""
     result = run_object_seed(0, long_options(0.5, 8))
     assert not result.problems, result.problems[:3]
@@ -116,7 +116,7 @@ def test_the_command_reports_a_batch() -> None:
 
 
 @pytest.mark.full
-def test_a_long_batch_is_clean() -> None:
+def test_hundreds_of_seeds_pass_and_exercise_every_fault_and_safeguard() -> None:
     """Goal: hundreds of seeds pass, and every fault and safeguard occurred."""
     totals = object_totals()
     for result in run_seeds(range(1000, 1600), run_object_seed, ObjectOptions(), jobs=os.cpu_count() or 1):
@@ -126,7 +126,7 @@ def test_a_long_batch_is_clean() -> None:
 
 
 @pytest.mark.full
-def test_a_virtual_day_of_twelve_peers() -> None:
+def test_twelve_peers_lose_no_object_in_a_virtual_day() -> None:
     """Goal: over a virtual day 12 peers lose no acknowledged object."""
     result = run_object_seed(1, long_options(24))
     assert not result.problems, result.problems[:3]

@@ -24,8 +24,8 @@ from tools.sim.network import SimLink, SimNetwork, Weather
 from tools.sim.story import Story
 
 
-def test_time_jumps_and_order_is_kept() -> None:
-    """Goal: an hour of sleeping takes no real time, and tasks wake in the order of their times."""
+def test_sleeping_tasks_wake_in_order_at_their_exact_virtual_times() -> None:
+    """Goal: tasks that sleep for up to an hour wake in the order of their times, each exactly at its virtual time."""
     seen = []
 
     async def sleeper(delay_s: float) -> None:
@@ -61,7 +61,7 @@ def test_a_task_keeps_its_context() -> None:
     loop.run(main())
 
 
-def test_a_long_run_says_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_run_reports_its_progress_and_a_short_one_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: a long run reports the virtual hours done and the time left. A short run reports nothing."""
     monkeypatch.setattr("tools.hours.LOG_EVERY_S", 0.001)
     loop = VirtualLoop(limit_s=1e6)
@@ -174,7 +174,7 @@ class World:
         return self.loop.run(main)
 
 
-def test_messages_travel_as_on_the_wire() -> None:
+def test_messages_take_time_and_tuples_arrive_as_lists() -> None:
     """Goal: as on a real network, tuples arrive as lists, bytes and text arrive unchanged, and messages take time."""
     world = World()
 
@@ -187,7 +187,7 @@ def test_messages_travel_as_on_the_wire() -> None:
     assert world.asked == [("b", "a", [1, [b"\x00\xff", "text"], None])]
 
 
-def test_a_cut_is_directed_and_ends() -> None:
+def test_a_cut_drops_messages_in_one_direction_until_it_is_healed() -> None:
     """Goal: a cut drops the messages of one direction only. A call whose request or reply is dropped ends with Unavailable
     at its deadline. After `heal` calls work again."""
     world = World()
@@ -344,7 +344,7 @@ class Store:
         return await future
 
 
-def test_rows_are_read_as_written() -> None:
+def test_reads_return_only_committed_rows_in_key_order() -> None:
     """Goal: reads return committed rows only, in the order of their keys. `heads` shortens the values."""
     store = Store()
 
@@ -390,7 +390,7 @@ def test_a_crash_keeps_what_was_acknowledged(seed: int) -> None:
     store.loop.run(main())
 
 
-def test_the_simulated_queue_is_bounded() -> None:
+def test_commits_beyond_the_bound_of_the_queue_fail_in_order() -> None:
     """Goal (ROW-8): commits beyond the bound of the queue fail. Their errors are reported after the results of earlier
     commits."""
     store = Store()
@@ -469,7 +469,7 @@ def block(letter: str) -> bytes:
     return letter.encode() * BLOCK_BYTES
 
 
-def test_unsynced_blocks_are_lost_one_by_one() -> None:
+def test_a_crash_keeps_synced_blocks_and_any_subset_of_the_others() -> None:
     """Goal: synced blocks survive a crash. Of the other blocks any subset survives, and a write under way may be among
     them."""
     outcomes = set()
@@ -510,7 +510,7 @@ def test_a_sync_covers_only_what_returned_before_it_began() -> None:
     assert 10 < kept < 50
 
 
-def test_a_file_needs_its_directory_synced() -> None:
+def test_a_crash_may_lose_a_new_file_until_its_directory_is_synced() -> None:
     """Goal: a crash may remove a new file until its directory was synced."""
     found = 0
     for seed in range(40):

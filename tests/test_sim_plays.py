@@ -30,9 +30,9 @@ def kept_by(world: ObjectWorld, peer: SimPeer) -> int:
     return store.chunks.hints.total if store is not None else 0
 
 
-def test_a_peer_that_leaves_is_let_go_only_when_its_hints_are_with_others() -> None:
-    """Goal (P6): a leaving peer holds data for an owner that cannot fetch it yet. It stays in the ring until the owner has
-    it."""
+def test_a_leaving_peer_stays_in_the_ring_until_it_has_handed_over_its_hints() -> None:
+    """Goal (P6): a leaving peer holds hints for an owner that cannot fetch them yet. It stays in the ring until the owner
+    can fetch them."""
 
     async def schedule(world: ObjectWorld) -> None:
         cluster, network = world.cluster, world.cluster.network
@@ -61,7 +61,7 @@ def test_a_peer_that_leaves_is_let_go_only_when_its_hints_are_with_others() -> N
 
 
 @pytest.mark.parametrize("merged", [False, True])
-def test_a_peer_that_dies_while_it_leaves_is_let_go(merged: bool) -> None:
+def test_a_peer_that_dies_while_it_leaves_is_removed_without_an_operator(merged: bool) -> None:
     """Goal (P6): a peer dies while it leaves, during the joint epoch or after it. It is removed without an operator, nothing
     is lost, and if it is started again it ends in order."""
 

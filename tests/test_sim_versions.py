@@ -16,9 +16,10 @@ from tools.sim_command import sim
 SEEDS = 3_000
 
 
-def test_versions_keep_their_promises() -> None:
-    """Goal (P3): puts, deletes, removals, tags and reads of one key at once, with gateways that stall and die, late accepts,
-    wrong clocks and purges: all answers are linearizable, and no version that stands is called garbage."""
+def test_concurrent_operations_on_versions_are_linearizable_under_faults() -> None:
+    """Goal (P3): clients put, delete, remove, tag and read versions of one key at once. Gateways stall and die, accepts
+    are late, clocks are wrong and tombstones are purged. All answers are linearizable, and no version that still exists
+    is taken for garbage."""
     totals = version_totals()
     for result in run_seeds(range(SEEDS), run_version_seed, VersionOptions()):
         totals.add(result)
@@ -27,15 +28,16 @@ def test_versions_keep_their_promises() -> None:
 
 
 @pytest.mark.parametrize("name", VERSION_CONTROLS)
-def test_each_rule_is_needed(name: str) -> None:
-    """Goal: without the rule a promise breaks within a bounded number of seeds; with it the same seed breaks none."""
+def test_a_missing_rule_is_caught(name: str) -> None:
+    """Goal (negative controls): without the rule a check fails within a bounded number of seeds. With it the same seed
+    passes."""
     control = VERSION_CONTROLS[name]
     caught = hunt(control)
     assert caught is not None, f"nobody noticed within {control.seeds} seeds: {control.breaks}"
     assert control.run(caught[0], unsafe=False).problems == []
 
 
-def test_a_seed_repeats_itself() -> None:
+def test_the_same_seed_gives_the_same_run_in_every_process() -> None:
     """Goal: the same seed gives the same run, with and without its story, in every process."""
     digest = run_version_seed(7).digest
     assert run_version_seed(7, story=True).digest == digest
@@ -95,14 +97,14 @@ def _history(lines: list[tuple[float, float | None, versioned.Act]]) -> list[Op]
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_good_histories(name: str) -> None:
+def test_a_history_that_some_order_explains_is_accepted(name: str) -> None:
     """Goal: a history that some order of its operations explains is accepted."""
     verdict = check(_history(GOOD[name]))
     assert verdict.ok, verdict.explain()
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_bad_histories(name: str) -> None:
+def test_a_history_that_no_order_explains_is_refused(name: str) -> None:
     """Goal: a history that no order explains is refused, and the operations that fit nowhere are named."""
     verdict = check(_history(BAD[name]))
     assert not verdict.ok
@@ -110,7 +112,7 @@ def test_bad_histories(name: str) -> None:
     assert "none of these can come next" in verdict.explain()
 
 
-def test_an_order_that_is_no_longer_than_a_dead_end() -> None:
+def test_a_valid_order_is_found_after_an_equally_long_dead_end() -> None:
     """Goal: a history is accepted although the search first finds an equally long order that cannot be finished."""
     null = Version("1", null=True)
     write, remove, read = Op(Write(null), 0, 9), Op(Remove("null"), 0, 10), Op(Read(None, null), 11, 12)

@@ -64,7 +64,7 @@ def test_promises_hold_in_clusters_of_other_sizes(peers: int) -> None:
 
 
 @pytest.mark.full
-def test_promises_hold_for_long() -> None:
+def test_promises_hold_over_thousands_of_seeds() -> None:
     """Goal: P2 to P4 hold over thousands of seeds."""
     totals = Totals()
     for result in run_seeds(range(10_000, 13_000), run_seed, Options(), jobs=os.cpu_count() or 1):
@@ -79,7 +79,7 @@ def test_found_bugs_stay_fixed(seed: int) -> None:
     assert result.ok, f"{FOUND_BUGS[seed]}: {result.problems}"
 
 
-def test_a_seed_repeats_itself() -> None:
+def test_the_same_seed_gives_the_same_run() -> None:
     """Goal: the same seed gives the same run, with and without its story, and another seed another one."""
     first, again, told = run_seed(7), run_seed(7), run_seed(7, story=True, details=True)
     assert first.digest == again.digest == told.digest
@@ -88,7 +88,7 @@ def test_a_seed_repeats_itself() -> None:
     assert run_seed(8).digest != first.digest
 
 
-def test_a_seed_repeats_itself_in_another_process() -> None:
+def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
     """Goal: the same seed gives the same run in another process."""
     assert digests_elsewhere("tools.sim.world", "run_seed", 9) == {run_seed(9).digest}
 
@@ -118,7 +118,7 @@ def noticed(schedule: Schedule, unsafe: str) -> bool:
     return not all(run_seed(seed, options).ok for seed in range(20))
 
 
-def test_partitions_go_there_and_back() -> None:
+def test_partitions_that_move_away_and_back_lose_no_row_and_leave_no_stray_copy() -> None:
     """Schedule 1: partitions move from one peer to another and back, and both hear late of the changes. No peer deletes the
     last copy of a row, reads are right, and in the end only the owners hold the rows. (For chunks see test_schedules.)"""
     results = ends_well(ringschedules.there_and_back, 5)
@@ -127,7 +127,7 @@ def test_partitions_go_there_and_back() -> None:
     assert noticed(ringschedules.there_and_back, "keep_former_rows")
 
 
-def test_a_restart_with_one_peer_down_one_joining_and_one_behind() -> None:
+def test_a_restart_with_one_peer_down_one_joining_and_one_behind_loses_nothing() -> None:
     """Schedule 3: all peers restart, except for one that stays down, while a new one joins and another is in an old epoch.
     Placement is right and nothing is lost, also if another peer dies later. (Without the merge, or if former owners keep
     rows, a check fails.)"""
@@ -136,7 +136,7 @@ def test_a_restart_with_one_peer_down_one_joining_and_one_behind() -> None:
         assert noticed(ringschedules.restart_with_one_behind, unsafe), unsafe
 
 
-def test_a_change_accepted_on_two_owners_of_which_one_is_replaced() -> None:
+def test_reads_agree_after_one_of_two_owners_that_accepted_a_change_is_replaced() -> None:
     """Schedule 4: two owners accept a change. One of them, its coordinator, dies and is replaced. Later reads agree, as the
     new owner merges the rows of a majority."""
     results = ends_well(ringschedules.accepted_on_two)
@@ -144,7 +144,7 @@ def test_a_change_accepted_on_two_owners_of_which_one_is_replaced() -> None:
     assert noticed(ringschedules.accepted_on_two, "merge_one_source")
 
 
-def test_a_change_that_waits_for_a_dead_peer_ends_by_itself() -> None:
+def test_a_ring_change_that_waits_for_a_dead_peer_ends_by_itself() -> None:
     """Goal: a fourth peer joins three, and one of the four dies for good. The change of the ring ends without it."""
     ends_well(ringschedules.dies_over_a_join, evict_after_s=2.0)
 
@@ -157,7 +157,7 @@ def test_the_command_reports_a_batch() -> None:
     assert "conflict refused" in result.output and "partition" in result.output
 
 
-def test_the_command_tells_a_story() -> None:
+def test_the_story_option_prints_the_faults_operations_and_messages_of_a_seed() -> None:
     """Goal: `--story` prints the faults and operations of one seed, and with `--messages` also its messages."""
     result = CliRunner().invoke(sim, ["--seed", "3", "--story", "--messages"])
     assert result.exit_code == 0, result.output
@@ -165,7 +165,7 @@ def test_the_command_tells_a_story() -> None:
         assert words in result.output
 
 
-def test_a_bad_seed_tells_a_readable_story() -> None:
+def test_the_story_of_a_failed_seed_names_the_broken_promise_and_the_faults() -> None:
     """Goal: the story of a failed seed names the broken guarantee, the operations that contradict each other, and the faults
     around them."""
     control = CONTROLS["no_identity_round"]
@@ -180,7 +180,7 @@ def test_a_bad_seed_tells_a_readable_story() -> None:
     assert len(text.splitlines()) < 120
 
 
-def test_the_command_hunts_without_a_safeguard() -> None:
+def test_the_unsafe_option_names_the_seed_that_fails_without_the_safeguard() -> None:
     """Goal: `--unsafe` names the seed that failed without the safeguard. An unknown name is a usage error that lists the
     names."""
     result = CliRunner().invoke(sim, ["--unsafe", "no_identity_round", "--seeds", "4"])
@@ -191,7 +191,7 @@ def test_the_command_hunts_without_a_safeguard() -> None:
     assert "h_not_durable" in wrong.output
 
 
-def test_few_operations_are_enough_when_few_are_asked_for() -> None:
+def test_a_run_limited_to_few_operations_is_short_and_passes() -> None:
     """Goal: a run with `--operations 100` is short and passes."""
     result = run_seed(3, Options(operations=100))
     assert result.ok and 100 <= result.operations < 500, result.problems
@@ -207,7 +207,9 @@ def test_few_operations_are_enough_when_few_are_asked_for() -> None:
         "objects --hours 0.5",
     ],
 )
-def test_the_hint_replays_the_same_run(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_replay_command_of_a_failed_seed_has_the_options_of_its_run(
+    command: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: the command that is printed for a bad seed has the options that shaped the run."""
 
     def bad(seed: int, options: object, story: bool = False) -> Result:
