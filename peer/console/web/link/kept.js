@@ -1,7 +1,8 @@
 /** What this browser keeps across reloads: handles to files and folders whose upload is not finished. */
 
-/** `handle`: of the file or folder that is uploaded. `files`: how many files the upload has.
- * @typedef {{id: string, user: string, name: string, bucket: string, prefix: string, replace: boolean, folder: boolean, files: number, at: number, handle: any}} Kept */
+/** `handles`: of the file, the folder, or all the loose files that are uploaded. `loose`: see `Row` in `upload/queue.js`.
+ * `files`: how many files the upload has.
+ * @typedef {{id: string, user: string, name: string, bucket: string, prefix: string, replace: boolean, folder: boolean, loose: string, files: number, at: number, handles: any[]}} Kept */
 
 const STORE = "uploads";
 const DAYS = 30;
@@ -42,12 +43,21 @@ export const keep = (what) => use("readwrite", (store) => store.put({ ...what, a
 /** @param {string} id */
 export const forget = (id) => use("readwrite", (store) => store.delete(id));
 
-/** The entries of a user, by id. Deletes those older than 30 days: parts of uploads are not kept longer.
+/** An entry in the present format. Earlier pages kept a single `handle`. For loose files that is the first file's, so
+ * such an entry gets no handles, and the user chooses its files again.
+ * @param {any} entry @returns {Kept} */
+function upgraded({ handle, ...entry }) {
+  if (entry.handles) return entry;
+  const loose = entry.folder && handle.kind === "file";
+  return { ...entry, loose: loose ? entry.id : "", handles: loose ? [] : [handle] };
+}
+
+/** The entries of a user, by id. Deletes those older than 30 days, as drives made by the page do with parts of uploads.
  * @param {string} user @returns {Promise<Map<string, Kept>>} */
 export async function kept(user) {
   /** @type {Kept[]} */
   const all = (await use("readonly", (store) => store.getAll())) ?? [];
   const oldest = Date.now() - DAYS * 86_400_000;
   for (const one of all) if (one.at < oldest) forget(one.id);
-  return new Map(all.filter((one) => one.user === user && one.at >= oldest).map((one) => [one.id, one]));
+  return new Map(all.filter((one) => one.user === user && one.at >= oldest).map((one) => [one.id, upgraded(one)]));
 }

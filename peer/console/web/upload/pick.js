@@ -3,8 +3,9 @@
 import { signal } from "../core/signal.js";
 
 /** `file` is null for an empty folder, whose path ends with a slash. With `handle`, if the browser gives one, the dropped
- * file or folder can be read again after a reload.
- * @typedef {{path: string, file: File | null, handle?: any}} Picked */
+ * file or folder can be read again after a reload. `source`: the path that the file had when it was chosen, if it is
+ * stored under another.
+ * @typedef {{path: string, file: File | null, handle?: any, source?: string}} Picked */
 
 const READ_AT_ONCE = 100;
 
@@ -81,29 +82,49 @@ function mark(found, handle) {
   }
 }
 
-/** Reads the file or folder of a handle again. Throws if the user does not allow it, or if it is gone.
- * @param {any} handle @returns {Promise<Picked[]>} */
-export async function again(handle) {
-  if ((await handle.requestPermission?.({ mode: "read" })) === "denied") {
-    throw new Error(`The browser may not read “${handle.name}”. Choose it again.`);
-  }
+/** The same file, to be stored under another path. @param {Picked} one @param {string} path @returns {Picked} */
+export const renamed = (one, path) => ({ ...one, path, source: one.source ?? one.path });
+
+/** The handles with which all these files can be read again, each once; empty if one of the files has none.
+ * @param {Picked[]} picked @returns {any[]} */
+export const handlesOf = (picked) =>
+  picked.every((one) => one.handle) ? [...new Set(picked.map((one) => one.handle))] : [];
+
+/** Reads the files and folders of these handles again. `gone` has the names of those that no longer exist. Throws if
+ * the user or the browser does not allow one of them to be read.
+ * @param {any[]} handles @returns {Promise<{picked: Picked[], gone: string[]}>} */
+export async function again(handles) {
   /** @type {Picked[]} */
-  const found = [];
-  const read = async (/** @type {any} */ one, /** @type {string} */ path) => {
-    if (one.kind === "file") found.push({ path: path + one.name, file: await one.getFile(), handle });
+  const picked = [];
+  const gone = [];
+  const read = async (/** @type {any} */ one, /** @type {string} */ path, /** @type {any} */ handle) => {
+    if (one.kind === "file") picked.push({ path: path + one.name, file: await one.getFile(), handle });
     else {
-      const before = found.length;
-      for await (const each of one.values()) await read(each, `${path}${one.name}/`);
-      if (found.length === before) found.push({ path: `${path}${one.name}/`, file: null, handle });
+      const before = picked.length;
+      for await (const each of one.values()) await read(each, `${path}${one.name}/`, handle);
+      if (picked.length === before) picked.push({ path: `${path}${one.name}/`, file: null, handle });
     }
-    namesRead.value = found.length;
+    namesRead.value = picked.length;
   };
   try {
-    await read(handle, "");
+    for (const handle of handles) {
+      // A browser that would have to ask the user, but has seen no click just before, refuses with an error.
+      const allowed = await handle.requestPermission?.({ mode: "read" }).catch(() => "denied");
+      if (allowed && allowed !== "granted") {
+        throw new Error(`The browser may not read “${handle.name}”. Choose it again.`);
+      }
+      const before = picked.length;
+      try {
+        await read(handle, "", handle);
+      } catch (error) {
+        if (!(error instanceof DOMException && error.name === "NotFoundError") || picked.length > before) throw error;
+        gone.push(handle.name);
+      }
+    }
   } finally {
     namesRead.value = 0;
   }
-  return found;
+  return { picked, gone };
 }
 
 /** The name of a pasted file. Browsers call all pictures from the clipboard image.png, so these are named by their time.

@@ -2,10 +2,12 @@
  * state of each row, and keeps it while the user opens other folders. */
 
 import { typeOf } from "../drive/kinds.js";
+import { random } from "../core/random.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { credentials, renewPass, uploading, user } from "../link/api.js";
 import { forget, keep } from "../link/kept.js";
 import { nameOf } from "../link/members.js";
+import { handlesOf } from "./pick.js";
 import { LARGE } from "./sizes.js";
 
 /** @typedef {import("./pick.js").Picked} Picked */
@@ -16,7 +18,8 @@ import { LARGE } from "./sizes.js";
  * @typedef {object} Row
  * @property {number} id
  * @property {string} name
- * @property {boolean} folder
+ * @property {boolean} folder Whether the row is shown as a folder: it is one, or several loose files.
+ * @property {string} loose For several loose files a random id, because their row's name is only their number; else "".
  * @property {string} bucket
  * @property {string} prefix
  * @property {boolean} replace
@@ -166,7 +169,7 @@ function measure() {
 // --- rows
 
 /** Divides files into rows: one for each folder and each large file. More than five small files share a row.
- * @param {Picked[]} picked @returns {{name: string, folder: boolean, files: Picked[]}[]} */
+ * @param {Picked[]} picked @returns {{name: string, folder: boolean, loose?: string, files: Picked[]}[]} */
 function rowsOf(picked) {
   /** @type {Map<string, Picked[]>} */
   const folders = new Map();
@@ -187,14 +190,15 @@ function rowsOf(picked) {
     ...[...folders].map(([name, files]) => ({ name, folder: true, files })),
     ...alone.map((one) => ({ name: one.path, folder: false, files: [one] })),
     ...(small.length > ALONE_MOST
-      ? [{ name: `${small.length.toLocaleString()} files`, folder: true, files: small }]
+      ? [{ name: `${small.length.toLocaleString()} files`, folder: true, loose: random(4), files: small }]
       : []),
   ];
 }
 
 /** The key of a row in what the browser keeps (`link/kept.js`).
- * @param {{bucket: string, prefix: string, name: string, folder: boolean}} row */
-export const idOf = ({ bucket, prefix, name, folder }) => `${bucket}/${prefix}${name}${folder ? "/" : ""}`;
+ * @param {{bucket: string, prefix: string, name: string, folder: boolean, loose: string}} row */
+export const idOf = ({ bucket, prefix, name, folder, loose }) =>
+  `${bucket}/${prefix}${name}${folder ? "/" : ""}${loose}`;
 
 /** Adds rows for these files, and begins to send them. If no upload is running, first removes the rows that ended
  * without a problem.
@@ -204,12 +208,13 @@ export function add(bucket, prefix, picked, replace, note = "") {
     moved.value = "";
     rows.value = rows.value.filter((row) => row.taken.value.length || row.failed.value.length || row.why.value);
   }
-  for (const { name, folder, files } of rowsOf(picked)) {
+  for (const { name, folder, loose = "", files } of rowsOf(picked)) {
     /** @type {Row} */
     const row = {
       id: next++,
       name,
       folder,
+      loose,
       bucket,
       prefix,
       replace,
@@ -228,13 +233,14 @@ export function add(bucket, prefix, picked, replace, note = "") {
   }
 }
 
-/** Gives a row to the worker, 2,000 files at a time, so that the page does not freeze.
+/** Gives a row to the worker, 2,000 files at a time, so that the page does not freeze. Unless the row is one
+ * small file, the browser keeps the handles of its files, if all have one.
  * @param {Row} row @param {Picked[]} files */
 async function begin(row, files) {
-  const { id, name, folder, bucket, prefix, replace } = row;
-  const handle = files[0]?.handle;
-  if (handle && (folder || row.bytes > LARGE)) {
-    keep({ id: idOf(row), user: owner, name, folder, bucket, prefix, replace, files: files.length, handle });
+  const { id, name, folder, loose, bucket, prefix, replace } = row;
+  const handles = handlesOf(files);
+  if (handles.length && (folder || row.bytes > LARGE)) {
+    keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: files.length, handles });
   }
   const hand = uploadWorker();
   hand.postMessage(credentials());
@@ -265,6 +271,9 @@ export function stop(row) {
   worker?.postMessage({ row: row.id, stop: true });
   row.state.value = "stopped";
 }
+
+/** The files of a row that were not stored because they have changed or are gone. @param {Row} row */
+export const changedIn = (row) => row.failed.value.flatMap((one) => (one.changed && row.files.get(one.path)) || []);
 
 /** Removes a row from the list, and stops it if necessary. @param {Row} row */
 export function drop(row) {

@@ -7,11 +7,12 @@ import { signal } from "../core/signal.js";
 import { beside, clash } from "../drive/clash.js";
 import { drives } from "../drive/drives.js";
 import { ask, at, query } from "../link/api.js";
+import { forget } from "../link/kept.js";
 import { dialog } from "../ui/dialog.js";
 import { fail } from "../ui/toast.js";
 import { existing } from "./names.js";
-import { again as read, chosen } from "./pick.js";
-import { add, arrived, drop, ended, underWay } from "./queue.js";
+import { again as read, chosen, handlesOf, renamed } from "./pick.js";
+import { add, arrived, changedIn, drop, ended, idOf, underWay } from "./queue.js";
 import { fitting, groups, roomIn } from "./room.js";
 
 /** @typedef {import("./pick.js").Picked} Picked */
@@ -22,8 +23,9 @@ const KEY_BYTES = 1_024;
 
 /** Asks about names that exist and quotas that are too small, then adds the files to the uploads. Resolves before they
  * are sent. `resumed`: these files continue an earlier upload, so those that are stored already are left out.
- * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {{resumed?: boolean, replace?: boolean, note?: string}} [how] */
-export async function upload(bucket, prefix, picked, { resumed = false, replace = false, note = "" } = {}) {
+ * `follows`: the id of an earlier row whose place this upload takes. The browser forgets that row, unless the user cancels.
+ * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {{resumed?: boolean, replace?: boolean, note?: string, follows?: string}} [how] */
+export async function upload(bucket, prefix, picked, { resumed = false, replace = false, note = "", follows } = {}) {
   checkNames(prefix, picked);
   if (!picked.length) return;
   const [there, usage] = await Promise.all([
@@ -47,15 +49,15 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
     if (!way) return;
     replace = way === "replace";
     if (way === "skip") wanted = wanted.filter((one) => !found(one));
-    else if (way === "both") {
-      wanted = wanted.map((one) => (found(one) ? { ...one, path: beside(one.path), handle: undefined } : one));
-    }
+    else if (way === "both") wanted = wanted.map((one) => (found(one) ? renamed(one, beside(one.path)) : one));
   }
-  if (usage) {
+  if (usage && wanted.length) {
     const room = roomIn(usage, bucket, underWay(bucket));
     for (const one of wanted) room.bytes += arrived.get(`${bucket}/${prefix}${one.path}`) ?? 0;
     wanted = await fit(wanted, room);
+    if (!wanted.length) return;
   }
+  if (follows) forget(follows);
   if (wanted.length) add(bucket, prefix, wanted, replace, note);
 }
 
@@ -155,22 +157,27 @@ async function fit(wanted, room) {
 }
 
 /** Sends the files of a row that are not stored. Asks about names that exist by now. Files that have changed are read
- * again; if the browser has kept no handle, the user chooses them again.
+ * again; if the browser has kept no handles, the user chooses them again. Those that are gone or were not chosen again
+ * stay in the upload, which then shows them as not stored.
  * @param {import("./queue.js").Row} row @param {string} [note] */
 export async function again(row, note = "") {
   let left = [...row.files.values()];
-  if (row.failed.value.some((one) => one.changed)) {
-    const handle = left.find((one) => one.handle)?.handle;
-    const fresh = handle ? await read(handle) : await chosen(row.folder);
-    if (!fresh.length) return;
-    left = fresh.filter((one) => row.files.has(one.path));
-    if (!left.length) throw new Error(`That is not “${row.name}”. Choose it again.`);
+  const changed = changedIn(row);
+  if (changed.length) {
+    const handles = handlesOf(changed);
+    const fresh = handles.length ? (await read(handles)).picked : await chosen(row.folder && !row.loose);
+    if (!handles.length && !fresh.length) return;
+    const byPath = new Map(fresh.map((one) => [one.path, one]));
+    const anew = (/** @type {Picked} */ one) => byPath.get(one.source ?? one.path);
+    if (!handles.length && !left.some(anew)) throw new Error(`That is not “${row.name}”. Choose it again.`);
+    left = left.map((one) => ({ ...one, ...anew(one), path: one.path }));
   }
   drop(row);
-  await upload(row.bucket, row.prefix, left, { replace: row.replace, note });
+  await upload(row.bucket, row.prefix, left, { replace: row.replace, note, follows: idOf(row) });
 }
 
 ended.add((row) => {
-  const changed = row.failed.value.some((one) => one.changed && row.files.get(one.path)?.handle);
-  if (changed && !row.note.value) again(row, "It changed while it was sent, so it started again.").catch(fail);
+  if (handlesOf(changedIn(row)).length && !row.note.value) {
+    again(row, "It changed while it was sent, so it started again.").catch(fail);
+  }
 });

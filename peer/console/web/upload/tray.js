@@ -7,7 +7,7 @@ import { untracked } from "../core/signal.js";
 import { dialog } from "../ui/dialog.js";
 import { fail } from "../ui/toast.js";
 import { namesRead } from "./pick.js";
-import { clear, drop, isBusy, moved, pause, rate, rows, stalled, stop } from "./queue.js";
+import { changedIn, clear, drop, isBusy, moved, pause, rate, rows, stalled, stop } from "./queue.js";
 import { again } from "../drive/later.js";
 import { reload, remove, resume, unfinished } from "./unfinished.js";
 
@@ -73,7 +73,7 @@ function buttons(row) {
 }
 
 /** Whether a file has changed and the user must choose it again, because the browser has no handle. @param {Row} row */
-const mustChoose = (row) => row.failed.value.some((one) => one.changed && !row.files.get(one.path)?.handle);
+const mustChoose = (row) => changedIn(row).some((one) => !one.handle);
 
 /** Notes on a row, and a button for what can be done. @param {Row} row */
 function notes(row) {
@@ -156,7 +156,11 @@ function lineOf(one) {
     h(
       "div",
       { class: "notes" },
-      h("button", { onclick: () => void resume(one).catch(fail) }, one.handle ? "Go on" : "Choose it again to go on"),
+      h(
+        "button",
+        { onclick: () => void resume(one).catch(fail) },
+        one.handles.length ? "Go on" : "Choose it again to go on",
+      ),
     ),
   );
 }

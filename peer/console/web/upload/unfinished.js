@@ -1,17 +1,20 @@
-/** Unfinished uploads from an earlier page or another browser. If this browser has kept a handle, one click continues
- * them; otherwise the user chooses the file again. */
+/** Unfinished uploads from an earlier page or another browser. If this browser has kept handles, one click continues
+ * them; otherwise the user chooses the files again. */
 
 import { h } from "../core/dom.js";
 import { effect, signal, untracked } from "../core/signal.js";
-import { size, when } from "../core/format.js";
+import { counted, size, when } from "../core/format.js";
 import { beside, choose } from "../drive/clash.js";
 import { ask, at, query, request, user } from "../link/api.js";
 import { forget, kept } from "../link/kept.js";
-import { again as read, chosen } from "./pick.js";
+import { toast } from "../ui/toast.js";
+import { again as read, chosen, renamed } from "./pick.js";
 import { arrived, idOf, isBusy, rows } from "./queue.js";
 import { upload } from "../drive/later.js";
 
-/** `upload`: the id of a file's upload in parts, "" for a folder. `handle`: null if the file has to be chosen. @typedef {{id: string, name: string, folder: boolean, bucket: string, prefix: string, replace: boolean, upload: string, bytes: number, modified: number, files: number, arrived: import("../core/signal.js").Signal<number>, handle: any}} Unfinished */
+/** `upload`: the id of a file's upload in parts, "" for a folder or several loose files. `handles`: empty if the
+ * files have to be chosen again.
+ * @typedef {{id: string, name: string, folder: boolean, loose: string, bucket: string, prefix: string, replace: boolean, upload: string, bytes: number, modified: number, files: number, arrived: import("../core/signal.js").Signal<number>, handles: any[]}} Unfinished */
 
 const LATER_MS = 1_500;
 const SHOWN = 20;
@@ -32,11 +35,11 @@ export async function reload() {
   const name = user.value?.name;
   if (!name) return;
   try {
-    const [there, handles] = await Promise.all([begun(), kept(name)]);
-    const folders = [...handles.values()].filter((one) => one.folder).map(ofFolder);
+    const [there, entries] = await Promise.all([begun(), kept(name)]);
+    const folders = [...entries.values()].filter((one) => one.folder).map(ofFolder);
     const files = there
       .filter((one) => !folders.some((folder) => one.id.startsWith(folder.id)))
-      .map((one) => ({ ...one, handle: handles.get(one.id)?.handle ?? null }));
+      .map((one) => ({ ...one, handles: entries.get(one.id)?.handles ?? [] }));
     const running = new Set(rows.value.filter(isBusy).map(idOf));
     unfinished.value = [...folders, ...files].filter((one) => !running.has(one.id)).slice(0, SHOWN);
     for (const one of unfinished.value) if (one.upload) await count(one);
@@ -60,7 +63,7 @@ async function begun() {
       const [, bytes, modified] = MARK.exec(metadata["console-file"] ?? "") ?? [];
       if (!bytes) continue; // begun by another program
       const end = key.lastIndexOf("/") + 1;
-      const place = { bucket, prefix: key.slice(0, end), name: key.slice(end), folder: false };
+      const place = { bucket, prefix: key.slice(0, end), name: key.slice(end), folder: false, loose: "" };
       found.push({
         ...place,
         id: idOf(place),
@@ -70,7 +73,7 @@ async function begun() {
         modified: Number(modified),
         files: 1,
         arrived: signal(0),
-        handle: null,
+        handles: [],
       });
     }
     next = page.next;
@@ -99,28 +102,45 @@ const without = (one) => {
   unfinished.value = unfinished.value.filter((each) => each !== one);
 };
 
-/** Continues an upload. Throws an error with a sentence for the user if another file was chosen. @param {Unfinished} one */
+/** Reads the files of an upload by its handles, and tells the user which are gone. If they cannot be read, throws, and
+ * the list offers to choose them instead.
+ * @param {Unfinished} one */
+async function reread(one) {
+  const { picked, gone } = await read(one.handles).catch((error) => {
+    unfinished.value = unfinished.value.map((each) => (each === one ? { ...one, handles: [] } : each));
+    throw error;
+  });
+  if (gone.length) {
+    const what = gone.length > 1 ? `and ${counted(gone.length - 1, "more file")} are` : "is";
+    toast(`“${gone[0]}” ${what} gone, and cannot be uploaded.`, { error: true });
+  }
+  return picked;
+}
+
+/** Continues an upload. Throws an error with a sentence for the user if its files cannot be read, or another file was
+ * chosen.
+ * @param {Unfinished} one */
 export async function resume(one) {
-  const picked = one.handle ? await read(one.handle) : await chosen(false);
+  const picked = one.handles.length ? await reread(one) : await chosen(one.folder && !one.loose);
   const [first] = picked;
   if (!first) return;
   if (one.folder) {
     without(one);
-    return upload(one.bucket, one.prefix, picked, { resumed: true, replace: one.replace });
+    return upload(one.bucket, one.prefix, picked, { resumed: true, replace: one.replace, follows: one.id });
   }
   const file = /** @type {File} */ (first.file);
   const same = file.size === one.bytes && file.lastModified === one.modified;
-  if (!same && !one.handle && file.name !== one.name) {
+  if (!same && !one.handles.length && file.name !== one.name) {
     throw new Error(
       `That is “${file.name}”. Choose “${one.name}”, ${size(one.bytes)}, changed ${when(one.modified)}.`,
     );
   }
   const way = same ? "replace" : await another(one, file);
   if (!way) return;
-  if (way === "both") return upload(one.bucket, one.prefix, [{ ...first, path: beside(one.name) }]);
+  if (way === "both") return upload(one.bucket, one.prefix, [renamed(first, beside(one.name))]);
   if (!same) await remove(one);
   without(one);
-  await upload(one.bucket, one.prefix, [{ ...first, path: one.name }], { replace: one.replace });
+  await upload(one.bucket, one.prefix, [renamed(first, one.name)], { replace: one.replace });
 }
 
 /** Asks what to do if the chosen file differs from the one that was begun. @param {Unfinished} one @param {File} file */
