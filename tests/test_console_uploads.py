@@ -68,7 +68,7 @@ def test_folders_and_what_was_left(cluster: ClusterWorld, browser: Browser, tmp_
         drop(page, other)
         until(page, "“other/a.txt” exists here", "dialog")
         page.get_by_role("button", name="Go on").click()
-        until(page, "1 file stored")
+        until(page, "1 file stored", ".tray header")  # the earlier row of `other` has the same words
         assert ann.call("GET", "/v1/buckets/<drive>/objects/other/a.txt").body == b"newer"
 
         begun = begin_elsewhere(ann, film)
