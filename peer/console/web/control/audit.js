@@ -4,19 +4,11 @@ import { h, show } from "../core/dom.js";
 import { exactly, when } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
-import { ask, query } from "../link/api.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
+import { newest } from "./audit-rows.js";
 
-/** @typedef {{time: string, kind: string, who: string, about: string, network: string, result: string}} Row */
-
-const WANTED = 50;
-const MINUTE_MS = 60_000;
-const KEPT_MS = 400 * 86_400_000;
-/** The API lists the log forwards. To find the newest rows, it is read from ever earlier times on: each span is so many
- * times as long as the one before. */
-const GROWS = 12;
-const PAGES_MOST = 10;
+/** @typedef {import("./audit-rows.js").Row} Row */
 
 /** What was done. The name of the user or thing to which it was done follows. */
 const DID = /** @type {Record<string, string>} */ ({
@@ -56,28 +48,6 @@ function sentence({ kind, who, about, result }) {
   const what = kind.startsWith("factor.") ? WAYS[about] ?? about : about;
   const did = `${name} ${DID[kind] ?? kind.replace(".", ": ")}${what && what !== who ? ` ${what}` : ""}`;
   return result === "ok" ? did : `${did}: refused, ${result}`;
-}
-
-/** The newest rows before `until`, the newest first. Newer ones are missed if a span has more than PAGES_MOST pages.
- * @param {string} who Only what this user did, or what was done to the user; "" for all. @param {string} [until] @returns {Promise<{rows: Row[], more: boolean}>} */
-async function newest(who, until) {
-  const end = until ? Date.parse(until) : Date.now();
-  for (let span = 10 * MINUTE_MS;; span *= GROWS) {
-    const since = new Date(end - span).toISOString();
-    /** @type {Row[]} */
-    const found = [];
-    let after = "";
-    for (let page = 0; page < PAGES_MOST; page += 1) {
-      const told = await ask(`/v1/audit${query({ since, until, user: who, after, limit: 1000 })}`);
-      found.push(...told.events);
-      after = told.next ?? "";
-      if (!after) break;
-    }
-    const over = span >= KEPT_MS;
-    if (found.length >= WANTED || over) {
-      return { rows: found.slice(-WANTED).reverse(), more: !over || found.length > WANTED };
-    }
-  }
 }
 
 /** The audit log, as a section of the page People.
