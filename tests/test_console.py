@@ -144,6 +144,34 @@ def test_a_drive(cluster: ClusterWorld, browser: Browser, tmp_path: Path) -> Non
         until(page, "Password forgotten?")
 
 
+def test_a_drive_says_how_long_its_own_rules_keep_deleted_files(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    """Goal: a drive made elsewhere is described by its versioning and lifecycle rules, not by the page's 30 days."""
+    week = json.dumps({"rules": [{"id": "week", "expire_old": {"days": 7}}]}).encode()
+    drives = {
+        "kept-week": ("enabled", "stays for 7 days"),
+        "kept-always": ("enabled", "stays until it is removed for ever"),
+        "kept-earlier": ("suspended", "unless it was stored while old versions were kept"),
+    }
+    with page_of(browser, cluster.api_url()) as page:
+        register(page, "drive-dan")
+        until(page, "stays for 30 days", "aside")
+        for name, (versioning, _) in drives.items():
+            path, setting = f"/v1/buckets/{name}", json.dumps({"versioning": versioning}).encode()
+            assert cluster.call("PUT", path, b'{"shards": 1}').status == 201
+            assert cluster.call("PUT", f"{path}/versioning", setting).status == 200
+            if name == "kept-week":
+                assert cluster.call("PUT", f"{path}/lifecycle", week).status == 200
+            assert cluster.call("PATCH", path, b'{"tenant": "drive-dan"}').status == 200
+        page.reload()
+        for name, (_, words) in drives.items():
+            page.get_by_role("link", name=name).click()
+            until(page, words, "aside")
+        page.get_by_role("link", name="Deleted").click()
+        assert "30 days" not in until(page, "no deleted files", ".table-page")
+
+
 def test_an_upload_outlives_its_peer(tmp_path: Path, browser: Browser) -> None:
     """Goal: during an upload the page's peer is killed and another one freezes. The upload waits, continues by itself when
     the frozen peer is back, and the object is whole. An operator sees both failures in the control room."""

@@ -18,7 +18,7 @@ import { tray } from "../upload/tray.js";
 import { allDrives } from "./all.js";
 import { dropTarget } from "./carried.js";
 import { driveItems } from "./drive-menu.js";
-import { drives, loadDrives, make } from "./drives.js";
+import { drives, KEPT_DAYS, loadDrives, make } from "./drives.js";
 import { narrow } from "./files.js";
 import { foundPage } from "./find.js";
 import { folderPage } from "./folder.js";
@@ -39,7 +39,12 @@ async function newDrive() {
   const name = signal("");
   const made = await dialog(
     "New drive",
-    [field("Name", name, { autofocus: true, required: true }, "What is deleted or replaced in it stays for 30 days.")],
+    [field(
+      "Name",
+      name,
+      { autofocus: true, required: true },
+      `What is deleted or replaced in it stays for ${KEPT_DAYS} days.`,
+    )],
     () => make(name.value.trim()),
     { does: "Create", ready: () => Boolean(name.value.trim()) },
   );
@@ -98,7 +103,7 @@ function sheet() {
       { class: "empty" },
       icon("drive"),
       h("h2", {}, "No drive yet"),
-      h("p", { class: "soft" }, "A drive holds files and folders. What is deleted in it stays for 30 days."),
+      h("p", { class: "soft" }, `A drive holds files and folders. What is deleted in it stays for ${KEPT_DAYS} days.`),
       h("button", { class: "main", onclick: newDrive }, "Create a drive"),
     );
   }

@@ -5,9 +5,11 @@ import { random } from "../core/random.js";
 import { signal } from "../core/signal.js";
 import { ask, at, Problem, user } from "../link/api.js";
 
-/** @typedef {{name: string, title: string, versions: boolean}} Drive */
+/** `versions`: it keeps what is deleted or replaced. `suspended`: it did so earlier, and still has those versions.
+ * @typedef {{name: string, title: string, versions: boolean, suspended: boolean}} Drive */
 
-const KEPT_DAYS = 30;
+/** How long a drive that the page makes keeps old versions. Other drives have their own rules (`retention.js`). */
+export const KEPT_DAYS = 30;
 
 /** @type {import("../core/signal.js").Signal<Drive[] | null>} */
 export const drives = signal(null);
@@ -17,6 +19,7 @@ const driveOf = (bucket) => ({
   name: bucket.name,
   title: bucket.title || bucket.name,
   versions: bucket.versioning === "enabled",
+  suspended: bucket.versioning === "suspended",
 });
 
 /** Loads the drives, sorted by title. A user without one gets a first drive, unless it is an operator. */

@@ -6,7 +6,7 @@ import { count, counted, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { isTyping, shortcut } from "../core/keys.js";
 import { go, to } from "../core/route.js";
-import { ended, untracked } from "../core/signal.js";
+import { ended, signal, untracked } from "../core/signal.js";
 import { menu } from "../ui/menu.js";
 import { palette } from "../ui/palette.js";
 import { themeButton } from "../ui/shell.js";
@@ -25,6 +25,7 @@ import { newFolder, place, upload } from "./later.js";
 import { openFolder } from "./listing.js";
 import { entryOf, folderAround, folderOf } from "./names.js";
 import { listPage } from "./page.js";
+import { stays } from "./retention.js";
 import { usage, whyFull } from "./usage.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
@@ -131,8 +132,18 @@ function nothing(bucket, pick) {
   );
 }
 
-/** Facts about the folder, beside the list. @param {Reading} reading @param {Place} here @param {boolean} versions */
-function about(reading, { bucket, prefix, name }, versions) {
+/** What becomes of a deleted file, in words. For a drive that keeps versions they are "…" until its rules are read.
+ * @param {import("./drives.js").Drive} drive */
+function fate({ name, versions, suspended }) {
+  const otherwise = suspended ? ", unless it was stored while old versions were kept" : "; old versions are not kept";
+  const words = signal(versions ? "…" : `is gone for ever${otherwise}`);
+  if (versions) stays(name).then((long) => (words.value = `stays ${long}`));
+  return () => words.value;
+}
+
+/** Facts about the folder, beside the list.
+ * @param {Reading} reading @param {Place} here @param {() => string} [deleted] What becomes of a deleted file, if that is known. */
+function about(reading, { bucket, prefix, name }, deleted) {
   const inside = () => {
     const { entries, as_of } = reading.state.value;
     const files = entries.filter((one) => !one.folder);
@@ -145,13 +156,12 @@ function about(reading, { bucket, prefix, name }, versions) {
     const line = usage.value?.buckets.find((one) => one.name === bucket);
     return line ? `${size(line.bytes)} in ${count(line.objects)} objects` : "…";
   };
-  const deleted = versions ? "stays for 30 days" : "is gone for ever; old versions are not kept";
   const fact = (/** @type {string} */ term, /** @type {import("../core/dom.js").Child} */ value) =>
     h("div", {}, h("dt", {}, term), h("dd", {}, value));
   return [
     h("div", { class: "preview folder" }, icon(prefix ? "folder" : "drive")),
     h("h2", { class: "title" }, name),
-    h("dl", {}, fact("Here", inside), fact("Drive", held), fact("Deleted", deleted)),
+    h("dl", {}, fact("Here", inside), fact("Drive", held), deleted ? fact("Deleted", deleted) : ""),
   ];
 }
 
@@ -162,6 +172,7 @@ export function folderPage(bucket, prefix) {
   const name = prefix ? (prefix.split("/").at(-2) || "(no name)") : title;
   const place = { bucket, prefix, title, name };
   const here = { bucket, prefix, versions: drive?.versions ?? false, changed: () => reading.again() };
+  const deleted = drive && fate(drive);
   const { reading, close } = openFolder(bucket, prefix, order.value);
   const from = left.startsWith(`${bucket}/`) ? left.slice(bucket.length + 1) : "";
   ended(() => {
@@ -239,7 +250,7 @@ export function folderPage(bucket, prefix) {
       bar,
       button,
       nothing: () => nothing(bucket, pick(false)),
-      about: () => about(reading, place, here.versions),
+      about: () => about(reading, place, deleted),
       ground: (at) => menu(at, all()),
       area: dropTarget(place, put),
     })

@@ -15,6 +15,7 @@ import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
 import { drives } from "./drives.js";
 import { checked, folderAround, folderOf } from "./names.js";
+import { stays } from "./retention.js";
 
 /** @typedef {import("./names.js").Entry} Entry */
 /** @typedef {import("./carried.js").Carried} Carried */
@@ -159,9 +160,8 @@ export async function place(carried, to) {
   });
   if (there.size) {
     const again = steps.every((one) => bucket === to.bucket && one.from.key === one.next.key); // copied into the folder where it is
-    const keeps = drives.value?.find((one) => one.name === to.bucket)?.versions ?? false;
     const names = steps.filter((one) => there.has(one)).map((one) => one.from.name);
-    const answer = again ? "both" : await clash(names, entries.length, keeps);
+    const answer = again ? "both" : await clash(names, entries.length, to.bucket);
     if (!answer) return;
     if (answer === "skip") steps = steps.filter((one) => !there.has(one));
     for (const one of steps.filter((each) => there.has(each))) {
@@ -195,17 +195,17 @@ export async function place(carried, to) {
   });
 }
 
-/** Deletes entries. Asks first only if the drive keeps no old versions, because then it cannot be undone.
+/** Deletes entries. Asks first only if the drive keeps no old versions, because then the page cannot undo it.
  * @param {Here} here @param {Entry[]} entries */
 export async function remove(here, entries) {
   const what = told(entries);
   if (!here.versions) {
     const folders = entries.some((one) => one.folder) ? " Everything in the folders is deleted, too." : "";
-    const text = `This drive keeps no old versions: nothing can bring them back.${folders}`;
-    const sure = await dialog(`Delete ${what} for ever?`, [h("p", {}, text)], () => true, {
-      does: "Delete",
-      danger: true,
-    });
+    const never = drives.value?.find((one) => one.name === here.bucket)?.suspended === false;
+    const [title, text] = never
+      ? [`Delete ${what} for ever?`, "This drive keeps no old versions: nothing can bring them back."]
+      : [`Delete ${what}?`, "Whatever was stored while this drive kept no old versions is gone for ever."];
+    const sure = await dialog(title, [h("p", {}, text + folders)], () => true, { does: "Delete", danger: true });
     if (!sure) return;
   }
   const keys = entries.map((one) => one.key);
@@ -213,7 +213,7 @@ export async function remove(here, entries) {
   changed(here.bucket, { gone: keys }, work);
   const markers = await work;
   if (!here.versions) toast(`${what} deleted`);
-  else if (!markers) toast(`${what} deleted. Everything stays in Deleted for 30 days.`);
+  else if (!markers) toast(`${what} deleted. Everything stays in Deleted ${await stays(here.bucket)}.`);
   else toast(`${what} deleted`, { undo: () => restore(here, markers, entries).catch(fail) });
 }
 

@@ -205,7 +205,7 @@ export function deleted() {
     return grouped([...found.value])
       .slice(0, SHOWN)
       .flatMap((group) => (group.files.length > 1 ? folder(group) : group.files.map(file)));
-  }, "Nothing was deleted in the last 30 days.");
+  }, "There are no deleted files to restore.");
 }
 
 /** The last part of a path. @param {string} path */

@@ -5,7 +5,6 @@ import { h } from "../core/dom.js";
 import { count, counted, size, when } from "../core/format.js";
 import { signal } from "../core/signal.js";
 import { beside, clash } from "../drive/clash.js";
-import { drives } from "../drive/drives.js";
 import { ask, at, query } from "../link/api.js";
 import { forget } from "../link/kept.js";
 import { dialog } from "../ui/dialog.js";
@@ -41,11 +40,10 @@ export async function upload(bucket, prefix, picked, { resumed = false, replace 
   if (resumed) wanted = wanted.filter((one) => !isSame(one, found(one)));
   const clashes = wanted.filter(found);
   if (clashes.length && !replace) {
-    const keeps = drives.value?.find((one) => one.name === bucket)?.versions ?? false;
     const same = clashes.every((one) => isSame(one, found(one)));
     const pairs = clashes.map((one) => ({ one, old: /** @type {Found} */ (found(one)) }));
     const names = clashes.map((one) => one.path);
-    const way = await clash(names, wanted.length, keeps, compared(pairs, same), same ? "skip" : "replace");
+    const way = await clash(names, wanted.length, bucket, compared(pairs, same), same ? "skip" : "replace");
     if (!way) return;
     replace = way === "replace";
     if (way === "skip") wanted = wanted.filter((one) => !found(one));
