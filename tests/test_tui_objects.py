@@ -4,8 +4,10 @@ confirmation."""
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Awaitable, Callable, Iterator
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +19,7 @@ from textual.widgets import Input
 
 from peer.client import AsyncClient, ObjectInfo
 from peer.etag import etag_of
-from tests.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, FakeCluster, Stored
+from tests.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, ApiError, FakeCluster, Stored
 from tests.tui_canned import Clock, finished, healthy_events, play, screen, tell, until
 from tui.app import TopApp
 from tui.dialog import Ask, Confirm
@@ -419,6 +421,38 @@ def test_delete_needs_a_yes(store: FakeCluster, keys: list[str], gone: bool) -> 
         assert ("evil\x1b" not in store.buckets["photos"]) == gone and "other" in store.buckets["photos"]
         assert (r"deleted photos/evil\x1b" in screen(app)) == gone
         assert ("1, all there is" in screen(app)) == gone
+
+    browse(store, story)
+
+
+def test_the_delete_dialog_says_whether_a_version_stays(
+    store: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: the dialog goes by the bucket's versioning as it is now, not as it was listed, and promises nothing if the
+    bucket cannot be read."""
+    put(store, "readme")
+    listed = store.bucket_entry
+
+    def entry(versioning: str, name: str) -> dict[str, Any]:
+        if versioning == "unreadable":
+            raise ApiError(403, "AccessDenied", "this key may not read the bucket")
+        return listed(name) | {"versioning": versioning}
+
+    async def story(app: TopApp, pilot: Pilot[None]) -> None:
+        await into_photos(app, pilot)
+        for versioning, words in (
+            ("off", "This cannot be undone."),
+            ("enabled", "it stays as an old version"),
+            ("suspended", "only if it was stored while"),
+            ("unreadable", "This may be impossible to undo"),
+        ):
+            monkeypatch.setattr(store, "bucket_entry", partial(entry, versioning))
+            await opens(app, pilot, "D", Confirm)
+            text = " ".join(re.findall(r"[\w.]+", screen(app)))
+            await answered(app, pilot, "escape")
+            await finished(app)
+            assert words in text
+            assert ("cannot be undone" in text) == ("every copy" in text) == (versioning == "off")
 
     browse(store, story)
 

@@ -19,8 +19,8 @@ from tui.clean import clean, clean_name
 from tui.dialog import Confirm
 from tui.fetching import Fetching
 from tui.listing import BUCKET_COLUMNS, DELIMITER, KEPT, OBJECT_COLUMNS, PAGE, Item, Listing, count_words
-from tui.model import age_words, size_words
-from tui.objectwords import Line, object_lines, owner_lines
+from tui.model import age_words
+from tui.objectwords import Line, deletion_words, object_lines, owner_lines
 from tui.page import Page
 from tui.rows import Rows
 from tui.state import State
@@ -32,6 +32,8 @@ AHEAD = 50
 """The next page is requested when this many rows or fewer are left below the visible ones."""
 TYPING_S = 0.2
 """Delay of a request after a letter was typed or the cursor moved, as the next one would make it useless."""
+VERSIONING_S = 2.0
+"""The longest that the question before a deletion waits to learn whether the bucket keeps versions."""
 ALL_KEPT = 3 * KEPT
 MEANING = (
     "Enter opens a bucket or a prefix, or shows the details of an object; Backspace or Escape goes back. The filter keeps"
@@ -77,6 +79,7 @@ class Objects(Page):
         self._places = [Listing()]
         self._details: ObjectInfo | None = None
         self._detail_text = Text()
+        self._asks_to_delete = False
         self._fetching = Fetching(self, self.redraw)
 
     def compose(self) -> ComposeResult:
@@ -363,20 +366,32 @@ class Objects(Page):
         info, client = self.chosen, self.client
         if info is None or client is None:
             self.top.say("no object is selected; for whole prefixes use atoll rm -r", "warning")
-        else:
+        elif not self._asks_to_delete:
+            self._asks_to_delete = True
             self.run_worker(self._delete(client, info), group="delete", exit_on_error=False)
+
+    async def _confirmed(self, client: AsyncClient, info: ObjectInfo, name: str) -> bool:
+        """Ask the user whether to delete the object that is shown as `name`. The question says what becomes of the
+        object, for which the bucket's versioning is read first."""
+        try:
+            async with asyncio.timeout(VERSIONING_S):
+                versioning = (await client.bucket(info.bucket)).versioning
+        except (AtollError, TimeoutError):
+            versioning = ""
+        shown = Text(name, style="bold", overflow="fold")
+        lines: list[str | Text] = [shown, deletion_words(info.size, versioning)]
+        yes = await self.app.push_screen_wait(Confirm("Delete this object?", lines, yes="Delete it"))
+        return bool(yes)
 
     async def _delete(self, client: AsyncClient, info: ObjectInfo) -> None:
         """Delete the object after a yes, on condition that its ETag is still that of `info` (if `info` has one). Write
         the result to the journal. After success, remove its row and close its details."""
         name = f"{info.bucket}/{clean_name(info.key, unicode=self.unicode)}"
-        shown = Text(name, style="bold", overflow="fold")
-        lines: list[str | Text] = [
-            shown,
-            f"{size_words(info.size)}, every copy of it. This cannot be undone.",
-        ]
-        if not await self.app.push_screen_wait(Confirm("Delete this object?", lines, yes="Delete it")):
-            return
+        try:
+            if not await self._confirmed(client, info, name):
+                return
+        finally:
+            self._asks_to_delete = False
         try:
             await client.delete(info.bucket, info.key, if_match=info.etag or None)
         except AtollError as error:

@@ -14,6 +14,14 @@ if TYPE_CHECKING:
 
 Line = tuple[str, str]
 LABEL = 9
+_AFTER_DELETION = {
+    "off": ", every copy of it. This cannot be undone.",
+    "enabled": ". This bucket keeps versions: it stays as an old version, until that is removed or expires.",
+    "suspended": (
+        ". Versioning is suspended: the object stays as an old version only if it was stored while versioning was"
+        " enabled. Otherwise it is lost."
+    ),
+}
 
 
 def object_lines(info: ObjectInfo, *, unicode: bool) -> list[Line]:
@@ -30,6 +38,13 @@ def object_lines(info: ObjectInfo, *, unicode: bool) -> list[Line]:
     ]
     lines = [(f"{info.bucket}/{clean_name(info.key, unicode=unicode)}", "bold")]
     return lines + [(f"{label:<{LABEL}} {clean(words, unicode=unicode)}", "") for label, words in facts]
+
+
+def deletion_words(size: int, versioning: str) -> str:
+    """An object's size, and what deleting it does in a bucket with this `BucketInfo.versioning`. Pass "" if that
+    is unknown."""
+    unknown = ". This may be impossible to undo: it is not known whether the bucket keeps versions."
+    return size_words(size) + _AFTER_DELETION.get(versioning, unknown)
 
 
 def owner_lines(lookup: Mapping[str, Any], *, unicode: bool) -> list[Line]:
