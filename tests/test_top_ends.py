@@ -55,7 +55,7 @@ def _read(ours: int) -> bytes:
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_gives_the_terminal_back(how: signal.Signals) -> None:
+def test_sigterm_and_sighup_restore_the_terminal_and_exit_with_0(how: signal.Signals) -> None:
     """Goal: after SIGTERM and SIGHUP the terminal is restored and the exit code is 0."""
     with shown() as (process, ours):
         try:
@@ -67,7 +67,7 @@ def test_a_signal_gives_the_terminal_back(how: signal.Signals) -> None:
             os.close(ours)
 
 
-def test_it_ends_with_its_terminal() -> None:
+def test_top_exits_when_its_terminal_is_closed_without_a_signal() -> None:
     """Goal: if the terminal is closed without a signal the program ends, too."""
     with shown() as (process, ours):
         os.close(ours)

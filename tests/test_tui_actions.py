@@ -82,7 +82,7 @@ def peer(number: int = 2, state: str = "alive") -> Peer:
 # --- words
 
 
-def test_impact_of_a_change_of_the_ring() -> None:
+def test_the_impact_of_a_drain_lists_what_moves_and_how_many_failures_are_tolerated() -> None:
     """Goal: the effects of a drain are listed: partitions, copies and bytes to move, how full the other peers will be, and
     how many failures are tolerated now and afterwards."""
     nodes = [node(n) for n in (1, 2, 3, 4)]
@@ -98,7 +98,7 @@ def test_impact_of_a_change_of_the_ring() -> None:
     ]
 
 
-def test_impact_without_a_quorum_or_a_verdict() -> None:
+def test_the_impact_describes_the_present_state_also_without_a_quorum_or_verdict() -> None:
     """Goal: the line about the present state is a sentence also if there is no number of tolerated failures."""
     for verdict, tolerates, line in (
         ("unavailable", 0, "Now unavailable; part of the data has no quorum."),
@@ -108,7 +108,7 @@ def test_impact_without_a_quorum_or_a_verdict() -> None:
         assert line in impact(ACTIONS["drain"], peer(), now, None, MOVES)
 
 
-def test_impact_of_removing_the_dead() -> None:
+def test_the_impact_of_draining_or_removing_a_dead_peer_has_its_own_text() -> None:
     """Goal: for a dead peer the text about a drain or removal differs from that for a living one, and it does not count as
     keeping copies."""
     drained = impact(ACTIONS["drain"], peer(state="dead"), cluster_of(degraded()), None, MOVES)
@@ -126,7 +126,7 @@ def test_impact_names_a_bounded_number_of_peers() -> None:
 
 
 @pytest.mark.parametrize("plan", [{}, {"copies": None, "nodes": 7}, {"copies": 3, "nodes": [None, {}]}])
-def test_a_plan_that_makes_no_sense_is_survived(plan: dict[str, Any]) -> None:
+def test_a_malformed_plan_raises_no_error(plan: dict[str, Any]) -> None:
     """Goal: a malformed plan raises no error."""
     assert impact(ACTIONS["remove"], peer(), cluster_of({}), None, plan)
     assert outcome(ACTIONS["remove"], peer(), plan)[1] == "good"
@@ -142,7 +142,7 @@ async def opened(app: TopApp, pilot: Pilot[None], *keys: str, shows: str) -> Non
     await until(pilot, lambda: shows in screen(app))
 
 
-def test_cancel_has_the_focus() -> None:
+def test_enter_cancels_the_dialog_and_only_the_plan_was_requested() -> None:
     """Goal: the dialog only requests a plan, and Enter cancels it."""
     client = Obeying()
 
@@ -156,7 +156,7 @@ def test_cancel_has_the_focus() -> None:
     play(healthy_events(), story, client=client)
 
 
-def test_yes_does_it_and_the_journal_says_so() -> None:
+def test_a_confirmed_action_is_sent_once_and_its_result_is_logged() -> None:
     """Goal: a confirmed action is sent once, the dialog cannot be confirmed again meanwhile, and the result is in the
     log."""
     client = Obeying(held=True)
@@ -175,7 +175,7 @@ def test_yes_does_it_and_the_journal_says_so() -> None:
     play(healthy_events(), story, client=client)
 
 
-def test_what_is_under_way_can_be_left() -> None:
+def test_escape_closes_the_dialog_of_a_running_action_whose_result_is_logged_later() -> None:
     """Goal: Escape closes the dialog of a running action, whose result is logged later."""
     client = Obeying(held=True)
 
@@ -192,7 +192,7 @@ def test_what_is_under_way_can_be_left() -> None:
     play(healthy_events(), story, client=client)
 
 
-def test_removal_asks_for_the_name() -> None:
+def test_a_peer_is_removed_only_after_its_exact_name_is_typed() -> None:
     """Goal: a peer is removed only after its exact name was typed."""
     client = Obeying()
 
@@ -208,7 +208,7 @@ def test_removal_asks_for_the_name() -> None:
     play(healthy_events(), story, client=client)
 
 
-def test_the_right_name_at_the_wrong_time() -> None:
+def test_enter_does_nothing_before_the_plan_arrives_or_while_the_action_runs() -> None:
     """Goal: before the plan is shown, and while the action runs, Enter does nothing and the name is not called wrong."""
     planned = asyncio.Event()
 
@@ -236,7 +236,7 @@ REFUSAL = "without peer-2, 2 peers would be left for 3 replicas; add a peer firs
 
 
 @pytest.mark.parametrize("when", ["remove plan", "remove"])
-def test_refusals_are_shown_as_they_are(when: str) -> None:
+def test_a_refused_plan_or_action_shows_the_message_of_the_server(when: str) -> None:
     """Goal: if the plan or the action is refused the server's message is shown, and the dialog can only be closed."""
     client = Obeying({when: Conflict(f"remove {TWO}: {REFUSAL}")})  # as the client says it
 
@@ -255,7 +255,7 @@ def test_refusals_are_shown_as_they_are(when: str) -> None:
     play(healthy_events(), story, client=client, size=(100, 30))
 
 
-def test_nobody_answers_the_plan() -> None:
+def test_the_dialog_shows_the_error_if_no_peer_returns_a_plan() -> None:
     """Goal: if no peer returns a plan the dialog shows the error."""
     client = Obeying({"drain plan": Unavailable("no peer answered within 10 s")})
 
@@ -266,7 +266,7 @@ def test_nobody_answers_the_plan() -> None:
 
 
 @pytest.mark.parametrize(("key", "verb"), [("P", "pause"), ("R", "resume")])
-def test_repair_of_one_peer(key: str, verb: str) -> None:
+def test_repair_is_paused_and_resumed_on_the_selected_peer(key: str, verb: str) -> None:
     """Goal: repair can be paused and resumed on the selected peer. The dialog shows what waits there."""
     client = Obeying()
 
@@ -281,7 +281,7 @@ def test_repair_of_one_peer(key: str, verb: str) -> None:
     play([*healthy_events(), Event("repair", REPAIR)], story, client=client)
 
 
-def test_commands_of_the_palette() -> None:
+def test_the_palette_finds_actions_on_all_peers_and_on_one_by_name() -> None:
     """Goal: the palette finds actions on all peers and on each one by name. The result names the peers that did not carry it
     out."""
     client = Obeying()
@@ -305,7 +305,7 @@ def test_commands_of_the_palette() -> None:
     play([*healthy_events(), Event("repair", REPAIR)], story, client=client, size=(100, 30))
 
 
-def test_failures_on_purpose() -> None:
+def test_the_palette_breaks_running_peers_of_dev_and_offers_to_bring_back_broken_ones() -> None:
     """Goal: in a cluster of `atoll dev` the palette can break peers. A broken one can only be brought back."""
     client = Obeying()
     client.broken = {"peer-1": "dead", "peer-2": "runs"}
@@ -323,7 +323,7 @@ def test_failures_on_purpose() -> None:
     play(healthy_events(), story, client=client, size=(100, 30))
 
 
-def test_readonly_hides_them() -> None:
+def test_readonly_hides_keys_and_commands_that_change_the_cluster() -> None:
     """Goal: with --readonly there are no keys, commands or hints that change the cluster."""
     client = Obeying()
 
@@ -344,7 +344,7 @@ def test_readonly_hides_them() -> None:
     play(healthy_events(), story, client=client, readonly=True)
 
 
-def test_a_recording_cannot_be_changed() -> None:
+def test_an_action_in_a_recording_says_that_there_is_no_cluster() -> None:
     """Goal: in a recording an action says that there is no cluster."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -355,7 +355,7 @@ def test_a_recording_cannot_be_changed() -> None:
     play(healthy_events(), story, size=(120, 30))
 
 
-def test_ascii_dialog() -> None:
+def test_the_dialog_fits_a_small_terminal_without_unicode() -> None:
     """Goal: the dialog works without Unicode, and its buttons fit a small terminal."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:

@@ -37,7 +37,7 @@ from tui.state import State
 
 
 @pytest.mark.parametrize("size", [(80, 24), (120, 40), (200, 60)])
-def test_everything_is_on_the_screen(size: tuple[int, int]) -> None:
+def test_every_usual_size_shows_verdict_reason_ring_peers_epoch_and_keys(size: tuple[int, int]) -> None:
     """Goal: at every usual size the screen shows verdict, reason, ring, peers, epoch and keys."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -78,7 +78,7 @@ def test_small_terminal_keeps_verdict_and_table() -> None:
     play(healthy_events(), story, size=(45, 14))
 
 
-def test_ascii_only() -> None:
+def test_without_unicode_the_screen_is_ascii_and_states_still_differ() -> None:
     """Goal: without Unicode the whole screen is ASCII, and states still look different."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -94,7 +94,7 @@ def test_ascii_only() -> None:
     play(healthy_events(degraded()), story, unicode=False, panel=[("API", PEERS[0])])
 
 
-def test_no_color(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_with_no_color_words_and_symbols_show_the_states(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: with NO_COLOR there are no colours, and words and symbols show the states."""
     monkeypatch.setenv("NO_COLOR", "1")
 
@@ -106,7 +106,7 @@ def test_no_color(monkeypatch: pytest.MonkeyPatch) -> None:
     play(healthy_events(degraded()), story)
 
 
-def test_moves_and_says_so() -> None:
+def test_a_switch_to_another_peer_is_reported_with_its_reason() -> None:
     """Goal: if the connected peer dies the view switches to another one, and says which and why."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -118,7 +118,7 @@ def test_moves_and_says_so() -> None:
     play(healthy_events(), story, size=(120, 40))
 
 
-def test_no_peer_says_so_and_keeps_trying() -> None:
+def test_old_data_stays_with_its_age_until_a_peer_answers_again() -> None:
     """Goal: if no peer answers, the old data stays with its age, and the view recovers when a peer is back."""
     clock = Clock()
 
@@ -137,7 +137,7 @@ def test_no_peer_says_so_and_keeps_trying() -> None:
     play(healthy_events(), story, clock=clock, size=(100, 30))
 
 
-def test_waiting_for_a_first_answer_is_no_alarm() -> None:
+def test_silence_at_the_start_is_an_alarm_only_after_ten_seconds() -> None:
     """Goal: while a cluster starts the screen says that it waits. After ten seconds it reports that no peer answers."""
     clock = Clock()
 
@@ -150,7 +150,7 @@ def test_waiting_for_a_first_answer_is_no_alarm() -> None:
     play([Event("unreachable", {"failures": [[PEERS[0], "starting"]]})], story, clock=clock)
 
 
-def test_refused_credentials_are_said() -> None:
+def test_refused_credentials_are_shown_and_the_view_is_marked_as_stopped() -> None:
     """Goal: if the event stream ends with an error, the screen shows it and says that the view is no longer updated."""
 
     class Refusing(Quiet):
@@ -168,7 +168,7 @@ def test_refused_credentials_are_said() -> None:
     play([], story)
 
 
-def test_pause_help_and_quit() -> None:
+def test_keys_pause_the_display_open_the_help_and_quit() -> None:
     """Goal: `p` pauses the display while its age grows, `?` shows help, and `q` quits."""
     clock = Clock()
 
@@ -202,7 +202,7 @@ def test_pause_help_and_quit() -> None:
 
 
 @pytest.mark.parametrize("key", ["colon", "ctrl+p"])
-def test_palette(key: str) -> None:
+def test_the_palette_finds_commands_by_name_including_those_of_the_current_page(key: str) -> None:
     """Goal: both keys open the palette, which finds commands by name, also those of the current page."""
     done: list[str] = []
 
@@ -225,7 +225,7 @@ def test_palette(key: str) -> None:
 
 
 @pytest.mark.parametrize("size", [(80, 24), (45, 14)])
-def test_help_is_of_the_page_that_is_up(size: tuple[int, int]) -> None:
+def test_the_help_lists_the_keys_of_the_current_page(size: tuple[int, int]) -> None:
     """Goal: `?` lists the keys of the current page. Arrows scroll the help, and other keys close it."""
 
     class Knowing(Page):
@@ -255,7 +255,7 @@ def test_help_is_of_the_page_that_is_up(size: tuple[int, int]) -> None:
         play(healthy_events(), story, size=size)
 
 
-def test_pages_and_filter() -> None:
+def test_number_keys_switch_pages_and_slash_filters_until_escape() -> None:
     """Goal: number keys switch pages, `/` filters while one types, and Escape removes the filter."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -278,7 +278,7 @@ def test_pages_and_filter() -> None:
     play(healthy_events(degraded()), story)
 
 
-def test_copy() -> None:
+def test_c_copies_the_page_as_text() -> None:
     """Goal: `c` copies the page as text and says so."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -290,8 +290,8 @@ def test_copy() -> None:
     play(healthy_events(degraded()), story)
 
 
-def test_panel_of_dev() -> None:
-    """Goal: the panel of `atoll dev` is shown below the peers."""
+def test_the_panel_of_dev_is_shown_with_the_peers_until_it_is_emptied() -> None:
+    """Goal: the panel of `atoll dev` is shown together with the peers, and disappears when it has no lines."""
     lines = [("API", "  ".join(PEERS)), ("paste this", "/home/me/atoll/.venv/bin/atoll status")]
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -306,7 +306,7 @@ def test_panel_of_dev() -> None:
 
 
 @pytest.mark.parametrize("size", [(80, 20), (80, 24), (100, 30), (120, 24), (120, 40), (60, 15)])
-def test_every_peer_of_dev_is_seen_when_it_matters(size: tuple[int, int]) -> None:
+def test_all_peers_of_dev_stay_visible_beside_the_reasons_and_the_panel(size: tuple[int, int]) -> None:
     """Goal: at every size all peers stay visible beside the reasons and the panel."""
     lines = [
         ("peer-2", "killed by SIGKILL: atoll dev start peer-2"),
@@ -327,7 +327,7 @@ def test_every_peer_of_dev_is_seen_when_it_matters(size: tuple[int, int]) -> Non
     play(healthy_events(degraded() | {"reasons": reasons}), story, size=size, panel=lines)
 
 
-def test_many_peers_scroll() -> None:
+def test_a_long_table_scrolls_and_keeps_its_selected_peer_across_updates() -> None:
     """Goal: a long table scrolls, and updates keep the same peer selected."""
     nodes = [node(number, share=1 / 300) for number in range(1, 301)]
 
@@ -345,8 +345,8 @@ def test_many_peers_scroll() -> None:
     play(healthy_events(cluster(nodes=nodes)), story)
 
 
-def test_q_is_a_letter_where_one_types() -> None:
-    """Goal: `q` can be typed into a filter and quits elsewhere. Ctrl+C quits everywhere."""
+def test_q_can_be_typed_into_a_filter_and_ctrl_c_quits_there() -> None:
+    """Goal: `q` can be typed into a filter without quitting. Ctrl+C quits there, too."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("2", "slash", *"quiet")
@@ -357,7 +357,7 @@ def test_q_is_a_letter_where_one_types() -> None:
     assert play(healthy_events(), story)._exit
 
 
-def test_whose_view_it_is_while_it_moves() -> None:
+def test_after_a_switch_the_header_shows_the_address_until_the_peer_name_is_known() -> None:
     """Goal: after a switch to another peer the header shows only its address, until its name is known."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:

@@ -30,14 +30,16 @@ EVIL = "a\x1b[2Jb\x07\u202egnp\u200b\x9b31m\x85\u2028z"
         ("a\xa0b", r"a\xa0b"),
     ],
 )
-def test_names(name: str, shown: str) -> None:
+def test_unprintable_characters_in_names_are_shown_as_escapes(name: str, shown: str) -> None:
     """Goal: printable characters stay, and others are shown as escapes."""
     assert clean_name(name) == shown
     assert clean_name(name, unicode=False).isascii()
 
 
 @given(st.text(), st.text(), st.booleans())
-def test_names_differ(one: str, other: str, unicode: bool) -> None:
+def test_cleaned_names_are_printable_and_different_names_stay_different(
+    one: str, other: str, unicode: bool
+) -> None:
     """Goal (CLEAN-1, CLEAN-2): every cleaned name is printable, and different names stay different."""
     shown = clean_name(one, unicode=unicode)
     assert shown.isprintable() and clean(one).isprintable()

@@ -43,7 +43,7 @@ def answers(dialog: Dialog[Any], *keys: str, size: tuple[int, int] = (80, 24), u
         (["q"], "open"),
     ],
 )
-def test_cancel_has_the_focus(keys: list[str], answer: object) -> None:
+def test_enter_and_escape_cancel_unless_the_other_button_is_focused(keys: list[str], answer: object) -> None:
     """Goal: Enter and Escape cancel. To confirm, one has to move to the other button."""
     assert answers(Confirm("Drain peer-2?", LINES, yes="Drain it"), *keys)[0] == answer
 
@@ -59,7 +59,7 @@ def test_cancel_has_the_focus(keys: list[str], answer: object) -> None:
         (["left", *"peer-2", "tab", "enter"], False),
     ],
 )
-def test_word_must_be_typed(keys: list[str], answer: object) -> None:
+def test_a_required_word_must_be_typed_before_confirming(keys: list[str], answer: object) -> None:
     """Goal: a dialog with a required word can be confirmed only after it was typed."""
     given, seen = answers(Confirm("Remove peer-2?", LINES, "peer-2", yes="Remove it"), *keys)
     assert "Type peer-2 to confirm:" in seen
@@ -83,7 +83,7 @@ def positive(words: str) -> str:
         ([*"0q", "backspace", "enter"], "50"),
     ],
 )
-def test_ask(keys: list[str], answer: object) -> None:
+def test_typed_text_is_returned_only_if_it_passes_the_check(keys: list[str], answer: object) -> None:
     """Goal: the typed text is returned if it passes the check. Letters are not taken as the app's keys."""
     given, seen = answers(Ask("Throttle hints", ["Items a second at most."], "5", check=positive), *keys)
     assert "Throttle hints" in seen
@@ -92,7 +92,7 @@ def test_ask(keys: list[str], answer: object) -> None:
 
 @pytest.mark.parametrize("size", [(80, 24), (45, 14), (200, 60)])
 @pytest.mark.parametrize("unicode", [True, False])
-def test_long_text_leaves_the_buttons(size: tuple[int, int], unicode: bool) -> None:
+def test_the_buttons_stay_visible_with_a_long_text(size: tuple[int, int], unicode: bool) -> None:
     """Goal: the buttons stay visible with long texts and in small terminals."""
     dialog = Confirm("Remove peer-2?", [f"line {number}" for number in range(50)], "peer-2", yes="Remove it")
     given, seen = answers(dialog, "pagedown", size=size, unicode=unicode)
@@ -102,7 +102,7 @@ def test_long_text_leaves_the_buttons(size: tuple[int, int], unicode: bool) -> N
     assert given == "open"
 
 
-def test_keys_scroll_what_is_long() -> None:
+def test_arrow_and_page_keys_scroll_a_long_text() -> None:
     """Goal: arrow and page keys scroll a long text."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:

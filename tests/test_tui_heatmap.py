@@ -63,7 +63,7 @@ def test_every_partition_is_in_exactly_one_cell(partitions: int, width: int, hei
     assert drawn - {None} == set(range(fitted.cells))
 
 
-def test_usual_fits() -> None:
+def test_a_cell_holds_one_partition_if_there_is_room_and_small_rings_are_enlarged() -> None:
     """Goal: a cell holds one partition if there is room, and small rings are drawn larger."""
     assert fit(4096, 72, 24) == Fit(4096, 3, 64, 22, 1, 1)
     assert fit(4096, 134, 100) == Fit(4096, 1, 128, 32, 1, 2)
@@ -73,7 +73,7 @@ def test_usual_fits() -> None:
 
 
 @given(st.binary(min_size=1, max_size=600), PLACES, PLACES)
-def test_the_worst_of_a_cell_wins(ranks: bytes, width: int, height: int) -> None:
+def test_a_cell_has_the_state_of_its_worst_partition(ranks: bytes, width: int, height: int) -> None:
     """Goal: a cell has the state of its worst partition, which is also the one that is described."""
     fitted = fit(len(ranks), width, height)
     cells = cells_of(ranks, fitted)
@@ -95,7 +95,7 @@ def five(owners: list[Any], **changes: Any) -> dict[str, Any]:
 
 
 @given(OWNERS, OWNERS, st.sets(st.integers(1, 5)), st.sets(st.integers(1, 5)), st.sets(st.integers(0, 7)))
-def test_ranks_are_what_the_owners_are(
+def test_partition_states_agree_with_a_direct_count_of_old_and_new_owners(
     owners: list[Any], before: list[Any], voting: set[int], whole: set[int], pending: set[int]
 ) -> None:
     """Goal: each partition's live replicas, majority and change agree with a direct count over its old and new owners."""
@@ -115,7 +115,7 @@ def test_ranks_are_what_the_owners_are(
     assert sum(counts_of(ranks).values()) == 8
 
 
-def test_states_and_wholeness() -> None:
+def test_suspected_peers_count_as_live_replicas_but_dead_or_incomplete_ones_do_not() -> None:
     """Goal: a suspected peer counts as a live replica. A dead or unknown one, and one that lacks data, does not."""
     nodes = [
         node(1),
@@ -139,7 +139,7 @@ def test_states_and_wholeness() -> None:
     assert next_trouble(bytes(3), 1) is None
 
 
-def test_many_replicas() -> None:
+def test_partition_states_are_right_with_16_replicas() -> None:
     """Goal: states are right also with 16 replicas."""
     table = table_of(ring(16) | {"owners": [list(range(16))] * 16})
     for live, found in ((16, FULL), (15, DEGRADED), (9, DEGRADED), (8, UNAVAILABLE)):
@@ -148,7 +148,7 @@ def test_many_replicas() -> None:
         assert {(class_of(rank), live_of(rank)) for rank in ranks} == {(found, live)}
 
 
-def test_rows_that_make_no_sense_are_unknown() -> None:
+def test_a_partition_with_malformed_owners_is_unknown() -> None:
     """Goal: a partition whose owners are malformed has the state "unknown"."""
     table = table_of(five([[0, 1, 2], [0, 1, 9], [0, 0, 0], [0, 1], None, "abc", [0, 1, -1], [[], 0, 1]]))
     ranks = ranks_of(table, Standing(ids(1, 2, 3), ids(1, 2, 3)))
@@ -157,7 +157,7 @@ def test_rows_that_make_no_sense_are_unknown() -> None:
 
 
 @given(JSON)
-def test_any_json_is_a_table(told: Any) -> None:
+def test_arbitrary_json_raises_no_error_and_shows_no_full_partition(told: Any) -> None:
     """Goal: no JSON that a peer sends makes the map fail or show healthy partitions."""
     for document in (told, {"owners": told}, ring() | {"owners": [told]}, ring() | {"before": told}):
         if isinstance(document, dict):
@@ -167,7 +167,7 @@ def test_any_json_is_a_table(told: Any) -> None:
             assert counts_of(ranks)["full"] == 0
 
 
-def test_a_table_is_read_once() -> None:
+def test_an_unchanged_ring_is_not_decoded_again() -> None:
     """Goal: an unchanged ring is not decoded again."""
     known = table_of(ring())
     assert table_of(ring(), known) is known
@@ -176,7 +176,7 @@ def test_a_table_is_read_once() -> None:
 
 
 @given(st.sets(st.integers(0, 63)))
-def test_pending(pending: set[int]) -> None:
+def test_the_bitmap_of_pending_partitions_is_decoded_and_a_malformed_one_is_empty(pending: set[int]) -> None:
     """Goal: the bitmap of pending partitions is decoded. A malformed one counts as empty."""
     bits = bytearray(8)
     for partition in pending:
@@ -187,7 +187,7 @@ def test_pending(pending: set[int]) -> None:
     assert pending_in({"pending": "?"}, 64) == pending_in({}, 64) == []
 
 
-def test_the_worse_of_map_and_peer_is_counted() -> None:
+def test_the_legend_uses_the_counts_of_the_peer_if_they_are_worse_than_the_map() -> None:
     """Goal: if the peer reports more partitions with problems than the map shows, the legend uses the peer's numbers."""
     counts = dict(zip(CLASSES, (10, 1, 1, 3, 1, 0), strict=True))
 
@@ -201,7 +201,7 @@ def test_the_worse_of_map_and_peer_is_counted() -> None:
     assert told(16, 0, 16) == (dict(zip(CLASSES, (0, 0, 0, 0, 16, 0), strict=True)), 10)
 
 
-def test_what_is_marked() -> None:
+def test_cells_mark_the_share_of_a_peer_and_the_locations_of_a_key() -> None:
     """Goal: cells show a peer's share of partitions and the places of a key. No, some and all partitions look different."""
     fitted = Fit(16, 4, 4, 1)
     assert shares_of([0, 1, 2, 3, 5, 99], fitted) == [4, 1, 0, 0]
@@ -211,7 +211,7 @@ def test_what_is_marked() -> None:
     assert runs("aabccc") == [(0, 2), (2, 3), (3, 6)] and runs("") == []
 
 
-def test_hash_ranges() -> None:
+def test_hash_ranges_of_partitions_adjoin_and_end_at_the_highest_hash() -> None:
     """Goal: the hash ranges of the partitions adjoin, and the last one ends at the highest hash."""
     assert hash_range(0, 12) == ("00000000", "000fffff")
     assert hash_range(1, 12) == ("00100000", "001fffff")

@@ -52,19 +52,21 @@ def story_of(count: int) -> list[Event]:
         ("level:", (), [0, 1, 2, 3, 4, 5]),
     ],
 )
-def test_filters(words: str, levels: tuple[str, ...], numbers: list[int]) -> None:
+def test_an_event_must_match_every_field_and_word_of_a_filter(
+    words: str, levels: tuple[str, ...], numbers: list[int]
+) -> None:
     """Goal: a filter can name fields and contain other words. All of them must match."""
     entries = [entry_of(entry(number)) for number in range(6)]
     assert [each.id for each in found(entries, words, levels)] == [f"a-1-{number}" for number in numbers]
 
 
 @given(st.text(max_size=20))
-def test_any_filter_can_be_typed(words: str) -> None:
+def test_no_filter_text_raises_an_error(words: str) -> None:
     """Goal: no text as a filter raises an error."""
     assert len(found([entry_of(entry(1)), entry_of({})], words, ())) <= 2
 
 
-def test_times_are_local_and_dated(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_times_are_local_and_have_a_date_unless_they_are_of_today(monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: times are in the local time zone, with the date if it is not today."""
     import time
 
@@ -86,7 +88,9 @@ def test_times_are_local_and_dated(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("size", [(80, 24), (45, 14), (200, 60)])
 @pytest.mark.parametrize("unicode", [True, False])
-def test_page(size: tuple[int, int], unicode: bool) -> None:
+def test_every_usual_size_shows_the_newest_events_and_details_of_the_last(
+    size: tuple[int, int], unicode: bool
+) -> None:
     """Goal: at every usual size the page shows the newest lines, and the last one with its details."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -101,7 +105,7 @@ def test_page(size: tuple[int, int], unicode: bool) -> None:
     play(story_of(100), story, size=size, unicode=unicode)
 
 
-def test_follows_until_one_scrolls() -> None:
+def test_the_page_follows_new_events_until_the_user_scrolls_up() -> None:
     """Goal: the page follows new events until one scrolls up. Then it stays and counts new ones, until `f` or End."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -126,7 +130,7 @@ def test_follows_until_one_scrolls() -> None:
     play(story_of(100), story)
 
 
-def test_the_wheel_stops_following() -> None:
+def test_scrolling_up_with_the_mouse_stops_following_until_end_is_pressed() -> None:
     """Goal: scrolling up with the mouse also stops the page from following, and End resumes it."""
     from textual import events
 
@@ -149,7 +153,7 @@ def test_the_wheel_stops_following() -> None:
     play(story_of(100), story)
 
 
-def test_levels_filter_and_copy() -> None:
+def test_level_and_filter_limit_the_events_that_are_shown_and_copied() -> None:
     """Goal: `l` changes the lowest level shown, `/` filters, Escape removes the filter, and `c` copies the visible
     events."""
 
@@ -174,7 +178,7 @@ def test_levels_filter_and_copy() -> None:
     play(story_of(30), story)
 
 
-def test_thousands_of_lines() -> None:
+def test_only_the_newest_events_are_kept_and_the_page_says_so() -> None:
     """Goal: the page keeps the newest KEPT events, says that older ones are gone, and all of these can be reached."""
     clock = Clock()
 

@@ -37,7 +37,7 @@ JSON = st.recursive(
 )
 
 
-def test_healthy_cluster() -> None:
+def test_verdict_tolerance_epoch_and_peers_are_read_from_a_healthy_cluster() -> None:
     """Goal: verdict, tolerated failures, epoch and peers of a healthy cluster are taken over."""
     seen = cluster_of(cluster())
     assert headline(seen) == "HEALTHY  tolerates 1 more failure now"
@@ -60,24 +60,24 @@ def test_degraded_cluster_gives_reasons() -> None:
     assert seen.peers[1].used_bytes is None
 
 
-def test_draining_shows() -> None:
+def test_a_living_peer_that_drains_has_the_state_draining() -> None:
     """Goal: a living peer that drains has the state "draining"."""
     assert cluster_of(cluster(nodes=[node(1, ring="draining")])).peers[0].state == "draining"
 
 
-def test_peers_in_counting_order() -> None:
+def test_peers_are_sorted_numerically_by_name() -> None:
     """Goal: peers are sorted by number, so that peer-10 comes after peer-9."""
     names = [peer.name for peer in cluster_of(cluster(nodes=[node(n) for n in (10, 2, 9, 1)])).peers]
     assert names == ["peer-1", "peer-2", "peer-9", "peer-10"]
 
 
-def test_peer_behind_in_epoch() -> None:
+def test_a_peer_on_an_older_epoch_is_marked_as_behind() -> None:
     """Goal: a peer on an older epoch is marked."""
     peers = cluster_of(cluster(nodes=[node(1), node(2, epoch=[1, 2])])).peers
     assert [peer.behind for peer in peers] == [False, True]
 
 
-def test_nothing_known_is_unknown() -> None:
+def test_missing_values_are_unknown_rather_than_healthy_or_zero() -> None:
     """Goal: missing or unknown values are shown as unknown, not as healthy or zero."""
     seen = cluster_of({})
     assert (seen.verdict, seen.tolerates, seen.replicas, seen.peers) == ("unknown", None, None, ())
@@ -95,7 +95,7 @@ def test_nothing_known_is_unknown() -> None:
     )
 )
 @settings(max_examples=60, deadline=None)
-def test_any_json_is_survived(document: dict[str, Any]) -> None:
+def test_arbitrary_json_raises_no_error(document: dict[str, Any]) -> None:
     """Goal: no JSON that a peer sends raises an error."""
     assert isinstance(cluster_of(document), Cluster)
 
@@ -109,7 +109,9 @@ def test_any_json_is_survived(document: dict[str, Any]) -> None:
         (None, "healthy", "how many failures it tolerates is not known"),
     ],
 )
-def test_tolerance_words(failures: int | None, verdict: str, words: str) -> None:
+def test_the_text_gives_the_tolerated_failures_or_says_that_they_are_unknown(
+    failures: int | None, verdict: str, words: str
+) -> None:
     """Goal: the text says how many failures are tolerated, or that this is not known."""
     assert tolerance(failures, verdict) == words
 
@@ -123,7 +125,7 @@ def test_shares_sum_to_one() -> None:
     ]
 
 
-def test_health_around_is_the_worst_in_each_slot() -> None:
+def test_each_section_of_the_ring_has_the_state_of_its_worst_partition() -> None:
     """Goal: each section of the ring has the state of its worst partition."""
 
     def around(table: dict[str, Any], slots: int, **changes: Any) -> list[str]:
@@ -163,7 +165,7 @@ def test_health_around_is_the_worst_in_each_slot() -> None:
         (epoch_words((2, 7), "joint"), "2.7 joint"),
     ],
 )
-def test_words_for_numbers(words: str, expected: str) -> None:
+def test_sizes_ages_and_shares_are_shortened_with_the_right_unit(words: str, expected: str) -> None:
     """Goal: sizes, ages and shares are shortened with the right unit."""
     assert words == expected
 
@@ -212,7 +214,7 @@ def test_ring_drawing_shows_state_without_colour(braille: bool) -> None:
     st.booleans(),
 )
 @settings(max_examples=25, deadline=None)
-def test_ring_drawing_of_any_size(
+def test_the_ring_drawing_has_the_requested_size_for_any_input(
     width: int, height: int, sizes: list[float], health: list[str], braille: bool
 ) -> None:
     """Goal: the drawing has the requested size for any input."""
@@ -223,7 +225,7 @@ def test_ring_drawing_of_any_size(
 
 
 @pytest.mark.parametrize("width", [20, 40, 60, 78, 100, 160])
-def test_columns_fit_and_keep_the_state(width: int) -> None:
+def test_columns_fit_every_width_and_the_essential_ones_always_stay(width: int) -> None:
     """Goal: at every width the columns fit. Number, name and state are always shown."""
     chosen = fitting(PEER_COLUMNS, width)
     always = [column for column in PEER_COLUMNS if column.keep == 0]
@@ -231,7 +233,7 @@ def test_columns_fit_and_keep_the_state(width: int) -> None:
     assert sum(room + 1 for _, room in chosen) - 1 <= width or [one for one, _ in chosen] == always
 
 
-def test_table_at_80_columns_has_everything_asked_for() -> None:
+def test_an_80_column_table_shows_zone_use_share_age_incarnation_and_version() -> None:
     """Goal: at 80 columns the table shows zone, use, share, age, incarnation and version."""
     titles = {column.title for column, _ in fitting(PEER_COLUMNS, 78)}
     assert {"#", "peer", "state", "zone", "used/total", "share", "heard", "inc", "version"} <= titles

@@ -15,7 +15,7 @@ def said(node: str, message: str, after_s: float) -> Entry:
     return Entry(at, f"{node}-{after_s}", node, "warning", "membership", "peer_dead", message)
 
 
-def test_what_several_peers_saw_is_one_line() -> None:
+def test_an_event_that_several_peers_report_is_one_line() -> None:
     """Goal: one event that several peers report is one line, with their number and the time of the first report."""
     entries = [
         said("peer-1", "peer-4 is dead", 0),
@@ -44,7 +44,7 @@ def test_the_reporter_is_left_out_only_if_the_message_names_it() -> None:
     assert line("peer-1", "peer-10 took over from peer-1.") == "peer-10 took over from peer-1."
 
 
-def test_what_happens_again_is_told_again() -> None:
+def test_an_event_repeated_by_one_peer_or_reported_much_later_gets_a_new_line() -> None:
     """Goal: if a peer reports the same event again, or another one reports it much later, that is another line."""
     again = [said("peer-1", "peer-4 is dead", 0), said("peer-1", "peer-4 is dead", 5)]
     assert len(folded(again, 9)) == 2

@@ -95,7 +95,7 @@ async def into_photos(app: TopApp, pilot: Pilot[None]) -> None:
 
 
 @given(st.text(max_size=60))
-def test_a_file_is_one_printable_name(key: str) -> None:
+def test_every_key_gives_a_printable_file_name_without_a_slash(key: str) -> None:
     """Goal: every key gives a printable file name that stays within the chosen directory."""
     name = file_name(key)
     assert (
@@ -104,13 +104,15 @@ def test_a_file_is_one_printable_name(key: str) -> None:
 
 
 @pytest.mark.parametrize("key", STRANGE)
-def test_strange_keys_stay_in_the_directory(key: str, tmp_path: Path) -> None:
+def test_downloads_of_strange_keys_stay_in_the_chosen_directory(key: str, tmp_path: Path) -> None:
     assert target_of(str(tmp_path), key).parent == tmp_path
     assert target_of(f"{tmp_path}/", key).parent == tmp_path
     assert target_problem(str(tmp_path), key) == ""
 
 
-def test_targets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_download_target_expands_home_and_an_impossible_one_is_explained(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a path is a file or an existing directory, `~` is the home directory, and an impossible path is explained."""
     monkeypatch.setenv("HOME", str(tmp_path))
     assert target_of("~/x", "a/b.jpg") == tmp_path / "x"
@@ -122,14 +124,14 @@ def test_targets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert target_problem("x" * 5000, "k")
 
 
-def test_progress_in_words() -> None:
+def test_download_progress_shows_bytes_share_rate_and_time_left() -> None:
     transfer = Transfer("photos/a", 100.0, 4096)
     transfer.count(1024)
     assert transfer.words(102.0) == "1.0 KiB of 4.0 KiB (25 %), 512 B/s, 6.0 s left: photos/a"
     assert Transfer("empty", 100.0, 0).words(100.0) == "0 B of 0 B (100 %), 0 B/s: empty"
 
 
-def test_names_are_told_relative_to_the_place() -> None:
+def test_keys_are_shown_relative_to_the_open_prefix() -> None:
     from peer.client import Page, Prefix
 
     moment = datetime(2026, 11, 20, tzinfo=UTC)
@@ -139,8 +141,8 @@ def test_names_are_told_relative_to_the_place() -> None:
     assert [item.shown for item in place.items] == [ITSELF, "\\x1b", "/", "b"]
 
 
-def test_any_lookup_is_shown() -> None:
-    """Goal: no answer about an object's owners makes the page fail."""
+def test_malformed_owners_and_unprintable_metadata_are_shown_safely() -> None:
+    """Goal: a malformed answer about an object's owners raises no error, and its metadata is shown printable."""
     for told in ({}, {"owners": 7, "partition": "x"}, {"owners": [None, {"state": 3, "holds": []}]}):
         assert owner_lines(told, unicode=False)
     told = {"partition": 5, "owners": [{"name": "peer-2", "state": "dead", "holds": False}]}
@@ -154,7 +156,9 @@ def test_any_lookup_is_shown() -> None:
 
 @pytest.mark.parametrize("size", [(80, 24), (45, 14), (200, 60)])
 @pytest.mark.parametrize("unicode", [True, False])
-def test_buckets_prefixes_objects_details(store: FakeCluster, size: tuple[int, int], unicode: bool) -> None:
+def test_bucket_prefix_and_object_open_and_close_step_by_step_at_every_size(
+    store: FakeCluster, size: tuple[int, int], unicode: bool
+) -> None:
     """Goal: at every usual size one can open bucket, prefix and object with its details, and go back step by step."""
     put(store, "2024/may/a.txt", b"x" * 3000, author="someone")
     put(store, "readme")
@@ -202,7 +206,7 @@ def test_strange_keys_are_shown_safely(store: FakeCluster) -> None:
     browse(store, story)
 
 
-def test_pages_come_as_they_are_wanted(store: FakeCluster) -> None:
+def test_a_long_listing_is_loaded_page_by_page_as_the_user_scrolls(store: FakeCluster) -> None:
     """Goal: long lists are loaded page by page, as far as one scrolls."""
     for number in range(1000):
         put(store, f"key-{number:04}")
@@ -219,8 +223,8 @@ def test_pages_come_as_they_are_wanted(store: FakeCluster) -> None:
     browse(store, story)
 
 
-def test_filter_is_a_prefix(store: FakeCluster) -> None:
-    """Goal: a filter is sent to the cluster as a prefix, in one request. Escape removes it."""
+def test_a_filter_is_sent_to_the_cluster_as_a_prefix(store: FakeCluster) -> None:
+    """Goal: a filter is sent to the cluster as a prefix, in few requests. Escape removes it."""
     for number in range(300):
         put(store, f"key-{number:04}")
     put(store, "zebra")
@@ -240,7 +244,7 @@ def test_filter_is_a_prefix(store: FakeCluster) -> None:
     browse(store, story)
 
 
-def test_errors_and_age(store: FakeCluster) -> None:
+def test_a_listing_shows_its_age_and_a_reload_shows_new_objects_or_the_error(store: FakeCluster) -> None:
     """Goal: the server's errors are shown as they are, a list shows its age, and `r` loads it again."""
     clock = Clock()
     put(store, "readme")
@@ -264,7 +268,7 @@ def test_errors_and_age(store: FakeCluster) -> None:
     browse(store, story, clock=clock)
 
 
-def test_an_object_that_is_gone(store: FakeCluster) -> None:
+def test_the_details_of_a_deleted_object_show_the_error_and_its_partition(store: FakeCluster) -> None:
     """Goal: the details of a deleted object show the error, and still the key's partition."""
     put(store, "readme")
 
@@ -277,7 +281,7 @@ def test_an_object_that_is_gone(store: FakeCluster) -> None:
     browse(store, story)
 
 
-def test_a_replay_has_no_objects() -> None:
+def test_a_recording_says_that_there_is_no_cluster_to_browse() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("7", "d", "D", "r")
         await tell(app, pilot)
@@ -303,7 +307,9 @@ async def opens(app: TopApp, pilot: Pilot[None], key: str, dialog: type[Any]) ->
     await until(pilot, lambda: isinstance(app.screen, dialog) and bool(app.screen.query("#dialog-cancel")))
 
 
-def test_download(store: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_download_replaces_an_existing_file_only_after_a_confirmation(
+    store: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: a download goes to the current directory by default. An existing file is replaced only after a confirmation, and
     always as a whole."""
     monkeypatch.chdir(tmp_path)
@@ -332,7 +338,7 @@ def test_download(store: FakeCluster, tmp_path: Path, monkeypatch: pytest.Monkey
     browse(store, story, size=(120, 30))
 
 
-def test_what_appears_meanwhile_is_not_overwritten(store: FakeCluster, tmp_path: Path) -> None:
+def test_a_file_that_appears_during_a_download_is_not_overwritten(store: FakeCluster, tmp_path: Path) -> None:
     """Goal: a file that appears during the download is kept, and the partial download is removed."""
     put(store, "readme", b"x" * 100_000)
     target = tmp_path / "readme"
@@ -355,7 +361,7 @@ def test_what_appears_meanwhile_is_not_overwritten(store: FakeCluster, tmp_path:
     browse(store, story, size=(160, 30))
 
 
-def test_cancel_leaves_nothing(store: FakeCluster, tmp_path: Path) -> None:
+def test_a_cancelled_download_leaves_no_partial_file(store: FakeCluster, tmp_path: Path) -> None:
     """Goal: a download shows its progress, and `x` cancels it and removes the partial file."""
     put(store, "readme", b"x" * 100_000)
 
@@ -384,7 +390,9 @@ def test_cancel_leaves_nothing(store: FakeCluster, tmp_path: Path) -> None:
     browse(store, story, size=(120, 30))
 
 
-def test_damage_is_said(store: FakeCluster, tmp_path: Path) -> None:
+def test_a_download_that_does_not_match_its_etag_shows_an_error_and_writes_no_file(
+    store: FakeCluster, tmp_path: Path
+) -> None:
     """Goal: if the received bytes do not match the ETag, an error is shown and no file is written."""
     put(store, "readme", b"x" * 1000)
 
@@ -406,7 +414,9 @@ def test_damage_is_said(store: FakeCluster, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("keys", "gone"), [(["enter"], False), (["escape"], False), (["tab", "enter"], True)]
 )
-def test_delete_needs_a_yes(store: FakeCluster, keys: list[str], gone: bool) -> None:
+def test_an_object_is_deleted_only_after_a_confirmation(
+    store: FakeCluster, keys: list[str], gone: bool
+) -> None:
     """Goal: the confirmation shows the object's full name, and Cancel is preselected. After the deletion its line
     disappears."""
     put(store, "evil\x1b")
@@ -457,7 +467,7 @@ def test_the_delete_dialog_says_whether_a_version_stays(
     browse(store, story)
 
 
-def test_only_what_was_shown_is_deleted(store: FakeCluster) -> None:
+def test_an_object_replaced_since_it_was_listed_is_not_deleted(store: FakeCluster) -> None:
     """Goal: if the object was replaced since it was listed, it is not deleted, and the error is shown."""
     put(store, "readme")
 
@@ -473,8 +483,8 @@ def test_only_what_was_shown_is_deleted(store: FakeCluster) -> None:
     browse(store, story)
 
 
-def test_readonly(store: FakeCluster) -> None:
-    """Goal: with --readonly objects can be downloaded but not deleted."""
+def test_readonly_offers_download_but_not_delete(store: FakeCluster) -> None:
+    """Goal: with --readonly the page offers to download objects, but not to delete them."""
     put(store, "readme")
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:

@@ -56,12 +56,12 @@ def told(state: State, width: int = 78, **options: Any) -> list[str]:
 # --- what is wrong, and what to do
 
 
-def test_whole_and_healthy() -> None:
+def test_a_healthy_cluster_shows_full_redundancy_and_no_advice() -> None:
     """Goal: a healthy cluster shows that every object has its copies, and no advice."""
     assert told(state_of(Event("cluster", cluster(redundancy=WHOLE)))) == ["Every object has its 3 copies."]
 
 
-def test_the_four_answers() -> None:
+def test_the_answers_of_the_summary_wrap_to_the_width_and_its_remedies_are_shown() -> None:
     """Goal: the answers are in one row if they fit, else in two columns or one below the other. Remedies that the peers send
     are shown."""
     words = [("Can people work?", "Yes"), ("Is anything lost?", "No"), ("May another fail?", "Not now")]
@@ -76,7 +76,7 @@ def test_the_four_answers() -> None:
     assert answer_rows(cluster_of(degraded()).summary.answers, 80) == []
 
 
-def test_a_code_with_a_remedy_names_it() -> None:
+def test_each_reason_shows_its_code_with_the_remedy_below() -> None:
     """Goal: each reason shows its code, with the remedy below."""
     reasons = [
         {"code": "catching_up", "message": "peer-3 fetches"},
@@ -101,7 +101,7 @@ def test_every_code_has_a_remedy_or_heals_by_itself() -> None:
     assert not REMEDIES.keys() - codes
 
 
-def test_what_heals_by_itself_says_so() -> None:
+def test_a_condition_is_said_to_heal_by_itself_unless_healing_is_paused() -> None:
     """Goal: for a condition that heals by itself the page says so, unless healing is paused."""
     document = degraded() | {"reasons": [{"code": "catching_up", "message": "peer-3 fetches"}]}
     assert remedies(cluster_of(document), paused=False) == [BY_ITSELF]
@@ -118,7 +118,7 @@ def test_many_and_long_reasons_are_bounded() -> None:
     assert len(told(state_of(Event("cluster", degraded() | {"reasons": reasons})), room=0)) <= 6
 
 
-def test_a_code_is_never_cut_off() -> None:
+def test_a_long_reason_is_shortened_but_keeps_its_code() -> None:
     """Goal: a reason that is too long is shortened before its code."""
     reasons = [{"code": "recovering", "message": "peer-2 answers for nothing " * 9}]
     for room in (0, 12):
@@ -139,27 +139,31 @@ def test_a_code_is_never_cut_off() -> None:
         ([9.0] * 9, False, "######"),
     ],
 )
-def test_sparkline(values: list[float | None], unicode: bool, expected: str) -> None:
+def test_a_sparkline_scales_to_its_peak_and_leaves_gaps_for_unknown_values(
+    values: list[float | None], unicode: bool, expected: str
+) -> None:
     """Goal: the peak has full height, zero differs from small values, unknown values are gaps, and the newest value is at
     the right."""
     assert sparkline(values, 6, unicode=unicode) == expected
 
 
 @given(st.lists(st.none() | st.floats(0, 1e15)), st.integers(-3, 40), st.booleans())
-def test_sparkline_fits(values: list[float | None], width: int, unicode: bool) -> None:
+def test_a_sparkline_always_has_the_requested_width(
+    values: list[float | None], width: int, unicode: bool
+) -> None:
     """Goal: a sparkline always has the requested width, and is ASCII if requested."""
     line = sparkline(values, width, unicode=unicode)
     assert len(line) == max(width, 0) and (unicode or line.isascii())
 
 
-def test_bar_shows_something_where_there_is_something() -> None:
+def test_a_nonzero_value_fills_at_least_one_cell_of_a_bar_and_at_most_all() -> None:
     """Goal: a small value fills at least one cell of a bar, and a large one at most all."""
     assert bar(0, 4, unicode=False) == "...."
     assert bar(0.001, 4, unicode=False) == "#..."
     assert bar(7, 4, unicode=False) == "####"
 
 
-def test_capacity_says_who_is_fullest_and_whose_is_unknown() -> None:
+def test_capacity_names_the_fullest_peer_and_counts_peers_that_did_not_report() -> None:
     """Goal: the page shows the cluster's used and total space, its fullest peer, and how many peers did not report."""
     nodes = [
         node(1, used_bytes=10 << 30, capacity_bytes=100 << 30),
@@ -171,7 +175,7 @@ def test_capacity_says_who_is_fullest_and_whose_is_unknown() -> None:
     assert lines["fullest"].plain == "fullest    peer-2 90 %, 1.0 GiB free"
 
 
-def test_what_is_told_every_second_is_taken_over() -> None:
+def test_requests_events_update_last_heard_and_used_bytes_of_peers() -> None:
     """Goal: `requests` events update when peers were heard and how much they use. Missing values stay as they were."""
     news = {"nodes": [{"id": f"{2:016x}", "last_heard_s": 7.5, "used_bytes": 5}, {"id": f"{3:016x}"}, "x"]}
     seen = state_of(Event("cluster", cluster()), Event("requests", news)).cluster
@@ -181,7 +185,7 @@ def test_what_is_told_every_second_is_taken_over() -> None:
     assert refreshed(seen, {"nodes": None}) is seen
 
 
-def test_rates_have_newest_and_peak() -> None:
+def test_rates_show_the_newest_value_and_the_peak() -> None:
     """Goal: rates show the newest value and the peak. A value that was not reported is a dash."""
     state = state_of(rates(all=5, bytes_in=1024, bytes_out=1024), rates(all=2, bytes_in=0, bytes_out=0))
     lines = fact_lines(state, 50, unicode=True)
@@ -202,7 +206,7 @@ def test_rates_have_newest_and_peak() -> None:
         ({"workers": [None, {}]}, "idle"),
     ],
 )
-def test_healing_in_short(document: Any, words: str) -> None:
+def test_healing_is_summarised_in_a_few_words_or_a_dash_if_unknown(document: Any, words: str) -> None:
     """Goal: healing is described in a few words, or by a dash if nothing is known."""
     assert in_short(document)[0] == words
 
@@ -224,14 +228,14 @@ JSON = st.recursive(
     ),
 )
 @settings(max_examples=60, deadline=None)
-def test_any_json_is_survived(kind: str, document: dict[str, Any]) -> None:
+def test_arbitrary_json_in_an_event_raises_no_error(kind: str, document: dict[str, Any]) -> None:
     """Goal: no JSON that a peer sends makes the page fail."""
     state = state_of(Event("cluster", cluster()), Event(kind, document))
     assert fact_lines(state, 50, unicode=True)
     told(state)
 
 
-def test_ring_of_hundreds_is_closed() -> None:
+def test_a_ring_of_300_peers_is_drawn_as_a_closed_band_without_labels() -> None:
     """Goal: with hundreds of peers the drawing of the ring is a closed band without labels."""
     arcs = [Arc("+", "", 1 / 300) for _ in range(300)]
     cells = draw(38, 19, arcs, ["full"] * 240, [], braille=True)
@@ -271,7 +275,9 @@ def busy_events() -> list[Event]:
 
 @pytest.mark.parametrize("unicode", [True, False])
 @pytest.mark.parametrize("size", SIZES)
-def test_five_seconds(size: tuple[int, int], unicode: bool) -> None:
+def test_every_size_shows_verdict_reasons_remedy_peers_and_the_newest_event(
+    size: tuple[int, int], unicode: bool
+) -> None:
     """Goal: at every size the page shows verdict, redundancy, reasons, remedy, peers and the newest event. Larger ones add
     drawings and numbers."""
 
@@ -297,7 +303,7 @@ def test_five_seconds(size: tuple[int, int], unicode: bool) -> None:
 
 
 @pytest.mark.parametrize("size", [(80, 24), (120, 40)])
-def test_hundreds_of_peers(size: tuple[int, int]) -> None:
+def test_with_300_peers_the_dead_one_and_the_figures_stay_visible(size: tuple[int, int]) -> None:
     """Goal: with 300 peers the table is limited, peers with problems come first, and the numbers stay visible."""
     nodes = [node(number, "dead" if number == 217 else "alive", share=1 / 300) for number in range(1, 301)]
 
@@ -311,7 +317,7 @@ def test_hundreds_of_peers(size: tuple[int, int]) -> None:
     play(healthy_events(degraded() | {"nodes": nodes}), story, size=size)
 
 
-def test_copy_is_the_whole_page() -> None:
+def test_c_copies_verdict_reasons_figures_peers_and_events() -> None:
     """Goal: `c` copies verdict, reasons, numbers, peers and events as text."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -322,7 +328,7 @@ def test_copy_is_the_whole_page() -> None:
     play(busy_events(), story)
 
 
-def test_stale_data_looks_stale() -> None:
+def test_connection_failures_replace_the_reasons_when_no_peer_answers() -> None:
     """Goal: if no peer answers, the page shows the failed requests instead of the last reasons."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:

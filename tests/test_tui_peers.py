@@ -116,7 +116,7 @@ def test_enter_opens_a_peer_and_escape_leads_back(size: tuple[int, int]) -> None
     play(events, story, size=size, client=client)
 
 
-def test_asked_again_and_its_age_told() -> None:
+def test_details_refresh_every_two_seconds_and_stay_with_their_age_if_that_fails() -> None:
     """Goal: a peer's details are requested every two seconds. If a request fails, the page keeps the last ones and shows
     their age."""
     clock = Clock()
@@ -143,7 +143,7 @@ def test_asked_again_and_its_age_told() -> None:
         (NotFound("there is no peer 'peer-2'"), "there is no peer 'peer-2'"),
     ],
 )
-def test_a_peer_that_does_not_answer(answer: Any, words: str) -> None:
+def test_a_silent_peer_is_shown_with_the_error_and_what_others_know_of_it(answer: Any, words: str) -> None:
     """Goal: for a peer that does not answer the page shows what the others know of it, and the reason."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -154,7 +154,7 @@ def test_a_peer_that_does_not_answer(answer: Any, words: str) -> None:
     play(healthy_events(degraded()), story, client=Telling(answer))
 
 
-def test_opened_from_the_overview_and_back() -> None:
+def test_escape_returns_to_the_overview_if_the_peer_was_opened_there() -> None:
     """Goal: Enter on the overview opens a peer, and Escape returns there. In a recording the page says that no peer can be
     asked."""
 
@@ -172,7 +172,7 @@ def test_opened_from_the_overview_and_back() -> None:
     play(healthy_events(), story)
 
 
-def test_a_peer_that_has_left_is_said_to_have() -> None:
+def test_the_page_of_a_removed_peer_says_that_it_is_no_member() -> None:
     """Goal: if a peer leaves the ring its page says so."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -184,7 +184,7 @@ def test_a_peer_that_has_left_is_said_to_have() -> None:
     play(healthy_events(), story, client=Telling(full()))
 
 
-def test_orders() -> None:
+def test_s_changes_the_sort_column_and_r_reverses_the_order() -> None:
     """Goal: `s` selects the next column to sort by, `r` reverses the order, and the column is marked."""
     nodes = [node(1, used_bytes=1), node(2, "dead"), node(3, used_bytes=400 * 10**9)]
 
@@ -207,14 +207,14 @@ def test_orders() -> None:
 
 
 @pytest.mark.parametrize("by", list(SORTS))
-def test_unknown_values_have_an_order_too(by: str) -> None:
+def test_peers_with_missing_values_can_be_sorted_by_every_column(by: str) -> None:
     """Goal: peers can be sorted by every column, also if values are missing."""
     peers = cluster_of(cluster(nodes=[node(1), {"name": "bare"}, node(3)])).peers
     assert len(ordered(peers, by)) == 3
     assert ordered(peers, by, backwards=True) == ordered(peers, by)[::-1]
 
 
-def test_whole_and_skew_are_columns() -> None:
+def test_a_wide_table_shows_clock_skew_and_whether_a_peer_has_all_its_data() -> None:
     """Goal: a wide table shows whether a peer has all its data, and its clock skew."""
     nodes = [node(1, whole=True, clock_skew_s=0.01), node(2, whole=False, clock_skew_s=-7.5), node(3)]
 
@@ -230,7 +230,9 @@ def test_whole_and_skew_are_columns() -> None:
 
 @given(st.dictionaries(st.text(max_size=8), JSON, max_size=6), st.integers(20, 200))
 @settings(max_examples=60, deadline=None)
-def test_any_answer_makes_a_page(told: dict[str, Any], width: int) -> None:
+def test_an_arbitrary_answer_of_a_peer_is_shown_without_control_characters(
+    told: dict[str, Any], width: int
+) -> None:
     """Goal: any answer of a peer can be shown, without control characters."""
     for line in page_of(told, [told], [], told, width):
         assert "\n" not in line.plain and "\x1b" not in line.plain

@@ -33,7 +33,9 @@ def utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         ("overview-narrow", (80, 24), "textual-light"),
     ],
 )
-def test_overview_of_a_killed_peer(name: str, size: tuple[int, int], theme: str) -> None:
+def test_the_overview_after_a_peer_was_killed_matches_its_picture(
+    name: str, size: tuple[int, int], theme: str
+) -> None:
     """Goal: shortly after a peer was killed, the overview shows health, reasons, remedy, ring, rates, peers and events as
     in the picture. One picture is dark, the other light."""
 
@@ -45,7 +47,7 @@ def test_overview_of_a_killed_peer(name: str, size: tuple[int, int], theme: str)
     play(told("killed", 10), story, size=size)
 
 
-def test_a_drain_and_the_dialog_of_a_removal() -> None:
+def test_the_removal_dialog_during_a_drain_matches_its_picture() -> None:
     """Goal: the table of peers during a drain, and the dialog of another removal above it, look as in the picture."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -59,7 +61,9 @@ def test_a_drain_and_the_dialog_of_a_removal() -> None:
 
 @pytest.mark.parametrize("size", [(45, 14), (80, 24), (200, 60)])
 @pytest.mark.parametrize("name", ["healthy", "killed", "drain"])
-def test_recordings_are_shown_event_by_event(name: str, size: tuple[int, int]) -> None:
+def test_a_played_recording_always_shows_the_verdict_and_every_state_of_its_peers(
+    name: str, size: tuple[int, int]
+) -> None:
     """Goal: while a recording is played, the overview and the table always show the cluster's health, and they show every
     state that a peer had."""
     events = told(name)
@@ -89,7 +93,7 @@ def test_recordings_are_shown_event_by_event(name: str, size: tuple[int, int]) -
     assert expected[name] <= states
 
 
-def test_words_of_a_picture() -> None:
+def test_the_text_of_a_picture_is_extracted_without_its_colours() -> None:
     """Goal: `words` returns each text of a picture and ignores colours, so that the comparison notices a changed word
     only."""
     svg = '<text class="r1" x="0" y="20">peer-2&#160;dead</text><text y="40"> </text>'

@@ -80,7 +80,7 @@ def cells(line: Line) -> dict[str, str]:
 # --- the lines of workers
 
 
-def test_a_worker_over_all_peers() -> None:
+def test_the_line_of_a_worker_sums_all_peers_and_shows_the_worst_state() -> None:
     """Goal: a worker's line sums up queues and rates of all peers, with the longest times and the worst state."""
     lines = lines_of(repair_of(workers()), (), "", unicode=True)
     assert [line.worker for line in lines] == ["hints", "anti-entropy", "other-0", "other-1"]
@@ -92,7 +92,7 @@ def test_a_worker_over_all_peers() -> None:
     assert cells(lines[2])["state"] == "○ idle"
 
 
-def test_unfolded_and_filtered() -> None:
+def test_an_unfolded_worker_has_a_line_for_each_peer_and_a_filter_keeps_matches() -> None:
     """Goal: an unfolded worker shows a line for each peer. A filter shows the matching lines."""
     repair = repair_of(workers(silent=(2,)))
     names = [cells(line)["worker"] for line in lines_of(repair, {"hints"}, "", unicode=False)]
@@ -102,7 +102,7 @@ def test_unfolded_and_filtered() -> None:
     assert cells(lines_of(repair, (), "peer-2", unicode=True)[0])["state"] == "◌ no answer"
 
 
-def test_unknown_is_no_zero() -> None:
+def test_a_sum_is_unknown_if_the_value_of_one_peer_is() -> None:
     """Goal (VIEW-1): if one peer's value is not known the sum is not known either. If one worker makes no progress there is
     no time left."""
     reports = repair_of(
@@ -119,7 +119,7 @@ def test_unknown_is_no_zero() -> None:
 
 
 @given(JSON, JSON)
-def test_any_json_is_shown(told: Any, entry: Any) -> None:
+def test_arbitrary_json_raises_no_error(told: Any, entry: Any) -> None:
     """Goal: no JSON that a peer sends makes the page fail."""
     for answer in (
         told,
@@ -141,7 +141,7 @@ def test_any_json_is_shown(told: Any, entry: Any) -> None:
 # --- words of commands
 
 
-def test_questions_say_where_and_what() -> None:
+def test_a_confirmation_names_the_peers_and_the_effect_of_its_command() -> None:
     """Goal: the confirmation says which peers a command is for, also with a filter, and which ones may not get it."""
     repair = repair_of(workers(silent=(2,)))
     group = lines_of(repair, (), "peer-3 failing", unicode=True)[0]
@@ -155,7 +155,7 @@ def test_questions_say_where_and_what() -> None:
     assert "without a limit" in question(VERBS["throttle"], one, repair, 0.0)[1][0]
 
 
-def test_outcomes_name_who_did_not_hear() -> None:
+def test_the_result_of_a_command_names_the_peers_that_did_not_carry_it_out() -> None:
     """Goal: the result of a command names the peers that did not carry it out."""
     line = Line("hints", ())
     told = {
@@ -171,7 +171,7 @@ def test_outcomes_name_who_did_not_hear() -> None:
 
 
 @pytest.mark.parametrize("words", ["", "x", "-1", "nan", "inf", "1e10"])
-def test_rates_that_are_none(words: str) -> None:
+def test_an_empty_negative_huge_or_non_numeric_throttle_rate_is_refused(words: str) -> None:
     assert rate_problem(words)
 
 
@@ -186,8 +186,8 @@ def told(**options: Any) -> list[Event]:
 
 @pytest.mark.parametrize("size", [(80, 24), (45, 14), (200, 60)])
 @pytest.mark.parametrize("unicode", [True, False])
-def test_page(size: tuple[int, int], unicode: bool) -> None:
-    """Goal: at every usual size the page shows what is being repaired, the time left and errors."""
+def test_every_usual_size_shows_the_workers_and_their_failures(size: tuple[int, int], unicode: bool) -> None:
+    """Goal: at every usual size the page shows the workers and how many fail. Taller ones add redundancy and errors."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("5", "down")
@@ -212,7 +212,7 @@ def test_page(size: tuple[int, int], unicode: bool) -> None:
     play(told(silent=(2,)), story, size=size, unicode=unicode)
 
 
-def test_unfold_and_copy() -> None:
+def test_enter_unfolds_a_worker_space_folds_it_and_c_copies_all_columns() -> None:
     """Goal: Enter unfolds a worker and Space folds it, with the selection kept. `c` copies all columns."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -243,7 +243,9 @@ def test_unfold_and_copy() -> None:
         (["T", "enter", "enter"], None),
     ],
 )
-def test_commands_need_a_yes(keys: list[str], asked: tuple[Any, ...] | None) -> None:
+def test_a_command_is_sent_only_after_its_confirmation(
+    keys: list[str], asked: tuple[Any, ...] | None
+) -> None:
     """Goal: a command is sent only after its confirmation, and exactly as the dialog described it."""
     client = Commands()
 
@@ -261,7 +263,7 @@ def test_commands_need_a_yes(keys: list[str], asked: tuple[Any, ...] | None) -> 
     assert client.asked == ([asked] if asked else [])
 
 
-def test_errors_are_shown_as_they_are() -> None:
+def test_a_failed_command_shows_the_message_of_the_server() -> None:
     """Goal: if a command fails the server's message is shown, and the page goes on."""
     client = Commands(error=Unavailable("pause hints: no peer answered within 30 s"))
 
@@ -277,7 +279,7 @@ def test_errors_are_shown_as_they_are() -> None:
     play(told(), story, client=client)
 
 
-def test_readonly_and_replay() -> None:
+def test_readonly_hides_commands_and_a_recording_refuses_them() -> None:
     """Goal: with --readonly there are no keys or commands for changes. In a recording they say that there is no cluster to
     change."""
 
@@ -299,7 +301,7 @@ def test_readonly_and_replay() -> None:
     play(told(), replay)
 
 
-def test_many_peers() -> None:
+def test_with_300_peers_a_filter_finds_the_last_peer_of_a_worker() -> None:
     """Goal: with 300 peers each worker is one line, and a filter finds a worker's last peer."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -313,7 +315,7 @@ def test_many_peers() -> None:
     play(told(peers=300, kinds=8), story)
 
 
-def test_a_command_under_way_holds_nothing_up() -> None:
+def test_the_app_stays_usable_while_a_command_runs() -> None:
     """Goal: while a command is being carried out the app stays usable."""
     let_go = asyncio.Event()
 

@@ -87,7 +87,7 @@ async def answered(app: TopApp, pilot: Pilot[None], holds: Callable[[], bool]) -
 
 
 @pytest.mark.parametrize("size", [(80, 24), (45, 14), (120, 40), (200, 60)])
-def test_the_map_is_on_the_screen(size: tuple[int, int]) -> None:
+def test_every_usual_size_shows_the_map_its_legend_and_the_selected_partition(size: tuple[int, int]) -> None:
     """Goal: at every usual size the page shows the map, its legend and the selected partition."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -108,7 +108,9 @@ def test_the_map_is_on_the_screen(size: tuple[int, int]) -> None:
 
 
 @pytest.mark.parametrize("no_color", [True, False])
-def test_without_colour_or_unicode_digits_tell(no_color: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_colour_or_unicode_cells_show_live_replicas_as_digits(
+    no_color: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Goal: without colour or Unicode, cells show the number of live replicas as a digit."""
     if no_color:
         monkeypatch.setenv("NO_COLOR", "1")
@@ -137,7 +139,7 @@ def test_a_map_without_the_focus_has_no_cursor() -> None:
     play(events(), story)
 
 
-def test_a_death_is_seen_at_once_and_a_peer_that_is_not_whole() -> None:
+def test_partitions_of_a_dead_or_incomplete_peer_are_shown_as_degraded_at_once() -> None:
     """Goal: if a peer dies, or lacks data, its partitions are shown as degraded at once."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -157,7 +159,7 @@ def test_a_death_is_seen_at_once_and_a_peer_that_is_not_whole() -> None:
     play(events(), story)
 
 
-def test_the_peer_knows_more_trouble() -> None:
+def test_the_legend_counts_no_more_full_partitions_than_the_peer_reports() -> None:
     """Goal: the legend never counts more full partitions than the answering peer reports."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -169,7 +171,7 @@ def test_the_peer_knows_more_trouble() -> None:
     play(events(told), story)
 
 
-def test_a_change_of_the_ring() -> None:
+def test_a_ring_change_shows_moving_partitions_and_both_owner_sets_until_it_ends() -> None:
     """Goal: during a change of the ring the page marks and counts moving partitions, and shows the old and new owners.
     Afterwards all of that disappears."""
 
@@ -203,7 +205,7 @@ def test_a_change_of_the_ring() -> None:
     play(events(told, draining(range(0, 2048, 8))), story, size=(100, 30))
 
 
-def test_chunks_that_move_after_the_change() -> None:
+def test_partitions_whose_chunks_are_copied_after_the_change_count_as_moving() -> None:
     """Goal: partitions whose chunks are still being copied after the change count as moving. If the peer's version does not
     report progress the page says so."""
 
@@ -222,7 +224,7 @@ def test_chunks_that_move_after_the_change() -> None:
     play(events(), story, size=(120, 30))
 
 
-def test_cursor() -> None:
+def test_keys_and_mouse_move_the_cursor_and_n_jumps_to_the_next_problem() -> None:
     """Goal: keys and mouse reach every partition, and `n` jumps to the next one with a problem."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -245,7 +247,7 @@ def test_cursor() -> None:
     play(events(), story)
 
 
-def test_whose_partitions() -> None:
+def test_o_highlights_the_partitions_of_each_peer_in_turn() -> None:
     """Goal: `o` highlights the partitions of each peer in turn, and Escape ends that."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -316,7 +318,7 @@ def asks(words: str) -> list[str]:
 
 
 @pytest.mark.parametrize("size", [(80, 24), (120, 40), (45, 14)])
-def test_where_a_key_lives(size: tuple[int, int]) -> None:
+def test_a_lookup_marks_the_owners_and_chunks_of_a_key_and_lists_their_holders(size: tuple[int, int]) -> None:
     """Goal: `/bucket/key` marks the key's owners and chunks on the map and lists which peers hold them. If a peer dies the
     list shows it at once."""
     client = Asked(answer())
@@ -345,7 +347,7 @@ def test_where_a_key_lives(size: tuple[int, int]) -> None:
     play(events(), story, size=size, client=client)
 
 
-def test_whose_partitions_while_a_key_is_shown() -> None:
+def test_highlighting_a_peer_hides_the_marks_of_a_key_until_escape() -> None:
     """Goal: after a lookup `o` marks the peer's partitions, as the legend says. Escape brings the key's marks back."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -359,7 +361,7 @@ def test_whose_partitions_while_a_key_is_shown() -> None:
     play(events(), story, size=(200, 60), client=Asked(answer()))
 
 
-def test_further_chunks_and_age() -> None:
+def test_m_pages_through_chunks_and_a_failed_refresh_shows_the_age_of_the_lookup() -> None:
     """Goal: `m` shows further chunks, and after the last ones the first again. The lookup is repeated regularly, and its age
     is shown if that fails."""
     client, clock = Asked(answer(after=3), answer(3), answer(after=3)), Clock()
@@ -391,7 +393,7 @@ def test_further_chunks_and_age() -> None:
     play(events(), story, size=(140, 40), client=client, clock=clock)
 
 
-def test_what_a_lookup_does_not_tell() -> None:
+def test_each_kind_of_lookup_without_chunks_has_its_own_text() -> None:
     """Goal: a lookup of a bucket, a missing object, an object without chunks, or through an older peer has its own text
     each."""
     older = answer()
@@ -411,7 +413,7 @@ def test_what_a_lookup_does_not_tell() -> None:
     assert not any(row.exists for row in rows)
 
 
-def test_an_older_peer_tells_owners_alone() -> None:
+def test_a_lookup_through_an_older_peer_shows_only_the_owners() -> None:
     """Goal: if a peer's version cannot report chunks, only the key's owners are requested and shown."""
     client = Asked(Invalid("unknown query parameter 'chunks'"))
     client.older = answer()
@@ -428,7 +430,7 @@ def test_an_older_peer_tells_owners_alone() -> None:
 
 @given(JSON, JSON)
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-def test_any_answer_is_shown(told: Any, inner: Any) -> None:
+def test_an_arbitrary_answer_to_a_lookup_raises_no_error(told: Any, inner: Any) -> None:
     """Goal: no answer to a lookup makes the page fail."""
     documents = [told, {"owners": told, "object": inner}, {"object": {"chunks": told, "size": inner}}]
     documents += [{"object": {"chunks": [{"copies": told, "index": inner}], "size": 1}}]
@@ -439,7 +441,7 @@ def test_any_answer_is_shown(told: Any, inner: Any) -> None:
             assert all(row.what for row in rows_of(found, {}, unicode=True))
 
 
-def test_a_recording_cannot_be_asked() -> None:
+def test_a_recording_says_that_keys_cannot_be_looked_up() -> None:
     """Goal: in a recording the page says that keys cannot be looked up."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -450,7 +452,7 @@ def test_a_recording_cannot_be_asked() -> None:
     play(events(), story)
 
 
-def test_nothing_told_yet_and_old_news() -> None:
+def test_the_map_appears_once_the_ring_is_known_and_stays_if_no_peer_answers() -> None:
     """Goal: before the ring is known there is no map. If no peer answers, the last map stays."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -463,7 +465,7 @@ def test_nothing_told_yet_and_old_news() -> None:
     play(healthy_events()[:1], story)
 
 
-def test_nothing_is_worked_out_twice() -> None:
+def test_an_unchanged_map_is_neither_computed_nor_drawn_again() -> None:
     """Goal: if nothing has changed, the map of 65,536 partitions is neither computed nor drawn again."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -482,7 +484,7 @@ def test_nothing_is_worked_out_twice() -> None:
 
 
 @pytest.mark.parametrize("name", ["drain", "killed"])
-def test_over_a_recording_it_never_shows_more_health_than_was_told(name: str) -> None:
+def test_the_legend_is_never_healthier_than_a_recorded_cluster_reported(name: str) -> None:
     """Goal: in recordings of a drain and of a peer's death, the legend never shows a better state than the cluster
     reported."""
     lines = (DATA / f"events-{name}.jsonl").read_text().splitlines()
@@ -517,7 +519,7 @@ def test_over_a_recording_it_never_shows_more_health_than_was_told(name: str) ->
 
 
 @pytest.mark.parametrize("state", LEAVING)
-def test_an_owner_that_leaves_is_alive(state: str) -> None:
+def test_a_leaving_owner_is_shown_like_any_living_one(state: str) -> None:
     """Goal: as with any living owner, the copy of one that leaves is green, and it is said if it lacks data."""
     row = FoundRow("owner 1", "owner 1", 0, None, (Holder("1", "peer-1", state, True),), True, True)
     assert FOUND_COLUMNS[-1].cell(row)[1] == "green"

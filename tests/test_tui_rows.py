@@ -20,7 +20,7 @@ class Table(App[None]):
         yield Rows(COLUMNS, key=lambda row: row)
 
 
-def test_the_last_column_is_not_below_the_scrollbar() -> None:
+def test_the_scrollbar_does_not_cover_the_last_column() -> None:
     """Goal: the scrollbar covers nothing of the last column."""
 
     async def run() -> None:

@@ -61,7 +61,9 @@ def first(app: TopApp) -> Peer:
 
 
 @pytest.mark.parametrize(("do", "what"), [(open_peer, "node"), (look_up, "lookup"), (drain, "drain")])
-def test_what_nobody_foresaw_is_told(do: Callable[[TopApp], Any], what: str) -> None:
+def test_an_unexpected_exception_is_logged_and_the_app_keeps_running(
+    do: Callable[[TopApp], Any], what: str
+) -> None:
     """Goal: an unexpected exception in a page or dialog is written to the log, and the app goes on."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -72,7 +74,7 @@ def test_what_nobody_foresaw_is_told(do: Callable[[TopApp], Any], what: str) -> 
     play(healthy_events(), story, client=Senseless())
 
 
-def test_a_list_asked_for_again_is_awaited() -> None:
+def test_a_reloaded_listing_is_loading_until_its_answer_and_then_shows_the_error() -> None:
     """Goal: if a list is requested again it is shown as loading until the answer, then the error is shown."""
     client = Senseless()
 

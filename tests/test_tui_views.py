@@ -69,14 +69,16 @@ DEAD_4 = {1: {4: "dead"}, 2: {4: "dead"}, 3: {4: "dead"}, 4: None, 5: {4: "dead"
         ({n: {4: "dead"} for n in (1, 2, 3, 5)}, True, "peer-4 answered just now, though considered gone"),
     ],
 )  # fmt: skip
-def test_what_is_said(believes: dict[int, Any], agree: bool | None, words: str) -> None:
+def test_each_kind_of_disagreement_or_silence_has_its_own_sentence(
+    believes: dict[int, Any], agree: bool | None, words: str
+) -> None:
     """Goal: each kind of difference, and missing answers, have their own sentence."""
     found = said(views(5, believes))
     assert found[0] is agree and words in found[1], found
     assert ("agree" in found[1]) == (agree is True and len([b for b in believes.values() if b is None]) < 4)
 
 
-def test_a_peer_that_is_cut_off_is_told_with_those_it_considers_gone() -> None:
+def test_the_count_for_an_isolated_peer_includes_only_peers_it_considers_gone() -> None:
     """Goal: the number in that sentence leaves out a peer that it only suspects, and one that it alone considers alive."""
     believes: dict[int, Any] = {n: {9: "dead"} for n in range(1, 9)}
     believes |= {1: dict.fromkeys(range(2, 7), "dead") | {7: "suspect"}, 9: None}
@@ -119,7 +121,7 @@ def test_agreement_is_never_claimed_while_two_answers_differ(believes: dict[int,
 
 
 @given(JSON, JSON)
-def test_any_json_is_a_matrix(told: Any, inner: Any) -> None:
+def test_arbitrary_json_still_gives_a_summary(told: Any, inner: Any) -> None:
     """Goal: no JSON that a peer sends makes the page fail."""
     one = {"id": "a", "answers": True, "believes": inner, "heard_s": told}
     for document in (
@@ -131,7 +133,7 @@ def test_any_json_is_a_matrix(told: Any, inner: Any) -> None:
             assert said(document)[1]
 
 
-def test_words_and_labels() -> None:
+def test_long_lists_of_names_are_shortened_and_labels_have_equal_width() -> None:
     """Goal: long lists of names are shortened, and labels have equal width."""
     assert [names(some) for some in ("", "a", "ab", "abcd", "abcdef")] == [
         "nobody", "a", "a and b", "a, b, c and d", "a, b, c and 3 more",
@@ -145,7 +147,7 @@ def events(told: dict[str, Any]) -> list[Event]:
 
 @pytest.mark.parametrize("size", [(80, 24), (45, 14), (120, 40), (200, 60)])
 @pytest.mark.parametrize("unicode", [True, False])
-def test_the_matrix_is_on_the_screen(size: tuple[int, int], unicode: bool) -> None:
+def test_every_size_shows_summary_matrix_and_the_selected_pair(size: tuple[int, int], unicode: bool) -> None:
     """Goal: at every size the page shows summary, matrix and the selected pair, also without Unicode."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -166,7 +168,7 @@ def test_the_matrix_is_on_the_screen(size: tuple[int, int], unicode: bool) -> No
     play(events(told), story, size=size, unicode=unicode)
 
 
-def test_differences_only_and_filter() -> None:
+def test_d_shows_only_differences_and_slash_filters_the_observers() -> None:
     """Goal: `d` shows only rows and columns with differences, `/` filters observers by name, and a copy has all pairs."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
@@ -186,7 +188,7 @@ def test_differences_only_and_filter() -> None:
     play(events(views(5, {3: {1: "dead"}, 2: None})), story)
 
 
-def test_news_and_silence() -> None:
+def test_reports_are_shown_at_once_and_stay_if_no_peer_answers() -> None:
     """Goal: before any report the page claims nothing. New reports are shown at once, and stay if no peer answers."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
