@@ -91,7 +91,9 @@ def organise(page: Page) -> None:
     until(page, "<b>letter<b>.txt", "virtual-list")
 
 
-def test_a_drive(cluster: ClusterWorld, browser: Browser, tmp_path: Path) -> None:
+def test_a_user_stores_organises_and_shares_files_that_another_user_does_not_see(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
+) -> None:
     """Goal: a user can register, upload, preview, rename, delete and restore a file, share it by a link, and sign out.
     Another user sees none of it."""
     (tmp_path / "letter.txt").write_text("Dear reader")
@@ -172,7 +174,9 @@ def test_a_drive_says_how_long_its_own_rules_keep_deleted_files(
         assert "30 days" not in until(page, "no deleted files", ".table-page")
 
 
-def test_an_upload_outlives_its_peer(tmp_path: Path, browser: Browser) -> None:
+def test_an_upload_completes_after_its_peer_is_killed_and_another_one_freezes(
+    tmp_path: Path, browser: Browser
+) -> None:
     """Goal: during an upload the page's peer is killed and another one freezes. The upload waits, continues by itself when
     the frozen peer is back, and the object is whole. An operator sees both failures in the control room."""
     big = tmp_path / "big.bin"
@@ -215,7 +219,9 @@ def buckets_of(world: ClusterWorld, tenant: str) -> list[str]:
     return [bucket["name"] for bucket in found]
 
 
-def test_files_leave_a_drive(cluster: ClusterWorld, browser: Browser, tmp_path: Path) -> None:
+def test_files_are_zipped_previewed_and_shared_without_running_their_scripts(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
+) -> None:
     """Goal: selected files are downloaded as one zip file. Scripts in stored pages and pictures never run. A link with a
     password gives the file to a visitor who knows it."""
     script = "<script xmlns='http://www.w3.org/2000/svg'>fetch('/ran')</script>"

@@ -17,6 +17,8 @@ from peer.console.headers import by_https
         ("null", "http://10.0.0.1:7401", False),
     ],
 )
-def test_cookies_are_secure_behind_a_proxy(origin: str | None, public_url: str, wanted: bool) -> None:
+def test_cookies_are_secure_only_if_the_browser_came_by_https_also_through_a_proxy(
+    origin: str | None, public_url: str, wanted: bool
+) -> None:
     """Goal: cookies are marked Secure if the browser came by https, also through a proxy, and not otherwise."""
     assert by_https(origin, public_url) is wanted

@@ -44,7 +44,7 @@ def link_of_dev(data: Path) -> Iterator[str]:
             process.communicate()
 
 
-def test_the_first_minute(tmp_path: Path) -> None:
+def test_the_link_of_dev_signs_in_once_and_lets_an_operator_break_and_restore_peers(tmp_path: Path) -> None:
     """Goal: the link signs in once and disappears from the address bar. When the page's peer is frozen, the page goes on
     through another one, and shows when the peer was considered dead and when the cluster was whole again. With two of three
     peers killed it says that requests fail, and can start them again."""

@@ -30,14 +30,14 @@ def loaded_with(*names: str) -> set[str]:
     return found
 
 
-def test_a_first_view_is_small() -> None:
+def test_the_first_view_of_a_drive_is_small_and_loads_nothing_of_the_control_room() -> None:
     """Goal: the first view of a drive loads less than FIRST_VIEW_BYTES, and nothing of the control room."""
     every, needed = files(), loaded_with("start.js", "drive/drive.js") | {"style/page.css", "style/atoll.svg"}
     assert not any(name.startswith("control/") for name in needed)
     assert sum(len(every[name].packed) for name in needed) + len(pages().front.packed) < FIRST_VIEW_BYTES
 
 
-def test_files_lose_their_comments_alone() -> None:
+def test_scripts_are_served_without_comments_and_keep_their_line_numbers() -> None:
     """Goal: scripts are sent without comments, and their code keeps its line numbers."""
     web = resources.files("peer.console").joinpath("web")
     for name, file in files().items():

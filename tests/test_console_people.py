@@ -20,7 +20,9 @@ PASSWORD = "correct horse battery"
 SIX = r"(?<=Your code is )\d{6}"
 
 
-def test_an_account_with_codes_and_keys(cluster: ClusterWorld, tmp_path: Path) -> None:
+def test_a_new_user_signs_in_with_a_mailed_code_and_makes_a_key_that_works(
+    cluster: ClusterWorld, tmp_path: Path
+) -> None:
     """Goal: a user registers, confirms the e-mail address, turns on mailed codes, and signs in after mistyping one. The
     first drive keeps old versions for 30 days. The command line shown for `atoll` works as it is."""
     name = f"ann-{secrets.token_hex(4)}"

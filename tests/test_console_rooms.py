@@ -23,7 +23,9 @@ def enter(page: Page, name: str) -> None:
 
 
 @pytest.mark.skipif(not CHROMIUM, reason=MISSING)
-def test_an_operator_looks_and_acts(cluster: ClusterWorld, bucket: str) -> None:
+def test_an_operator_can_change_the_ring_and_a_viewer_can_only_look(
+    cluster: ClusterWorld, bucket: str
+) -> None:
     """Goal: each page shows its part of the cluster's state. A change that the ring would refuse shows the reason and cannot
     be confirmed. Another change is made and undone. A viewer sees the same pages without actions."""
     for role in ("operator", "viewer"):

@@ -48,7 +48,9 @@ class Owner:
         return self.world.call(method, path, body, self._headers | named, peer=1, authorised=False)
 
 
-def test_folders_and_what_was_left(cluster: ClusterWorld, browser: Browser, tmp_path: Path) -> None:
+def test_folders_are_uploaded_and_an_upload_begun_elsewhere_sends_only_missing_parts(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path
+) -> None:
     """Goal: dropped folders are uploaded, also empty ones. Before an upload begins, the page asks about existing names and
     refuses files beyond the quota. It finishes an upload that another browser began, and sends only the missing parts."""
     trip, other, film = tmp_path / "trip", tmp_path / "other", tmp_path / "film.bin"
@@ -111,7 +113,9 @@ def begin_elsewhere(ann: Owner, file: Path) -> str:
 
 
 @pytest.mark.full
-def test_five_gibibytes(large_path: Path, browser: Browser) -> None:
+def test_an_upload_of_5_gib_survives_a_reload_and_the_death_of_its_peer(
+    large_path: Path, browser: Browser
+) -> None:
     """Goal: an upload of 5 GiB succeeds although the page is reloaded and its peer is killed later."""
     size = 5 * 1024 * MIB
     sent = write(large_path / "film.bin", size)

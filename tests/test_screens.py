@@ -17,9 +17,11 @@ from tests.screens.taking import Stage
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 
 
-def test_every_screen_can_be_read(cluster: ClusterWorld) -> None:
-    """Goal: axe finds nothing wrong on any screen. The dark theme is checked for contrast alone, because it differs only in
-    its colours."""
+def test_axe_finds_no_accessibility_problem_on_the_screens_of_a_healthy_cluster(
+    cluster: ClusterWorld,
+) -> None:
+    """Goal: axe finds nothing wrong on any screen, except that costly scenes and those with a peer down are left out. The
+    dark theme is checked for contrast alone, because it differs only in its colours."""
     content = fill(cluster, "-screens", small=True)
     wrong = []
     with browsers() as browser:
@@ -45,7 +47,9 @@ TIMES = 12
 
 
 @pytest.mark.full
-def test_figures_of_the_first_view(cluster: ClusterWorld, record_property: Callable[..., None]) -> None:
+def test_load_time_and_size_of_the_first_view_are_recorded(
+    cluster: ClusterWorld, record_property: Callable[..., None]
+) -> None:
     """Measure how fast a signed-in user sees a folder if the browser has no file of the page in its cache: the milliseconds
     from the request for the page to its first text, and to the names of the files."""
     content = fill(cluster, "-first", small=True)

@@ -20,7 +20,7 @@ function same(seen, wanted) {
 
 const frozen = { verb: "freeze", peer: "peer-2", at: AT };
 
-Deno.test("tells who suspected it first, and what is to come", () => {
+Deno.test("the steps of a failure show its first suspicion, and what is still to come", () => {
   const journal = [
     entry(5, "peer_suspect"),
     entry(4.1, "peer_suspect"),
@@ -30,7 +30,7 @@ Deno.test("tells who suspected it first, and what is to come", () => {
   same(steps(frozen, journal), "0 peer-2 frozen; 4.1 suspected; - dead, say the others; - brought back; - whole again");
 });
 
-Deno.test("leaves out what was passed over, and says where the page went", () => {
+Deno.test("steps that did not happen are left out, and the page's failover is shown", () => {
   const broken = { ...frozen, back: AT + 6000, whole: AT + 9500, moved: { at: AT + 3000, to: "peer-3" } };
   same(
     steps(broken, [entry(4, "peer_suspect")]),
@@ -38,7 +38,7 @@ Deno.test("leaves out what was passed over, and says where the page went", () =>
   );
 });
 
-Deno.test("follows damage on the peer's own disk", () => {
+Deno.test("the steps of a corruption count only damage found on that peer", () => {
   const journal = [entry(1, "chunks_damaged", "", "peer-3"), entry(2, "chunks_damaged", "", "peer-2")];
   same(
     steps({ ...frozen, verb: "corrupt" }, journal),

@@ -18,7 +18,7 @@ const entry = (second, name, message, level = "info") => ({
   message,
 });
 
-Deno.test("what several peers say of one event is one line, at the time of the first", () => {
+Deno.test("an event that several peers report is one line, at the time of the first report", () => {
   const all = [
     entry(200, "peer-1", "peer-3 is dead"),
     entry(12, "peer-4", "peer-3 is dead"),
@@ -33,7 +33,7 @@ Deno.test("what several peers say of one event is one line, at the time of the f
   ]);
 });
 
-Deno.test("the same peer saying it again is another event, and the reason of one is kept", () => {
+Deno.test("a repeated report of one peer is another event, and a folded line keeps the reason", () => {
   const all = [
     entry(3, "peer-2", "the ring is settled (epoch 0.3)"),
     entry(2, "peer-1", "the ring is settled (epoch 0.3): peer-3 joins"),
@@ -47,13 +47,13 @@ Deno.test("the same peer saying it again is another event, and the reason of one
   ]);
 });
 
-Deno.test("an entry has the subject that only some peers name", () => {
+Deno.test("a folded entry keeps its subject if only some peers name it", () => {
   const older = entry(1, "peer-1", "peer-3 is dead");
   const newer = { ...entry(2, "peer-2", "peer-3 is dead"), about: ["peer-3"] };
   same(folded([newer, older]).map((one) => one.about), [["peer-3"]]);
 });
 
-Deno.test("filters", () => {
+Deno.test("entries are filtered by peer, level and words, and long lists of reporters are shortened", () => {
   const [one] = folded([entry(0, "peer-1", "peer-3 is DEAD", "warning")]);
   if (!one) throw new Error("nothing folded");
   const all = { peer: "", level: "", words: "" };

@@ -34,7 +34,7 @@ Deno.test("a new sample takes the place of one that is an hour old", () => {
   same(extended(all, sample(3600)).length, 2);
 });
 
-Deno.test("a pause of some seconds between requests does not hide how long they took", () => {
+Deno.test("the last latency stays visible during a short pause between requests", () => {
   same(newest([sample(0, 7), sample(10, null), sample(20, null)], "get"), 7);
   same(newest([sample(0, 7), sample(60, null)], "get"), null);
 });
@@ -48,11 +48,11 @@ Deno.test("a young cluster fills the chart, and an old one shows an hour", () =>
   ]);
 });
 
-Deno.test("times of which nobody knows anything are gaps", () => {
+Deno.test("times without samples are gaps in the chart", () => {
   same(runs([0, 10, 20, 60, 100, 110].map((at) => sample(at)), 10_000).map((run) => run.length), [3, 1, 2]);
 });
 
-Deno.test("deaths, returns and changes of the ring are causes; the rest of the journal is none", () => {
+Deno.test("the chart marks deaths, returns, full disks and ring changes, and no other events", () => {
   const events = [
     event(9, "disk_full"),
     event(8, "verdict_degraded"),
@@ -69,7 +69,7 @@ Deno.test("deaths, returns and changes of the ring are causes; the rest of the j
   );
 });
 
-Deno.test("many causes stay readable: near ones are one mark, and words never overlap", () => {
+Deno.test("near events share one mark on the chart, and labels never overlap", () => {
   const many = Array.from(
     { length: 300 },
     (_, at) => ({ at: at * 2, look: at % 50 ? "fine" : "act", text: `peer-${at}` }),
@@ -86,7 +86,7 @@ Deno.test("many causes stay readable: near ones are one mark, and words never ov
   same(found.filter((mark) => mark.look === "act").some((mark) => mark.label), true);
 });
 
-Deno.test("scales hold their values", () => {
+Deno.test("axes cover their values, and ticks fall on round times", () => {
   same([0, 0.4, 1, 7, 38, 51, 1608].map(roundUp), [1, 1, 1, 10, 50, 100, 2000]);
   same([decades([sample(0, 3), sample(1, 140)]), decades([sample(0, null)]), decades([sample(0, 10)])], [
     [0, 3],

@@ -19,7 +19,7 @@ function views(count, believes) {
   };
 }
 
-Deno.test("who differs from most comes first", () => {
+Deno.test("peers that disagree with the majority are listed first", () => {
   const told = views(5, { 3: { 1: "dead" }, 4: null });
   same([...usualBeliefs(told)].map(([, state]) => state), ["alive", "alive", "alive", "alive", "alive"]);
   const rows = rowsOf(told, 12);
@@ -28,7 +28,7 @@ Deno.test("who differs from most comes first", () => {
   same(columnsOf(told, 12).length, 5);
 });
 
-Deno.test("of a hundred peers only what differs takes room", () => {
+Deno.test("of a hundred peers, those that agree share a row, and only disputed ones get a column", () => {
   /** @type {Record<string, Record<string, string> | null>} */
   const believes = {};
   for (let at = 0; at < 100; at += 1) believes[at] = { 7: "dead" };
@@ -69,7 +69,7 @@ Deno.test("each kind of difference, and of silence, has its sentence", () => {
   }
 });
 
-Deno.test("many differences take few sentences", () => {
+Deno.test("a hundred differences are summarised in four sentences", () => {
   const believes = Object.fromEntries(Array.from({ length: 100 }, (_, at) => [at, { [(at + 1) % 100]: "dead" }]));
   const { agree, sentences } = summary(views(100, believes));
   same([agree, sentences.length, sentences.at(-1)], [false, 4, "And 97 more differences."]);

@@ -26,7 +26,7 @@ Deno.test("the worst partitions come first, and no copy of a dead peer counts", 
   ]]);
 });
 
-Deno.test("in a change the worse of old and new owners counts, and what moves is told", () => {
+Deno.test("during a ring change the worse of old and new owners counts, and moved partitions are counted", () => {
   const before = [[0, 1, 2], [1, 2, 3], [2, 3, 0], [3, 0, 2]];
   const ring = { members, owners, before, pending: btoa(String.fromCharCode(0b0100)) };
   same(ranked(ring, nodes()).runs.map((one) => [one.kind, one.count]), [[MOVING, 1], [MOVED, 1], [FULL, 2]]);
@@ -35,7 +35,7 @@ Deno.test("in a change the worse of old and new owners counts, and what moves is
   same(ranked(ring, nodes({ c: "dead" })).runs.map((one) => [one.kind, one.count]), [[DEGRADED, 4]]);
 });
 
-Deno.test("an outline has every cell of its run and no other", () => {
+Deno.test("the outline of a run of partitions encloses exactly its cells", () => {
   same(outline(1, 3, 5), "M1 0H3V1H1Z");
   same(outline(3, 12, 5), "M3 0H5V2H2V3H0V1H3Z");
   same(outline(0, 10, 5), "M0 0H5V1H5V2H0V1H0Z");

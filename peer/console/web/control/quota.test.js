@@ -7,7 +7,7 @@ function check(read, known) {
   }
 }
 
-Deno.test("sizes are read as people type them", () =>
+Deno.test("a quota in bytes is parsed with its unit, and nonsense is refused", () =>
   check(bytesIn, {
     "500 GB": 5e11,
     "1.5tb": 1.5e12,
@@ -25,5 +25,5 @@ Deno.test("sizes are read as people type them", () =>
     "9999 PB": null,
   }));
 
-Deno.test("so are numbers of files", () =>
+Deno.test("a quota in files is parsed with thousands separators, and nonsense is refused", () =>
   check(countIn, { "1,000,000": 1_000_000, "1 000": 1000, "12345": 12_345, "": 0, many: null, "1,00": null }));

@@ -2,7 +2,7 @@
 
 import { addCommands, matching } from "./commands.js";
 
-Deno.test("the commands that fit best come first, and what was found for the text last", () => {
+Deno.test("the best matching commands come first, and the search for the text last", () => {
   const run = () => {};
   addCommands(() => [{ name: "Upload files", group: "Do", run }, { name: "Repair", group: "Go to", run }]);
   const end = addCommands((text) => text ? [{ name: `Find “${text}”`, group: "Find", run }] : []);

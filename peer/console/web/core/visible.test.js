@@ -1,6 +1,6 @@
 import { joined, visible, withoutTurns } from "./visible.js";
 
-Deno.test("a name cannot show another ending than it has", () => {
+Deno.test("direction overrides in a name cannot disguise its extension", () => {
   const shown = [
     ["invoice\u202etxt.exe", "invoice\\u202etxt.exe", "invoicetxt.exe"],
     ["a\u2067b\u2069\u200f", "a\\u2067b\u2069\\u200f", "ab"],
@@ -12,7 +12,7 @@ Deno.test("a name cannot show another ending than it has", () => {
   }
 });
 
-Deno.test("names from right to left turn nothing around them", () => {
+Deno.test("right-to-left names do not reorder the text around them", () => {
   const told = [
     visible("“א” 2"),
     visible("“a” 2"),

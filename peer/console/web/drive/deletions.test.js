@@ -11,7 +11,7 @@ const version = (key, version, kind = "") => ({
 const told = (/** @type {import("./deletions.js").Deletion[]} */ found) =>
   found.map((one) => `${one.key}:${one.markers}@${new Date(one.modified).getUTCDate()}`).join(" ");
 
-Deno.test("only what restoring brings back was deleted: no old name of a file that moved", () => {
+Deno.test("only files that can be restored are listed as deleted, not the old names of moved files", () => {
   const all = [
     version("back", "3"),
     version("back", "2", "marker"),

@@ -1,4 +1,4 @@
-Deno.test("pages that open at once give the first drive one name", async () => {
+Deno.test("the hash for a first drive's name is stable, and differs between tenants", async () => {
   Object.defineProperty(globalThis, "location", { value: new URL("http://127.0.0.1:1"), configurable: true });
   const { mixed } = await import("./drives.js");
   const names = ["ann", "ann", "bob", "", "日本"].map(mixed);

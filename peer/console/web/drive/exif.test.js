@@ -24,7 +24,7 @@ function same(found, wanted) {
   if (found !== wanted) throw new Error(`${JSON.stringify(found)} instead of ${JSON.stringify(wanted)}`);
 }
 
-Deno.test("a camera's small picture is found", () => {
+Deno.test("the EXIF thumbnail is extracted, unless the photo is rotated or truncated", () => {
   same(thumbnail(photo(1))?.join(), "255,216,1,2,255,217");
   same(thumbnail(photo(6)), null);
   same(thumbnail(new Uint8Array([0xff, 0xd8, 0xff, 0xda, 0, 0])), null);

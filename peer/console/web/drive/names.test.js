@@ -19,7 +19,7 @@ const same = (/** @type {unknown} */ seen, /** @type {unknown} */ wanted) => {
   if (seen !== wanted) throw new Error(`${seen} is not ${wanted}`);
 };
 
-Deno.test("folders first, then as people count, whatever order they come in", () => {
+Deno.test("folders come first and numbers sort by value, in whatever order names arrive", () => {
   const names = new Names({ by: "name", down: false });
   names.add([file("b10", 3), file("z/", 0), file("a", 9)]);
   names.add([file("B9", 1), file("y/", 0), file("Ä", 3)]);
@@ -34,7 +34,7 @@ Deno.test("folders first, then as people count, whatever order they come in", ()
   same(told(names), "y/ c 0 Ä b10 B9");
 });
 
-Deno.test("100,000 names: each page is there at once, and nothing is sorted twice", () => {
+Deno.test("100,000 names that are added page by page end up sorted", () => {
   const all = Array.from({ length: 100_000 }, (_, at) => file(`frame-${at}.jpg`, (at * 7919) % 100_003));
   all.sort((a, b) => (a.key < b.key ? -1 : 1)); // as peers list them: 10 before 2
   const names = new Names({ by: "size", down: false });
@@ -48,12 +48,12 @@ Deno.test("100,000 names: each page is there at once, and nothing is sorted twic
   same(names.all.every((one, at) => one.name === `frame-${at}.jpg`), true);
 });
 
-Deno.test("any name has a folder around it, odd ones too", () => {
+Deno.test("the parent folder is found for any key, also with empty segments", () => {
   const around = ["a", "a/b", "a/b/", "a//", "/", "/x", "a/ä b/c"].map(folderAround);
   same(around.join(), ",a/,a/,a/,,/,a/ä b/");
 });
 
-Deno.test("a name that no address can hold is refused", () => {
+Deno.test("a name that is empty, has a slash, or is . or .. is refused", () => {
   same([" a ", "...", ".b", "ä?#%"].map(checked).join(), "a,...,.b,ä?#%");
   for (const typed of ["", " ", "a/b", ".", " .. "]) {
     let refused = false;

@@ -5,7 +5,7 @@ function same(found, wanted) {
   if (found !== wanted) throw new Error(`${JSON.stringify(found)} instead of ${JSON.stringify(wanted)}`);
 }
 
-Deno.test("a link says where it opens", () => {
+Deno.test("a link's host tells whether it works only on this computer or in the local network", () => {
   same(reachOf("http://127.0.0.1:7401/s/x"), "on this computer");
   same(reachOf("http://10.0.0.2:7401/s/x"), "in your network");
   same(reachOf("https://nas:7401/s/x"), "in your network");
@@ -14,7 +14,7 @@ Deno.test("a link says where it opens", () => {
   same(reachOf("https://203.0.113.9/s/x"), "");
 });
 
-Deno.test("a link ends by its time and by its downloads", () => {
+Deno.test("a link has ended once it has expired or its downloads are used up", () => {
   const link = { id: "", url: "", bucket: "", password: false, expires: null, downloads: null, used: null };
   same(whyEnded(link), "");
   same(whyEnded({ ...link, expires: "2026-01-01T00:00:00Z" }, Date.parse("2026-01-02")), "expired");

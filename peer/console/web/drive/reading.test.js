@@ -39,7 +39,7 @@ function folder(names, fails = {}) {
 const at_once = { pause: async () => {} };
 const shown = (/** @type {Reading} */ reading) => reading.state.value.entries.map((one) => one.name).join("");
 
-Deno.test("goes on where it was when no peer answers for a while", async () => {
+Deno.test("a listing resumes at the same page after no peer answered for a while", async () => {
   const { asked, read } = folder([..."abcde"], { 2: new Error("no peer answers"), 3: new Error("no peer answers") });
   const waits = /** @type {string[]} */ ([]);
   const reading = new Reading(read, ORDER, {
@@ -51,7 +51,7 @@ Deno.test("goes on where it was when no peer answers for a while", async () => {
   same([shown(reading), reading.state.value.busy, reading.state.value.waits], ["abcde", false, ""]);
 });
 
-Deno.test("says what is refused, and does not ask again", async () => {
+Deno.test("a refused listing shows the error and is not retried", async () => {
   const { asked, read } = folder(["a"], { 1: Object.assign(new Error("There is no such drive"), { status: 404 }) });
   const reading = new Reading(read, ORDER, at_once);
   await reading.done;
@@ -79,7 +79,7 @@ Deno.test("a change shows at once, stays while its work goes on, and is taken ba
   same(shown(reading), "abc");
 });
 
-Deno.test("ends at what a list can show, and says so", async () => {
+Deno.test("a listing stops at its limit and is marked as cut", async () => {
   const reading = new Reading(folder([..."abcdef"]).read, ORDER, { ...at_once, most: 4 });
   await reading.done;
   same([shown(reading), reading.state.value.cut], ["abcd", true]);

@@ -5,7 +5,7 @@ function same(found, wanted) {
   if (found !== wanted) throw new Error(`${JSON.stringify(found)} instead of ${JSON.stringify(wanted)}`);
 }
 
-Deno.test("a selection lies in its longest common folder", () => {
+Deno.test("the longest common folder of a selection is found", () => {
   same(commonFolder(["a/b/c", "a/b/d/"]), "a/b/");
   same(commonFolder(["a/b/c", "a/d"]), "a/");
   same(commonFolder(["a/b/"]), "a/");
@@ -13,7 +13,7 @@ Deno.test("a selection lies in its longest common folder", () => {
   same(commonFolder(["a", "b"]), "");
 });
 
-Deno.test("commands keep names as they are", () => {
+Deno.test("shell commands quote names with special characters", () => {
   same(commands("box", [{ key: "a/b/", folder: true }]), "atoll get -r box/a/b/ ./b");
   same(commands("box", [{ key: "it's $1" }]), "atoll get 'box/it'\\''s $1'");
   same(commands("box", [{ key: "fdp\u202eexe's" }]), "atoll get $'box/fdp\\u202eexe\\'s'");

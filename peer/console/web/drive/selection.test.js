@@ -37,7 +37,7 @@ Deno.test("arrows, Shift, Control and Space select as in a file manager", () => 
   same(told(selection), "e: e");
 });
 
-Deno.test("what is selected stays so while names come and go", () => {
+Deno.test("the selection is kept while names are added, and loses those that are removed", () => {
   const selection = new Selection();
   selection.fill(files("b d"));
   selection.go(1);
@@ -49,7 +49,7 @@ Deno.test("what is selected stays so while names come and go", () => {
   same(told(selection), "c: ");
 });
 
-Deno.test("End reaches the end, also of what is still being read", () => {
+Deno.test("after End the selection follows the last name while more are loaded", () => {
   const selection = new Selection();
   selection.fill(files("a b"));
   selection.end();
@@ -60,7 +60,7 @@ Deno.test("End reaches the end, also of what is still being read", () => {
   same(told(selection), "a: a");
 });
 
-Deno.test("letters go to a name, the same letter to the next one", () => {
+Deno.test("typing selects the name that begins so, and repeating a letter selects the next", () => {
   const selection = new Selection();
   selection.fill(files("Anna anton bert"));
   selection.go(2);

@@ -5,7 +5,7 @@ function same(found, wanted) {
   if (found !== wanted) throw new Error(`${JSON.stringify(found)} instead of ${JSON.stringify(wanted)}`);
 }
 
-Deno.test("bytes are read as the text that they are", () => {
+Deno.test("text is decoded from UTF-8, Latin-1 or UTF-16, and binary data is refused", () => {
   const whole = new TextEncoder().encode("añ");
   same(decoded(whole, false), "añ");
   same(decoded(whole.subarray(0, 2), true), "a");

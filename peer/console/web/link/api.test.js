@@ -2,7 +2,7 @@
 
 const [FIRST, SECOND] = ["http://127.0.0.1:1", "http://127.0.0.1:2"];
 
-Deno.test("what works once is not sent to a second peer while the first is only slow", async () => {
+Deno.test("a single-use request is not sent to a second peer while the first is only slow", async () => {
   const { fetch: real } = globalThis;
   Object.defineProperty(globalThis, "location", { value: new URL(FIRST), configurable: true });
   const { ask } = await import("./api.js");

@@ -2,7 +2,7 @@
 
 import { sentence } from "./words.js";
 
-Deno.test("names the peers that are missing, and no addresses", () => {
+Deno.test("a quorum error names the unreachable peers, without their addresses", () => {
   const told =
     "no majority of the owners of this key answered (peer-3: cannot reach the peer at 10.0.0.3:7402: Connect" +
     " call failed ('10.0.0.3', 7402); peer-2: cannot reach the peer at 10.0.0.2:7402); try again";

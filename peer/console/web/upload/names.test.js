@@ -49,7 +49,7 @@ Deno.test("existing names are found with few pages", async () => {
 const MB = 1e6;
 const line = { objects: 1, max_objects: null };
 
-Deno.test("the nearest quota counts, with what is on its way", () => {
+Deno.test("the tightest quota limits an upload, less the bytes that are being sent", () => {
   const usage = {
     users: [{ ...line, name: "ann", bytes: 10 * MB, max_bytes: 100 * MB }],
     tenants: [{ ...line, name: "ann", bytes: 10 * MB, max_bytes: null }],
@@ -63,7 +63,7 @@ Deno.test("the nearest quota counts, with what is on its way", () => {
   same(roomIn({ ...usage, users: [], buckets: [] }, "b", { bytes: 0, files: 0 }).bytes, null);
 });
 
-Deno.test("what fits is proposed by folder, the smallest first", () => {
+Deno.test("files and folders that fit the quota are proposed, the smallest first", () => {
   const file = (/** @type {string} */ path, /** @type {number} */ size) => ({
     path,
     file: /** @type {any} */ ({ size }),

@@ -106,7 +106,7 @@ const file = new File([TEXT], "a.txt", { lastModified: 1 });
 const sent = (cluster, with_ = means()) => new Upload(file, cluster.transport(), with_, () => {}, 3).run();
 const parts = (/** @type {Cluster} */ cluster) => cluster.asked.filter((one) => one.includes("part")).length;
 
-Deno.test("a peer that dies costs the parts on their way, and no more", async () => {
+Deno.test("when a peer dies, only the parts in flight are sent again", async () => {
   let left = 5;
   const cluster = new Cluster((origin) => (origin === "a" && --left < 0 ? "silent" : ""));
   const all = means();
@@ -115,7 +115,7 @@ Deno.test("a peer that dies costs the parts on their way, and no more", async ()
   same(all.news, ["moved a b"]);
 });
 
-Deno.test("any answer may be lost", async () => {
+Deno.test("an upload completes once, whichever answer is lost", async () => {
   const whats = ["begin", "complete", ...Array.from({ length: 9 }, (_, at) => `part ${at + 1}`)];
   for (const lost of whats) {
     let times = 0;
@@ -125,7 +125,7 @@ Deno.test("any answer may be lost", async () => {
   }
 });
 
-Deno.test("two browsers send one file at once", async () => {
+Deno.test("two browsers that send one file at once both succeed despite lost answers", async () => {
   for (let seed = 1; seed <= 200; seed += 1) {
     let state = seed;
     const random = () => (state = (state * 48_271) % 2_147_483_647) / 2_147_483_647;
@@ -146,7 +146,7 @@ Deno.test("what has arrived is not sent again, unless the file has changed", asy
   same([await one.run(), parts(changed), kinds[0]], [TEXT, 9, "changed"]);
 });
 
-Deno.test("an upload that was forgotten elsewhere begins anew", async () => {
+Deno.test("an upload that was aborted elsewhere starts again", async () => {
   const cluster = new Cluster((_, what) => {
     if (what === "part 5" && !cluster.finished.size && cluster.asked.length < 9) cluster.uploads.clear();
     return "";
@@ -154,7 +154,7 @@ Deno.test("an upload that was forgotten elsewhere begins anew", async () => {
   same(await sent(cluster), TEXT);
 });
 
-Deno.test("without a quorum it waits, says so, and goes on by itself", async () => {
+Deno.test("without a quorum an upload waits, says so, and resumes by itself", async () => {
   let without = 20;
   const cluster = new Cluster((_, what) => (what.startsWith("part") && without-- > 0 ? "busy" : ""));
   const all = means();
@@ -162,7 +162,7 @@ Deno.test("without a quorum it waits, says so, and goes on by itself", async () 
   same(all.news, ["waits no quorum", "goes on"]);
 });
 
-Deno.test("a refusal ends it at once, with its sentence", async () => {
+Deno.test("a refusal ends an upload at once, with the peer's message", async () => {
   const cluster = new Cluster((
     _,
     what,
@@ -173,7 +173,7 @@ Deno.test("a refusal ends it at once, with its sentence", async () => {
   same([before <= 5, cluster.asked.length], [true, before]);
 });
 
-Deno.test("a session that ends pauses it until somebody has signed in again", async () => {
+Deno.test("an expired session pauses an upload until the user has signed in again", async () => {
   let locked = false;
   const cluster = new Cluster((_, what) => {
     if (what === "part 4") locked = true;
@@ -187,7 +187,7 @@ Deno.test("a session that ends pauses it until somebody has signed in again", as
   same([await done, all.news], [TEXT, ["locked"]]);
 });
 
-Deno.test("a pause lets parts on their way arrive, and sends no other one", async () => {
+Deno.test("a paused upload starts no further part until it is resumed", async () => {
   const all = means();
   const cluster = new Cluster((_, what) => {
     if (what === "part 3") all.gate.close();
@@ -200,7 +200,7 @@ Deno.test("a pause lets parts on their way arrive, and sends no other one", asyn
   same(await done, TEXT);
 });
 
-Deno.test("a request ends in the fourth second of silence, if its peer does not live", async () => {
+Deno.test("a request is aborted after four seconds of silence, unless its peer is alive", async () => {
   for (const [lives, heard_at, ends_at] of /** @type {const} */ ([[false, 0, 4], [false, 3, 6], [true, 0, 0]])) {
     let now = 0;
     let ended = 0;
@@ -222,7 +222,7 @@ Deno.test("a request ends in the fourth second of silence, if its peer does not 
   }
 });
 
-Deno.test("a part is a multiple of a chunk, and there are less than 10,000", () => {
+Deno.test("the part size is a multiple of a chunk, and gives fewer than 10,000 parts", () => {
   same(Math.ceil(32e12 / partSize(32e12)) < 10_000, true);
   same([partSize(1), partSize(200e9) % (4 * 2 ** 20)], [16 * 2 ** 20, 0]);
 });
@@ -261,7 +261,7 @@ function carrier(cluster, there, refuse = () => null) {
   };
 }
 
-Deno.test("a form has 200 files or 8 MiB", () => {
+Deno.test("a form holds at most 200 files or 8 MiB", () => {
   const sized = (/** @type {number} */ size) => /** @type {any} */ ({ path: "", file: { size } });
   const lengths = (/** @type {any[]} */ files) => [...forms(files)].map((one) => one.length);
   same(lengths(Array.from({ length: FORM_FILES + 1 }, () => sized(1))), [FORM_FILES, 1]);
@@ -269,7 +269,7 @@ Deno.test("a form has 200 files or 8 MiB", () => {
   same(lengths([]), []);
 });
 
-Deno.test("names that exist are told, and an answer that was lost makes none", async () => {
+Deno.test("existing names are reported as taken, but not those stored before a lost answer", async () => {
   let times = 0;
   const cluster = new Cluster((_, what) => (what === "form" && times++ === 0 ? "lost" : ""));
   const there = new Map([["old", "1"]]);
@@ -278,7 +278,7 @@ Deno.test("names that exist are told, and an answer that was lost makes none", a
   same([batch.taken, batch.stored, [...there]], [["old"], ["new"], [["old", "1"], ["new", "3"]]]);
 });
 
-Deno.test("one file that is refused keeps no other one back", async () => {
+Deno.test("a refused file does not keep the others from being stored", async () => {
   const there = new Map();
   const files = Array.from({ length: 9 }, (_, at) => entry(`${at}`, "x"));
   const refuse = (
@@ -289,7 +289,7 @@ Deno.test("one file that is refused keeps no other one back", async () => {
   same([there.size, batch.stored.length, batch.failed.map((one) => one.path), batch.taken], [8, 8, ["5"], []]);
 });
 
-Deno.test("a quota that is reached ends all of it", async () => {
+Deno.test("an exceeded quota ends the whole batch", async () => {
   const files = Array.from({ length: 2_000 }, (_, at) => entry(`${at}`, ""));
   const cluster = new Cluster();
   const refuse = () => new Refused("5 of 5 GB are used", "QuotaExceeded");

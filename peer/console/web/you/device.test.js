@@ -8,7 +8,7 @@ function same(found, wanted) {
   }
 }
 
-Deno.test("sessions are told by what people call their devices", () => {
+Deno.test("a session's user agent is shown as browser and system, with its network", () => {
   const like = "AppleWebKit/537.36 (KHTML, like Gecko)";
   const known = /** @type {const} */ ([
     [
@@ -29,7 +29,7 @@ Deno.test("sessions are told by what people call their devices", () => {
   for (const [client, name, network] of known) same(deviceOf(client), { name, network });
 });
 
-Deno.test("the lines to paste trust the cluster's own authority only where there is one", () => {
+Deno.test("the commands to paste name the cluster's CA file only if it has one", () => {
   const given = { access: "A", secret: "S", api: "https://a:1", s3: "https://a:0" };
   for (const ca of [true, false]) {
     for (const [name, line] of lines({ ...given, ca })) {
