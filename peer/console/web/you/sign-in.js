@@ -13,8 +13,8 @@ import { newPasswordField, passwordField } from "./secret.js";
 
 const HOW = /** @type {const} */ ({
   totp: "Enter the code that your authenticator app shows.",
-  email: "We mailed you a code. It is good for 5 minutes.",
-  hook: "We sent you a code. It is good for 5 minutes.",
+  email: "We mailed you a code. It expires within 5 minutes.",
+  hook: "We sent you a code. It expires within 5 minutes.",
 });
 
 /** The error as a sentence that tells what to do. @param {unknown} error */
