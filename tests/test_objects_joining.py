@@ -173,6 +173,31 @@ def test_a_write_that_outlasts_an_aborted_join_is_refused_and_can_be_repeated(
     simulate(scenario)
 
 
+@pytest.mark.parametrize("why", ["versions", "encryption"])
+def test_a_put_that_needs_a_new_attempt_after_an_aborted_join_reports_no_lost_data(why: str) -> None:
+    """Goal (ATTEMPT-4): a put whose chunks were collected fails with Unavailable, which clients retry, and not with
+    Corrupt, also if it would first add references to these chunks or encrypt them."""
+
+    async def scenario(it: Joining) -> None:
+        async def abort_and_repeat() -> None:
+            await it.install(aborted(it.epoch))
+            await asyncio.sleep(6 * PASS_S)
+            if why == "encryption":
+                await it.a.buckets.encrypt("bucket")
+            await it.admit()
+
+        if why == "versions":
+            await it.a.buckets.set_versioning("bucket", ENABLED)
+        write = await put(it)
+        it.before_commit(abort_and_repeat)
+        error = await error_of(write())
+        assert type(error) is Unavailable and "join" in str(error)
+        await write()
+        assert await it.get(b"key") == LONG
+
+    simulate(scenario)
+
+
 def test_a_write_outlasts_a_join_that_is_completed() -> None:
     """Goal (ATTEMPT-4): the final epoch of its join does not end a peer's attempts, nor do epochs that it misses later."""
 

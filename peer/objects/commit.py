@@ -258,9 +258,10 @@ class Commit:
     async def _renew(self, head: Head, known: Bucket, above: bytes, attempts: contextlib.ExitStack) -> Head:
         """Return the head with a new attempt above the ballot `above`, after adding references to its chunks for it
         (VERSION-1). A head with chunks is renewed RENEWALS_MOST times at most. After that this raises Conflict if the
-        change has conditions, otherwise Unavailable."""
+        change has conditions, otherwise Unavailable. Also raises as `Attempts.need_open`."""
         attempt = attempts.enter_context(self._replica.attempts.one(above))
         if self._referred is not None and self._head is not None:
+            self._replica.attempts.need_open(head.attempt)
             if len(self._renewed) >= RENEWALS_MOST:
                 raise undecided() if self._head_change.conditions else contended()
             back = known.objects(self._replica.epoch.partition_power).row_key(self._key)

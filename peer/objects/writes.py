@@ -152,7 +152,9 @@ class Writes:
         self, change: HeadChange, head: Head, referred: Bucket, known: Bucket, back: bytes, attempts: contextlib.ExitStack
     ) -> tuple[HeadChange, Head]:  # fmt: skip
         """Store the bytes again with the bucket's present key, and return the change and the head for them. The bucket was
-        encrypted, or deleted and created again, after the bytes had been stored."""
+        encrypted, or deleted and created again, after the bytes had been stored. Raises as `Attempts.need_open`."""
+        if head.kind != INLINE:
+            self.replica.attempts.need_open(head.attempt)
         attempt = attempts.enter_context(self.replica.attempts.one())
         old, new = _key(head, referred), KeyId.of(known)
         head, side = await self.rekeying.head(head, change.inline, old, new, attempt, back)

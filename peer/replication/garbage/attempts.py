@@ -57,6 +57,13 @@ def place_of(attempt: bytes) -> bytes:
     return attempt[12:] + attempt[:12]
 
 
+def _ended() -> Unavailable:
+    """The error of a write whose attempt was ended by `Attempts.ring_changed`."""
+    return Unavailable(
+        "the join of this peer may have been interrupted during the write, so nothing was changed; try again"
+    )
+
+
 class Attempts:
     """Issues this process's attempts. Only the open ones are kept, in memory; there are at most as many as requests in
     flight."""
@@ -102,13 +109,15 @@ class Attempts:
 
         def guarded(current: Current) -> Assign | type[Keep] | AtollError:
             said = judge(current)
-            if isinstance(said, Assign) and self.state(attempt) != OPEN:
-                return Unavailable(
-                    "the join of this peer may have been interrupted during the write, so nothing was changed; try again"
-                )
-            return said
+            return _ended() if isinstance(said, Assign) and self.state(attempt) != OPEN else said
 
         return guarded if attempt else judge
+
+    def need_open(self, attempt: bytes) -> None:
+        """Raise Unavailable unless `attempt` is open (ATTEMPT-4). Call it before the attempt's chunks are used for
+        another attempt: if they were collected, reading them would report lost data."""
+        if self.state(attempt) != OPEN:
+            raise _ended()
 
     def state(self, attempt: bytes) -> int:
         """OPEN or OVER; UNKNOWN for attempts of other members and of later starts (ATTEMPT-1), and for those that are
