@@ -114,6 +114,19 @@ def test_a_key_refused_in_a_retry_of_delete_many_has_an_unknown_outcome(
     assert [type(one.error) for one in client.delete_many("box", ["k"])] == [UnknownOutcome]
 
 
+def test_delete_many_deletes_one_by_one_if_its_retry_reaches_an_older_peer(
+    client: Client, cluster: FakeCluster
+) -> None:
+    """Goal: a lost answer does not keep `delete_many` from using single requests at an older peer, as during an
+    upgrade. The outcome for a key that is then refused is unknown."""
+    cluster.released = True
+    client.put("box", "k", b"x")
+    cluster.peers[0].plan("drop")
+    assert [one.error for one in client.delete_many("box", ["k"])] == [None] and not cluster.buckets["box"]
+    cluster.peers[0].plan("drop", "", "early-403")
+    assert [type(one.error) for one in client.delete_many("box", ["k"])] == [UnknownOutcome]
+
+
 def test_only_a_success_resolves_the_unknown_outcome_of_a_key_in_delete_many() -> None:
     """Goal: after UnknownOutcome for one object, only a success makes its outcome known. Others are not affected."""
     page = Deletions("box", ["a", "b", "c"])

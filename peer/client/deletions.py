@@ -63,7 +63,11 @@ class Deletions:
         def parse(status: int, headers: Mapping[str, str], body: bytes) -> Sequence[Deleted]:
             return [self._result(entry) for entry in parse_json(body, what).get("results", ())]
 
-        return Call(request, parse, on_doubt=lambda: self._in_doubt.update(self.left))
+        return Call(request, parse, on_doubt=self.note_doubt)
+
+    def note_doubt(self) -> None:
+        """Note that an attempt whose outcome is unknown may have deleted the objects in `left`."""
+        self._in_doubt.update(self.left)
 
     def _result(self, entry: Mapping[str, Any]) -> Deleted:
         """The result for one object, from its JSON."""

@@ -33,7 +33,7 @@ from peer.client.model import (
 )
 from peer.client.operations import Operation
 from peer.client.wire import Repeat, Request, is_unknown, parse_json
-from peer.errors import AtollError, Conflict, Invalid
+from peer.errors import AtollError, Conflict, Invalid, UnknownOutcome
 
 T = TypeVar("T")
 Conditions = tuple[str | None, str | None]
@@ -78,7 +78,11 @@ class ObjectOperations:
             while page.left:
                 try:
                     page.take((yield page.call()))
-                except AtollError as refused:
+                except AtollError as error:
+                    refused = error
+                    if isinstance(error, UnknownOutcome) and isinstance(error.__cause__, AtollError):
+                        refused = error.__cause__  # of the retry, which may have reached an older peer
+                        page.note_doubt()
                     if not is_unknown(refused) or any(version for _, version in page.left):
                         raise
                     page.take((yield from self._delete_each(bucket, [key for key, _ in page.left])))
