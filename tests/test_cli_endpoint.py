@@ -6,6 +6,7 @@ import json
 import secrets
 import socket
 import threading
+import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -13,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from peer.client.profile import load_profile
+from peer.client.wire import SILENCE_S
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
 from tests.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
@@ -165,3 +167,13 @@ def test_login_does_not_store_a_session_in_the_profile_of_another_cluster(
     assert atoll("login", name, "--endpoint", cluster.api_url(0)).code == 0
     assert load_profile("other").token is None
     assert atoll("ls", "--endpoint", cluster.api_url(1)).code == 0
+
+
+def test_a_frozen_peer_of_the_profile_delays_a_command_only_briefly(atoll: Atoll, one: Listener) -> None:
+    """Goal: with --endpoint at another member, the full deadline of a request is not spent on the profile's peer."""
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        url = one.members["frozen"] = f"http://127.0.0.1:{frozen.getsockname()[1]}"
+        write_profile("one", [url], ACCESS_KEY, SECRET_KEY, True)
+        began_s = time.monotonic()
+        assert profile_for(one.url) == "one"
+        assert time.monotonic() - began_s < SILENCE_S

@@ -17,9 +17,10 @@ class ClusterOperations:
     """What a client can ask about the cluster, and change in it."""
 
     @Operation
-    def members(self) -> Steps[Sequence[NodeInfo]]:
-        """Every peer with its address, and whether it is alive. Open to all users."""
-        found: ClusterInfo = yield members()
+    def members(self, *, brief: bool = False) -> Steps[Sequence[NodeInfo]]:
+        """Every peer with its address, and whether it is alive. Open to all users. With `brief`, each peer is asked
+        only once, and has two seconds to answer."""
+        found: ClusterInfo = yield members(0.0 if brief else None)
         return found.nodes
 
     @Operation

@@ -129,21 +129,24 @@ def _is_of_cluster(url: str, profile: Profile, ca_file: str | None) -> bool:
     members. This prevents mistakes, not attacks: a server can claim any members, and only TLS proves who it is.
     """
     there = _members(Profile("", (url,), ca_file=ca_file or profile.ca_file))
-    ours = _members(replace(profile, ca_file=profile.ca_file or ca_file))
+    listed = any(normal_url(known) in there.values() for known in profile.endpoints)
+    # --endpoint is often given because the profile's peer hangs. If it is listed, its answer is not waited for long.
+    ours = _members(replace(profile, ca_file=profile.ca_file or ca_file), brief=listed)
     if there and ours:
         return not there.keys().isdisjoint(ours)
-    return url in ours.values() or any(normal_url(known) in there.values() for known in profile.endpoints)
+    return listed or url in ours.values()
 
 
-def _members(profile: Profile) -> dict[str, str]:
+def _members(profile: Profile, *, brief: bool = False) -> dict[str, str]:
     """The id and the normalised API address of each member, as one of the profile's endpoints reports them; {} if that
-    fails. Does not retry. The profile's credentials are sent only if the peer refuses to answer without them."""
+    fails. Does not retry. The profile's credentials are sent only if the peer refuses to answer without them.
+    `brief`: as for `Client.members`."""
     # Without credentials first, because a session that has ended would be refused.
     anonymous = replace(profile, access_key=None, secret_key=None, token=None)
     with suppress(AtollError):
         try:
             with Client.from_profile(anonymous, pin=True, patience_s=0.0) as client:
-                nodes = client.members()
+                nodes = client.members(brief=brief)
         except (Denied, NotFound):  # peers of earlier versions name their members only to operators
             if profile == anonymous:
                 raise
