@@ -165,9 +165,8 @@ class _Auditor:
         that. Raises Corrupt."""
         if key[0] == OBJECT:
             head = decode_head(payload)
-            if isinstance(
-                head, Unsettled
-            ):  # the chunks of the next version are checked with its row of history
+            if isinstance(head, Unsettled):
+                # The chunks of the next version are checked with its row of history.
                 self._found.objects += successor(key, head, self._payloads) is not None
             elif not head.is_marker:
                 self._found.objects += 1

@@ -225,9 +225,8 @@ class Down:
         source. The root folder stays."""
         with suppress(FileNotFoundError):
             self._tree.remove(parts)
-        with suppress(
-            FileNotFoundError
-        ):  # another thread has removed the folder, and goes on with those above it
+        # If a folder is missing, another thread has removed it, and goes on with those above it.
+        with suppress(FileNotFoundError):
             while len(parts) > 1 and not self._is_marked(parts := parts[:-1]):
                 if not self._tree.remove_empty(parts):
                     return
