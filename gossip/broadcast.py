@@ -34,7 +34,7 @@ class Broadcasts:
 
     def put(self, member: str, message: bytes) -> None:
         """Queue news about `member`, as not sent yet, in place of older news about it. If the queue is full, the oldest
-        of the messages that were sent most often is dropped."""
+        of the messages that were sent most often is dropped, but never the one about this member."""
         self.discard(member)
         self._tiers[0][member] = message
         self._tier_of[member] = 0

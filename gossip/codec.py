@@ -59,7 +59,7 @@ def pack(sender: str, messages: list[bytes]) -> bytes:
 
 
 def unpack(body: bytes) -> Packet:
-    """Decode the body of a datagram. Raises Malformed."""
+    """Decode the body of a datagram. Messages of an unknown kind are only counted. Raises Malformed."""
     try:
         parts = msgpack.unpackb(body, use_list=False)
     except (ValueError, TypeError, OverflowError) as error:

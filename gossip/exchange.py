@@ -85,7 +85,7 @@ def decode(cluster_id: str, payload: bytes) -> Content:
 
 
 def _entry(fields: Any) -> Entry:
-    """Decode one member of a state that another member sent. Raises Malformed."""
+    """Decode one entry of a membership: (encoded record, boot, incarnation, state). Raises Malformed."""
     if type(fields) is not tuple or len(fields) < 4 or type(fields[0]) is not bytes:
         raise Malformed("a member must be an array of at least four fields")
     raw, boot, incarnation, state = fields[:4]

@@ -74,11 +74,13 @@ class Host(Protocol):
         """Accuse a member whose probe failed."""
 
     def probe_by_tcp(self, member: Member, sequence: int, timeout_s: float) -> None:
-        """Probe a member over TCP. If it answers, `acknowledged_by_tcp` is called with the sequence."""
+        """Probe a member over TCP, unless too many exchanges are pending. If it answers, `acknowledged_by_tcp` is
+        called with the sequence."""
 
     def merge(self, sender: str, entries: list[Entry]) -> None:
-        """Adopt each belief of `sender` that overrules this member's own. But a member that is dead there and living
-        here becomes only suspect, and an unknown one that is dead or has left is not added."""
+        """Adopt each belief of `sender` about another member that overrules the present one. But a member that is dead
+        there and living here becomes only suspect, and an unknown one that is dead or has left is not added. An
+        accusation of this member is refuted."""
 
     def own_entry(self) -> tuple[bytes, int, int, int]:
         """This member, as an entry of an exchange: (encoded record, boot, incarnation, state)."""

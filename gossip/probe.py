@@ -124,7 +124,8 @@ class Prober:
 
     def acknowledged(self, ack: Ack) -> None:
         """Handle an Ack. The first for this member's own probe ends it, lowers the awareness score and schedules the
-        next probe. One for a relayed probe is forwarded to the member that asked. Any other is ignored."""
+        next probe. One for a relayed probe is forwarded to the member that asked. Any other, or one that does not name
+        the probe's target, is ignored."""
         host, probe = self._host, self._probe
         if probe is not None and ack.sequence == probe.sequence:
             if not probe.answered and ack.member == probe.target.id:
@@ -140,8 +141,8 @@ class Prober:
             host.send(relay.asker, encode(Ack(relay.sequence, ack.member)))
 
     def nacked(self, nack: Nack) -> None:
-        """Count a relay's Nack if it belongs to the current probe. `_fail` judges this member's own health by the
-        count."""
+        """Count a relay's Nack if it belongs to the current probe, up to the number of relays asked. `_fail` judges
+        this member's own health by the count."""
         probe = self._probe
         if probe is not None and nack.sequence == probe.sequence:
             probe.nacks = min(probe.nacks + 1, probe.relays_asked)

@@ -75,8 +75,8 @@ class Swim:
     # Events
 
     def receive(self, clock: float, packet: Packet, source: Address) -> None:
-        """Handle a datagram: note that its sender was heard, apply its records and claims, and answer its probes.
-        Answers go to `source`."""
+        """Handle a datagram: note that its sender, if known, was heard, apply its records and claims, and pass its
+        messages of probes to `_answer`. Answers go to `source`."""
         self._observe(clock)
         sender = self.members.known.get(packet.sender)
         if sender is not None:
@@ -128,8 +128,8 @@ class Swim:
 
     def answered(self, clock: float, token: int, reply: bytes | None) -> None:
         """Take the reply to the `Exchange` from `outbox` that has this token; None if there was none. A membership in
-        the reply is merged, and the reply to a probe counts as its Ack. Raises Malformed or Stranger for a bad
-        reply."""
+        the reply is merged, and the target's reply to a probe counts as its Ack. An unknown token is ignored. Raises
+        Malformed or Stranger for a bad reply."""
         self._observe(clock)
         self._sync.answered(token, reply)
 
@@ -148,7 +148,8 @@ class Swim:
         self, clock: float, *, epoch: tuple[int, int] | None = None, flags: frozenset[str] | None = None
     ) -> None:
         """Set this member's epoch or flags (None keeps the value), raise its incarnation and spread the new record.
-        Does nothing if neither has changed, or if this member is leaving."""
+        Does nothing if neither has changed, or if this member is leaving. Raises ValueError for a value that is out of
+        the bounds of `Record`."""
         self._observe(clock)
         record = replace(
             self.me,
@@ -160,8 +161,8 @@ class Swim:
             self._reincarnate(record.incarnation)
 
     def leave(self, clock: float) -> None:
-        """Announce that this member leaves on purpose, and stop probing. `announced` becomes True when the news have been
-        sent often enough."""
+        """Announce that this member leaves on purpose, and begin no more probes or periodic exchanges. `announced`
+        becomes True when the news have been sent often enough."""
         self._observe(clock)
         if self.leaving:
             return
@@ -179,9 +180,9 @@ class Swim:
         return self.me.id not in self._broadcasts
 
     def learn(self, clock: float, records: Iterable[bytes]) -> None:
-        """Add members that are known from elsewhere, by their encoded records; known ones are skipped. They count as
-        alive until probes fail, and appear neither in `changes` nor in the news. Raises Malformed at the first bad
-        record."""
+        """Add members that are known from elsewhere, by their encoded records; known ones, this member, and those that
+        `Members.add` refuses are skipped. The added ones count as alive until probes fail, and appear neither in
+        `changes` nor in the news. Raises Malformed at the first bad record."""
         self._observe(clock)
         for raw in records:
             record = decode_record(raw)
@@ -206,9 +207,9 @@ class Swim:
         """Apply a record, in which a member states that it is alive in this boot and incarnation. `raw` is its
         encoding.
 
-        An unknown member is added, and a newer record replaces the known one; both are listed in `changes`. The record
-        is passed on if the member is new or the present belief is overruled. One with this member's id goes to
-        `_defend`.
+        An unknown member is added, unless `Members.add` refuses it, and a newer record replaces the known one; both are
+        listed in `changes`. If the member was added or the present belief is overruled, the member counts as alive and
+        the record is passed on. One with this member's id goes to `_defend`.
         """
         member = self.members.known.get(record.id)
         # The usual case: cached decoding gives the same object for equal bytes.
@@ -305,8 +306,8 @@ class Swim:
     def merge(self, sender: str, entries: list[Entry]) -> None:
         """Adopt each belief from an exchange that overrules the present one, and note that `sender` was heard.
 
-        There are two exceptions. A member that is dead there but living here becomes only suspect. An unknown member
-        that is dead or has left is not added.
+        There are exceptions. A belief about this member goes to `_defend`. A member that is dead there but living here
+        becomes only suspect. An unknown member is not added if it is dead or has left, or if `Members.add` refuses it.
         """
         for entry in entries:
             if entry.state in (ALIVE, SUSPECT):
@@ -333,7 +334,7 @@ class Swim:
 
         Within this boot, a leaving member does nothing. Otherwise an accusation sets `_owe_record`. Unless it is
         outdated, it also raises the incarnation and the awareness score. A record of a higher incarnation is overruled
-        by a still higher one.
+        by a still higher one. An accusation at INCARNATION_MAX is ignored.
         """
         if boot != self.me.boot:
             # After a claim about an earlier boot, the sender gets the present record. A later boot belongs to another
@@ -357,8 +358,8 @@ class Swim:
             self._reincarnate(incarnation)
 
     def _reincarnate(self, above: int) -> None:
-        """Raise this member's incarnation above `above`, and spread its record. No other code makes an incarnation
-        (GOSSIP-2)."""
+        """Raise this member's incarnation to `above` + 1, at most INCARNATION_MAX, and spread its record. No other code
+        makes an incarnation (GOSSIP-2)."""
         self.me = replace(self.me, incarnation=min(above + 1, INCARNATION_MAX))
         self.raw = encode_record(self.me)
         self._spread(self.me.id, encode(Alive(self.me, self.raw)))
@@ -385,7 +386,7 @@ class Swim:
     def _on_due(self, member: Member) -> None:
         """The member's timer fired. Remind a suspect that it is accused, or declare it dead at its deadline. Move a
         member that is dead or has left from `recent` to `gone`, and forget it the next time. If `member.due` has been
-        put off, only arm the timer for it."""
+        put off, only arm the timer for it; if it has been cleared, do nothing."""
         member.timer = None
         if member.due > self.timers.now:
             if member.due != float("inf"):
@@ -420,7 +421,8 @@ class Swim:
         self.outbox.append(exchange)
 
     def probe_by_tcp(self, member: Member, sequence: int, timeout_s: float) -> None:
-        """Probe a member over TCP. If it answers, `acknowledged_by_tcp` is called."""
+        """Probe a member over TCP, unless too many exchanges are pending. If it answers, `acknowledged_by_tcp` is
+        called."""
         self._sync.probe(member, sequence, timeout_s)
 
     def acknowledged_by_tcp(self, sequence: int, member: str) -> None:

@@ -41,7 +41,7 @@ class Sync:
     def start(self) -> None:
         """Set the timers for comparing memberships and for retrying dead members.
 
-        The first comparison is scheduled only after one probe interval, when this member has met others.
+        The first comparison is scheduled only after one probe interval, so that this member has time to meet others.
         """
         host = self._host
         host.timers.at(host.timers.now + host.config.probe_interval_s, self._begin)
@@ -57,8 +57,8 @@ class Sync:
         host.timers.at(host.timers.now + host.rng.random() * interval, self._push_pull)
 
     def _push_pull(self, _: object) -> None:
-        """Begin to exchange memberships with a random living member, and set the timer for the next time. Does neither
-        once this member is leaving."""
+        """Begin to exchange memberships with a random living member, if there is one, and set the timer for the next
+        time. Does neither once this member is leaving."""
         host = self._host
         if host.leaving:
             return
@@ -67,9 +67,9 @@ class Sync:
         self._ask_someone()
 
     def _reconnect(self, _: object) -> None:
-        """Compare memberships with a dead member, with probability d / n for d dead or left and n living members. So
-        each dead member is tried about once per interval by some living one. Set the timer for the next time. Does
-        neither once this member is leaving."""
+        """Compare memberships with a dead member, with a probability of at most d / n for d dead or left and n living
+        members. So each dead member is tried about once per interval by some living one, less often if d exceeds n. Set
+        the timer for the next time. Does neither once this member is leaving."""
         host = self._host
         if host.leaving:
             return
@@ -84,8 +84,8 @@ class Sync:
                 self.compare(member.address)
 
     def resync(self) -> None:
-        """Begin to compare memberships with a random living member now. If that fails, up to `_RESYNC_TRIES` more tries
-        follow."""
+        """Begin to compare memberships with a random living member now, if there is one. If that fails, up to
+        `_RESYNC_TRIES` more tries follow."""
         self._resync_tries = _RESYNC_TRIES
         self._ask_someone()
 
@@ -96,11 +96,13 @@ class Sync:
             self.compare(target.address)
 
     def compare(self, address: Address) -> None:
-        """Begin an exchange of memberships with the member at this address."""
+        """Begin an exchange of memberships with the member at this address, unless `_PENDING_MOST` exchanges are
+        pending."""
         self._ask(address, self.request(), self._host.config.push_pull_timeout_s, None)
 
     def probe(self, member: Member, sequence: int, timeout_s: float) -> None:
-        """Probe a member over TCP, for when its answers to datagrams are missing."""
+        """Probe a member over TCP, for when its answers to datagrams are missing. The probe is skipped if
+        `_PENDING_MOST` exchanges are pending."""
         payload = encode_probe(self._cluster_id, self._host.me.id, PROBE, member.id)
         self._ask(member.address, payload, timeout_s, sequence)
 
