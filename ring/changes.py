@@ -1,9 +1,9 @@
 """Changes of the ring, as pure functions from one epoch to the next.
 
 Each change takes the present epoch, `base`, and returns the wanted final epoch. It returns `base` itself if there is
-nothing to change, and raises `ChangeRefused` if the change is impossible, or if `base` is a joint epoch. If the two
-epochs differ in the owners of a partition, `joint_of` makes the joint epoch that goes between them, and `completed` or
-`aborted` makes the final epoch that follows it.
+nothing to change, and raises `ChangeRefused` if the change is impossible, or (except `rebalanced`) if `base` is a joint
+epoch. If the two epochs differ in the owners of a partition, `joint_of` makes the joint epoch that goes between them,
+and `completed` or `aborted` makes the final epoch that follows it.
 
 A joint epoch carries both the old and the new members and table, so that `aborted` restores exactly the ring before the
 change.
@@ -34,8 +34,9 @@ class ChangeRefused(ValueError):
 def joined(base: Epoch, member: Member) -> Epoch:
     """Add a member, which gets its share of the partitions.
 
-    Return `base` if it is in the ring already, even with another zone or weight. Raises ChangeRefused if its id is
-    known with another name or address, if another member has its name, or if `base` is joint.
+    Return `base` if it is in the ring already, even if it has another zone or weight there, or is not active. Otherwise
+    raises ChangeRefused if its id is known with another name or address, if another member has its name, or if `base`
+    is joint.
     """
     known = base.member(member.id)
     if known is not None:
@@ -51,8 +52,8 @@ def joined(base: Epoch, member: Member) -> Epoch:
 
 def replaced(base: Epoch, old_id: str, member: Member) -> Epoch:
     """Add `member` and remove `old_id` in one change, so that the new member gets most of the partitions of the old
-    one. If `old_id` is no member, `member` is only added; if `member` is in the ring already, `old_id` is only removed.
-    Refused if `base` is joint, or if a third member has the name of `member`."""
+    one. If `old_id` is no member, this is the same as `joined`; if both are members, the same as `removed` for
+    `old_id`. Otherwise refused if `base` is joint, or if a third member has the name of `member`."""
     if base.member(old_id) is None:
         return joined(base, member)
     if base.member(member.id) is not None:
@@ -79,8 +80,8 @@ def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same:
     `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. With `same`, `member` is
     the peer that was `old_id`, back under a new id, and keeps the weight, zone and state of `old_id`.
 
-    Return `base` if `old_id` is not a member of both epochs, or if `member` is in `base` already. Refused if a third
-    member of either epoch has the name of `member`.
+    Return `base` if `old_id` is not a member of both epochs, or if `member` is in `base` already. Otherwise refused if
+    `base` is joint, or if a third member of either epoch has the name of `member`.
     """
     old = joint.member(old_id)
     if old is None or base.member(old_id) is None or base.member(member.id) is not None:
@@ -93,8 +94,8 @@ def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same:
 
 def drained(base: Epoch, member_id: str, *, leave: bool = False) -> Epoch:
     """Take all partitions from a member, which serves them until they have moved. Its state becomes DRAINING, or with
-    `leave` LEAVING, which marks it for a later `removed`. Refused if it is no member, if `base` is joint, or if it is
-    active and fewer active members than replicas would be left."""
+    `leave` LEAVING, which marks it for a later `removed`. Return `base` if it has that state already. Otherwise refused
+    if it is no member, if `base` is joint, or if it is active and fewer active members than replicas would be left."""
     member, state = _member(base, member_id), LEAVING if leave else DRAINING
     if member.state == state:
         return base
@@ -132,7 +133,8 @@ def redone_without(base: Epoch, joint: Epoch, member_id: str) -> Epoch:
     """Repeat an aborted change without a member that died during it.
 
     `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. If the change would leave
-    too few members for its replicas, the member is only removed. If the member was only joining, the result is `base`.
+    too few active members for its replicas, the member is only removed, which `removed` may refuse. If the member was
+    only joining, the result is `base`.
     """
     if base.member(member_id) is None:
         return base
@@ -144,8 +146,9 @@ def redone_without(base: Epoch, joint: Epoch, member_id: str) -> Epoch:
 
 
 def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: str | None = None) -> Epoch:
-    """Set another capacity (`Member.weight`, in bytes) or zone for a member. None keeps the present value. Refused if
-    it is no member, or if `base` is joint. Raises ValueError for an invalid capacity or zone."""
+    """Set another capacity (`Member.weight`, in bytes) or zone for a member. None keeps the present value. Return
+    `base` if neither changes. Refused if it is no member, or if `base` is joint. Raises ValueError for an invalid
+    capacity or zone."""
     member = _member(base, member_id)
     wanted = replace(
         member,
@@ -159,8 +162,8 @@ def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: s
 
 
 def with_replicas(base: Epoch, replicas: int) -> Epoch:
-    """Set the number of replicas for all partitions. Raises ChangeRefused if it is not from 1 to MAX_REPLICAS, if it is
-    raised above the number of active members, or if `base` is joint."""
+    """Set the number of replicas for all partitions; return `base` if it has that number. Raises ChangeRefused if it is
+    not from 1 to MAX_REPLICAS, if it is raised above the number of active members, or if `base` is joint."""
     if type(replicas) is not int or not 1 <= replicas <= MAX_REPLICAS:
         raise ChangeRefused(
             "InvalidArgument", f"replicas are from 1 to {MAX_REPLICAS}, not {str(replicas)[:20]}"

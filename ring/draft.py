@@ -106,7 +106,8 @@ class Draft:
 
     def exchange(self, partition: int, leaver: int, taker: int) -> None:
         """Make `taker` an owner of the partition instead of `leaver`. Unless the replica was fresh, `leaver` is then
-        away (DRAFT-2). The exchange must be `movable`; the bounds for zones are not checked."""
+        away (DRAFT-2). The exchange must be `movable`, and `taker` no owner yet; the bounds for zones are not
+        checked."""
         assert self.movable(partition, leaver, taker) and taker not in self.rows[partition], (
             "DRAFT-1 and DRAFT-2"
         )

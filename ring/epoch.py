@@ -128,7 +128,7 @@ class Epoch:
         return choose_voters(self.members)
 
     def encode(self) -> bytes:
-        """The epoch as bytes; equal epochs give equal bytes."""
+        """The epoch as bytes, including the root credentials in plain text. Equal epochs give equal bytes."""
         if not self._encoded:
             self._encoded.append(self._pack())
         return self._encoded[0]

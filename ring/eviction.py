@@ -60,7 +60,7 @@ class Sightings:
         heard of.
 
         All times start again from zero if the last call was more than PAUSE_S ago, or if this call or the last one
-        found no living majority (EVICT-1).
+        found no living majority in the new or the old ring (EVICT-1).
         """
         if epoch is not self._epoch:
             self._epoch = epoch
@@ -201,7 +201,7 @@ def _too_few(members: Collection[Member], gone: str, replicas: int) -> str:
 
 
 def _zones(members: Iterable[Member], dead: Collection[str]) -> str:
-    """Which zones are completely dead, as a sentence; "" if at most one is (EVICT-3)."""
+    """How many zones are completely dead, as a sentence that names up to three; "" if at most one is (EVICT-3)."""
     living = {member.zone for member in members if member.id not in dead}
     gone = sorted({member.zone for member in members if member.zone not in living})
     if len(gone) < 2:

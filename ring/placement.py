@@ -45,9 +45,9 @@ def place(previous: Table | None, members: Sequence[Member], replicas: int, part
     """The next table for these members: as balanced as one step allows (RING-5), and close to `previous` (None: there
     is none yet). Each member gets its share, whatever its `state`.
 
-    Pure: it uses only integers, exact fractions and sorted ids. Raises ValueError if there are no members, if two have
-    the same id, if `replicas` or `partition_power` is out of range, or if the previous table has another partition
-    power.
+    Pure: it uses only integers, exact fractions and sorted ids. Raises ValueError if there are no members or more than
+    MAX_MEMBERS, if two have the same id, if `replicas` or `partition_power` is out of range, or if the previous table
+    has another partition power.
     """
     check_partition_power(partition_power)
     check_replicas(replicas)
@@ -88,7 +88,8 @@ class _Step:
 
     def trim(self) -> None:
         """After the number of replicas was lowered, drop the excess owners of each partition: first those in zones
-        above their bound, then those with the largest surplus."""
+        above their bound, then those with the largest surplus. Zones at or below their minimum are spared if
+        possible."""
         draft, goal = self.draft, self.goal
         for partition, row in enumerate(draft.rows):
             while len(row) > self.width:
