@@ -35,7 +35,8 @@ class LargeClient:
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
 
     def put(self, name: str, size: int) -> str:
-        """Store one object. Returns "", or what was wrong with the response. Raises OSError if the connection fails."""
+        """Store one object. Returns "", or what was wrong with the response. Raises OSError if the connection fails or
+        a wait exceeds the deadline."""
         link = self._link()
         try:
             link.sendall(self._heads.of_object("PUT", name, self._endpoint, size))
@@ -52,7 +53,7 @@ class LargeClient:
 
     def get(self, name: str, size: int, *, verify: bool = False) -> str:
         """Read one object. Returns "", or what was wrong with the response. `verify`: keep the body and compare every
-        byte. Raises OSError if the connection fails."""
+        byte. Raises OSError if the connection fails or a wait exceeds the deadline."""
         link = self._link()
         try:
             link.sendall(self._heads.of_object("GET", name, self._endpoint))
@@ -96,7 +97,7 @@ class LargeClient:
     def _head(self, link: socket.socket) -> tuple[int, int, int]:
         """Read the response's head. Returns the status, the Content-Length, and how many bytes of the body were read
         with it; those are at the beginning of the buffer. Raises ConnectionError if the peer closes first, or if the
-        head is too long, is not HTTP or has no length."""
+        head is too long, is not HTTP or has no length; ValueError if its status or length is no number."""
         got = b""
         while (end := got.find(b"\r\n\r\n")) < 0:
             data = link.recv(MAX_HEAD_BYTES)
@@ -178,8 +179,8 @@ class LargeLoad:
     def _one(
         self, client: LargeClient, act: Act, names: Sequence[str], size: int, start: threading.Barrier
     ) -> Round:
-        """Wait at the barrier `start`, then call `act` for one client's names. Returns its latencies, bytes and
-        errors."""
+        """Wait at the barrier `start`, then call `act` for one client's names, until `stop` is called. Returns its
+        latencies, bytes and errors."""
         mine = Round()
         start.wait()
         for name in names:

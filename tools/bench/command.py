@@ -101,10 +101,11 @@ def bench(
 ) -> None:
     """Measure a cluster: the profile's, or a temporary one that --start founds.
 
-    WORKLOADs: put-4k get-4k head put-inline put-above get-inline get-above put-128k get-128k put-64m get-64m get-64m-cold
-    list put-one, or all. The puts and gets of 4k, 128k and 64m, head and list also exist for the S3 port, as in s3-put-4k.
-    Requests are spread over all peers. CPU seconds are those of all peers together, without the load generator. The bench
-    deletes what it has stored.
+    WORKLOADs: put-4k get-4k head put-inline put-above get-inline get-above put-128k get-128k put-64m get-64m
+    get-64m-cold list put-one, or all. The puts and gets of 4k, 128k and 64m, head and list also exist for the S3 port,
+    as in s3-put-4k. Clients are spread over the living peers; with --endpoint, they use only that address. CPU seconds
+    are those of all living peers together, without the load generator. The bench deletes what it has stored, unless
+    --keep is given without --start.
     """
     names = (
         [workload.name for workload in WORKLOADS]
@@ -126,9 +127,9 @@ def bench(
 
 
 def run_and_print(options: Options) -> None:
-    """Run the bench and print the report. Ctrl-C and SIGTERM raise KeyboardInterrupt after the usual clean-up. Raises
-    Invalid for a session in place of an access key, NoPeerAnswers if no peer gives the cluster's state, ClickException
-    if the bench fails in another way."""
+    """Run the bench and print the report in the chosen output format. Ctrl-C and SIGTERM raise KeyboardInterrupt after
+    the usual clean-up. Raises Invalid for a session in place of an access key, NoPeerAnswers if no peer gives the
+    cluster's state, ClickException for any other BenchError or a DevError."""
     import asyncio
     import signal
 
@@ -159,6 +160,7 @@ def run_and_print(options: Options) -> None:
         access = Access(profile.endpoints, *keys, pinned=asked.endpoint is not None, tls=tls)
 
     async def measure() -> Report:
+        """Run the bench; SIGTERM cancels it."""
         task = asyncio.current_task()
         assert task is not None
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)

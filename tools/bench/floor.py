@@ -98,7 +98,8 @@ def segment_append(directory: Path, seconds: float) -> Floor:
 
 @asynccontextmanager
 async def bare_server() -> AsyncIterator[Target]:
-    """Run a bare aiohttp server in its own process. Raises BenchError if it does not start."""
+    """Run a bare aiohttp server in its own process and yield it as a Target; kill it at the end. Raises BenchError if
+    it does not start."""
     server = await asyncio.create_subprocess_exec(
         sys.executable,
         "-I",
@@ -133,7 +134,8 @@ async def http_server(clients: int, seconds: float, deadline_s: float) -> list[F
 
 
 async def _measure_http(target: Target, clients: int, seconds: float, deadline_s: float) -> list[Floor]:
-    """Measure put, then get, each after a quarter of `seconds` to warm up. Raises BenchError."""
+    """Measure put, then get, each after a quarter of `seconds` to warm up. Failed requests are left out of the rates.
+    Raises BenchError if none succeeded, or if the server's CPU time is unknown."""
     heads, bodies = target.heads, Bodies("floor")
     floors = []
     for name in ("put", "get"):
@@ -164,7 +166,8 @@ async def _measure_http(target: Target, clients: int, seconds: float, deadline_s
 
 async def measure(directory: Path, clients: int, seconds: float, deadline_s: float) -> list[Floor]:
     """Run all measurements, one after the other, each for `seconds`. An HTTP request may take `deadline_s`. Files are
-    written to `directory`, which should be on the same disk as the peers' data."""
+    written to `directory`, which should be on the same disk as the peers' data. Raises BenchError, OSError or
+    sqlite3.Error."""
     disk = [
         await asyncio.to_thread(group_commit, directory, seconds),
         await asyncio.to_thread(segment_append, directory, seconds),
