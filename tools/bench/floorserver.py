@@ -25,7 +25,7 @@ PAGE = [{"key": f"list/{number:09d}", **ENTRY} for number in range(1000)]
 
 
 async def put(request: web.Request) -> web.Response:
-    """Read and discard the body, and answer as if 4 KiB had been stored."""
+    """Read and discard a body of at most 1 MiB, and answer as if 4 KiB had been stored."""
     await request.read()
     return web.json_response({"key": request.match_info["key"], "size": 4096}, headers={"ETag": '"floor"'})
 

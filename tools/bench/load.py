@@ -130,7 +130,7 @@ class Client:
 
     def _lost(self, reason: str) -> None:
         """Forget a closed connection. If a request was waiting on it, count an error and continue with the next
-        endpoint after REDIAL_S."""
+        endpoint after REDIAL_S, unless `_again` ends the client."""
         for index, connection in enumerate(self._connections):
             if connection is not None and connection.closing:
                 self._connections[index] = None

@@ -36,7 +36,8 @@ class Report:
     beside: list[Beside] = field(default_factory=list)
 
     def document(self) -> dict[str, Any]:
-        """The report as JSON. Names of times end in their unit; MB are 10^6 bytes; null means not measured."""
+        """The report as JSON. Names of times end in their unit; MB are 10^6 bytes; null means not measured or, for
+        `at_least` and `aim`, not set."""
         document: dict[str, Any] = {
             "cluster": self.cluster,
             "plan": self.plan,
@@ -86,7 +87,7 @@ class Report:
         return None
 
     def _figures_table(self) -> Table:
-        """The table of each figure beside its minimum, its aim and the verdict."""
+        """The table of each figure beside its required value, its aim and the verdict."""
         beside = ("of floor",) if self.floor else ()
         table = _table("Figures", "figure", ("measured", "at least", "aim", *beside), "")
         results = self._by_name()
@@ -129,7 +130,8 @@ def _table(title: str, first: str, numbers: Sequence[str], *words: str) -> Table
 
 
 def _results_table(results: Sequence[Result]) -> Table:
-    """Medians over the rounds. For listings, the work per CPU-second is in keys."""
+    """The table of workloads: medians over the rounds, and totals of errors. The work per CPU-second is in keys for
+    listings, in MB for objects above 1 MiB, otherwise in requests."""
     table = _table(
         "Workloads, medians over the rounds; gen. is the generator's own CPU",
         "workload",

@@ -55,7 +55,7 @@ class Options:
 
 async def run(options: Options, access: Access | None, progress: Progress) -> Report:
     """Measure a temporary cluster if `options.start` is set, otherwise the cluster of `access`. With neither, no
-    workload runs. What was stored is deleted; `options.keep` leaves the bucket in an existing cluster.
+    workload runs. What was stored is deleted if possible; `options.keep` leaves the bucket in an existing cluster.
 
     Raises BenchError, or tools.devlayout.DevError if the temporary cluster cannot start.
     """
@@ -111,7 +111,8 @@ async def _measure(options: Options, access: Access, progress: Progress, *, leav
 
 
 async def _clean_up(target: Target, progress: Progress) -> None:
-    """Delete the bucket, also after Ctrl-C; a second Ctrl-C stops that. If it cannot be deleted, say so."""
+    """Delete the bucket and its objects, also after Ctrl-C; a second Ctrl-C stops that. If it cannot be deleted within
+    CLEAN_UP_S, say so through `progress`."""
     progress(f"deleting the bucket {target.heads.bucket} and all in it")
     try:
         async with asyncio.timeout(CLEAN_UP_S):

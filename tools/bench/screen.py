@@ -77,7 +77,7 @@ class Screen:
         return True
 
     def idle(self, seconds: float) -> None:
-        """Let the command run for so many seconds, and read its output."""
+        """Read the command's output for `seconds`, or until the command ends."""
         end_s = time.monotonic() + seconds
         while (left_s := end_s - time.monotonic()) > 0 and self.read(left_s):
             pass
@@ -100,7 +100,8 @@ class Screen:
 
 def measure(arguments: Sequence[str], page: int, columns: int, rows: int, seconds: float) -> Costs:
     """Run `atoll` with `arguments` on a pseudo-terminal. Measure the time to the first screen and to the first data,
-    then the part of one core that it uses during `seconds` on `page`."""
+    then the part of one core that it uses during `seconds` on `page`, after SETTLE_S there. Raises ClickException if it
+    shows no data within DEADLINE_S."""
     screen = Screen(arguments, columns, rows)
     costs = Costs()
     try:
@@ -123,7 +124,8 @@ def measure(arguments: Sequence[str], page: int, columns: int, rows: int, second
 @click.option("--seconds", default=10.0, show_default=True, help="How long each page is watched.")
 @click.option("--pages", default="1234567", show_default=True)
 def main(profile: str | None, replay: Path | None, size: str, seconds: float, pages: str) -> None:
-    """Measure each page and print a line for it, then the medians of the times to the first screen and the first data."""
+    """Measure each of the --pages of `atoll top` and print a line for it, then the medians of the times to the first
+    screen and the first data."""
     columns, rows = (int(part) for part in size.split("x"))
     arguments = ["--profile", profile] if profile else []
     arguments += ["top", *(("--replay", str(replay)) if replay else ())]

@@ -42,7 +42,8 @@ class Heads:
         return f"/v1/buckets/{self.bucket}"
 
     def of_object(self, method: str, name: str, endpoint: Endpoint, length: int | None = None) -> bytes:
-        """The head of a request for an object, with a Content-Length if a body follows."""
+        """The head of a request for an object, whose `name` must be URL-escaped already. `length`: the bytes of the
+        body; None if no body follows."""
         return f"{method} {self.base}/objects/{name}".encode() + self.after_key(endpoint, length)
 
     def after_key(self, endpoint: Endpoint, length: int | None = None) -> bytes:
@@ -57,7 +58,8 @@ class Heads:
         return found
 
     def whole(self, method: str, path: str, endpoint: Endpoint, body: bytes = b"") -> list[Part]:
-        """A complete request for any path with a short body, for use outside the measurement."""
+        """A complete request for any path of the HTTP API, for use outside the measurement. Only PUT and POST may have
+        a `body`, a short one."""
         length = len(body) if method in ("PUT", "POST") else None
         head = f"{method} {path}".encode() + self.after_key(endpoint, length)
         return [head + body]
@@ -78,7 +80,8 @@ class S3Heads(Heads):
     def signed(
         self, method: str, path: str, query: str, endpoint: Endpoint, length: int | None = None
     ) -> bytes:
-        """The signed head of any request. `query`: parameters in alphabetical order, each with a value."""
+        """The signed head of any request. `query`: parameters in alphabetical order, each with a value. `path` and
+        `query` must be URL-escaped already."""
         date = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         signed = "host;x-amz-content-sha256;x-amz-date"
         canonical = (
@@ -252,7 +255,8 @@ class List(_Source):
         return [(self._path + after).encode() + self.heads.after_key(endpoint)]
 
     def judge(self, status: int, length: int, body: bytes) -> str:
-        """Return what is wrong with a page; "" if nothing is. Also advance the listing, so call it once a page."""
+        """Return what is wrong with a page; "" if nothing is. Without `verify`, a page before the last needs only
+        status 200 and a `next` marker. A valid page also advances the listing, so call this once for each answer."""
         if status != 200:
             return f"status {status}"
         match = NEXT.search(body, max(len(body) - 8192, 0))
@@ -314,8 +318,8 @@ class S3List(_Source):
         return [self._signed("GET", f"/{self.heads.bucket}", self._token + self._query, endpoint)]
 
     def judge(self, status: int, length: int, body: bytes) -> str:
-        """Return what is wrong with a page; "" if nothing is. Also advance the listing, so call it once for each
-        answer."""
+        """Return what is wrong with a page; "" if nothing is. An empty page is wrong. The keys' order and total are
+        checked only with `verify`. Status 200 also advances the listing, so call this once for each answer."""
         if status != 200:
             return f"status {status}"
         token = TOKEN.search(body)

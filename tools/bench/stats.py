@@ -14,8 +14,8 @@ from statistics import median
 
 @dataclass(slots=True)
 class Round:
-    """One round of one workload. `latencies_s` has only requests that succeeded; `units` counts listed keys; `cpu_s` is the
-    peers' CPU time, None if unknown; `own_cpu_s` is the load generator's."""
+    """One round of one workload. `latencies_s` has only requests that succeeded; `units` counts listed or deleted keys;
+    `cpu_s` is the peers' CPU time, None if unknown; `own_cpu_s` is the load generator's."""
 
     latencies_s: array[float] = field(default_factory=lambda: array("d"))
     moved_bytes: int = 0

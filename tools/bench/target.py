@@ -19,7 +19,7 @@ ASK_S = 10.0
 
 
 class BenchError(Exception):
-    """The bench cannot go on. The message says why and what to do. What the bench has stored is deleted."""
+    """The bench, or one of its workloads, cannot go on. The message says why."""
 
 
 class NobodyAnswersError(BenchError):
@@ -48,8 +48,8 @@ class Target:
 
     async def request(self, method: str, path: str, body: bytes = b"", at: int = 0) -> tuple[int, Any]:
         """Send one request outside the measurement, to endpoint number `at` of `under_load`, modulo their count.
-        Returns the status and the JSON body, None if the body is not JSON. Raises BenchError only if there is no
-        answer."""
+        Returns the status and the JSON body, None if the body is not JSON. Raises BenchError only if no valid HTTP
+        answer comes within ASK_S."""
         endpoint = self.under_load[at % len(self.under_load)]
         return await _json(self.heads, endpoint, method, path, body)
 
@@ -60,8 +60,9 @@ class Target:
             raise BenchError(f"cannot create the bucket {self.heads.bucket}: {_reason(status, answer)}")
 
     async def remove_bucket(self, clients: int, deadline_s: float) -> int:
-        """Delete every object of the bucket, `clients` at a time, then the bucket. A missing bucket is no error. A
-        request may take `deadline_s`. Returns how many objects were deleted. Raises BenchError."""
+        """Delete every object of the bucket, `clients` at a time, then the bucket. A missing bucket is no error. The
+        deletion of an object may take `deadline_s`, any other request ASK_S. Returns how many objects were deleted.
+        Raises BenchError."""
         total = 0
         while True:
             status, page = await self.request("GET", f"{self.heads.base}/objects?limit=1000", at=total)
@@ -79,8 +80,9 @@ class Target:
         return total
 
     async def _delete(self, keys: Iterator[str], clients: int, deadline_s: float) -> int:
-        """Delete these keys with `clients` requests at once, and return how many were deleted. A request may take
-        `deadline_s`. Raises BenchError if none could be deleted."""
+        """Delete these keys with `clients` requests at once, and return how many were deleted or were gone already. A
+        key whose request fails is skipped. A request may take `deadline_s`. Raises BenchError if none could be
+        deleted."""
         sources = [Delete(self.heads, keys) for _ in range(clients)]
         done = await Load(deadline_s).run(sources, self.spread(clients), None)
         if not done.ops:
@@ -140,11 +142,11 @@ async def find_target(
     pinned: bool,
     tls: ssl.SSLContext | None = None,
 ) -> Target:
-    """Find all living peers of a cluster by asking the first of `urls` that answers.
+    """Find the peers that are alive, not suspect, according to the first of `urls` that gives the cluster's state.
 
-    `pinned`: send load only to `urls`. `tls`: the context for https; None for http. Raises BenchError if a URL is
-    invalid, no peer is alive, or a living peer does not give its own state; NobodyAnswersError if none of `urls` gives
-    the cluster's state.
+    `bucket`: the name of the bench's bucket, which is not created here. `pinned`: send load only to `urls`. `tls`: the
+    context for https; None for http. Raises BenchError if a URL is invalid, no peer is alive, or a living peer does not
+    give its own state; NobodyAnswersError if none of `urls` gives the cluster's state.
     """
     heads = Heads(bucket, access_key, secret_key)
     given = [_endpoint(url, tls) for url in urls]
@@ -189,8 +191,8 @@ async def _first_answer(heads: Heads, endpoints: Sequence[Endpoint]) -> dict[str
 async def _json(
     heads: Heads, endpoint: Endpoint, method: str, path: str, body: bytes = b""
 ) -> tuple[int, Any]:
-    """Send one request. Returns the status and the JSON body, None if the body is not JSON. Raises BenchError if there is
-    no answer."""
+    """Send one request. Returns the status and the JSON body, None if the body is not JSON. Raises BenchError if no
+    valid HTTP answer comes within ASK_S."""
     try:
         status, answer = await ask(endpoint, heads.whole(method, path, endpoint, body), ASK_S)
     except OSError as error:
@@ -202,7 +204,8 @@ async def _json(
 
 
 def _endpoint(url: str, tls: ssl.SSLContext | None) -> Endpoint:
-    """Parse a URL: `http://host:port`, or `https://host:port` if `tls` is given. Raises BenchError for any other form."""
+    """Parse a URL: `http://host[:port]`, or `https://host[:port]` if `tls` is given. Raises BenchError for another
+    scheme, a path, or a bad host or port."""
     try:
         return Endpoint.of(url, tls)
     except ValueError as error:

@@ -93,7 +93,8 @@ class Connection(asyncio.Protocol):
             self._transport.writelines(parts)
 
     def close(self, reason: str = "") -> None:
-        """Close the connection. `lost` is called only if there is a reason."""
+        """Abort the connection, dropping unsent bytes. `lost` is called only if there is a `reason` and the connection
+        was still open."""
         transport, self._transport = self._transport, None
         if transport is not None:
             transport.abort()
@@ -103,7 +104,8 @@ class Connection(asyncio.Protocol):
                 self._lost(reason)
 
     def data_received(self, data: bytes) -> None:
-        """Parse more of the answer, and report it once it is complete. Excess bytes close the connection."""
+        """Parse more of the answer, and report it once it is complete. Bytes beyond a body's Content-Length close the
+        connection, as does a head that is still incomplete after MAX_HEAD_BYTES."""
         if self._left:
             self._left -= len(data)
             if self._keep:
@@ -128,8 +130,8 @@ class Connection(asyncio.Protocol):
 
     def _take_head(self, data: bytes, end: int) -> None:
         """Read the head of an answer, and what has come of its body. `end`: where the head ends in `data`. Calls
-        `answered` if the answer is complete. Closes the connection if the answer is unexpected, is not HTTP or is too
-        long."""
+        `answered` if the answer is complete. Closes the connection if the answer is unexpected, is not HTTP, is too
+        long to keep, or has a body that exceeds or lacks a declared length."""
         if not self.busy:
             self.close("an answer to no request")
             return
@@ -173,8 +175,8 @@ class Connection(asyncio.Protocol):
             self.close("an answer without a length")
 
     def _take_chunks(self, data: bytes) -> None:
-        """Add bytes of a chunked body. Calls `answered` once it is complete; closes the connection if it is
-        malformed."""
+        """Add bytes of a chunked body. Calls `answered` once it is complete; closes the connection if it is malformed
+        or longer than MAX_KEPT_BYTES."""
         assert self._chunks is not None
         try:
             done = self._chunks.feed(data)
@@ -227,7 +229,8 @@ async def connect(
     lost: Callable[[str], None],
     deadline_s: float,
 ) -> Connection:
-    """Open a connection. Raises OSError, which includes TimeoutError."""
+    """Open a `Connection` with the callbacks `answered` and `lost`. Raises OSError, which includes TimeoutError after
+    `deadline_s`."""
     loop = asyncio.get_running_loop()
     async with asyncio.timeout(deadline_s):
         _, connection = await loop.create_connection(

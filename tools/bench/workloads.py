@@ -108,8 +108,8 @@ class Runner:
         self._serial = count()
 
     async def run(self, workload: Workload) -> list[Round]:
-        """Prepare and run a workload, and return its measured rounds. Raises BenchError if it cannot be prepared or no
-        request succeeded."""
+        """Prepare and run a workload, and return its measured rounds. Raises BenchError if it cannot be prepared, no
+        request succeeded, an S3 workload finds no S3 port, or a cold one cannot drop the page cache."""
         await self._prepare(workload)
         rounds = await (self._run_large(workload) if workload.large else self._run_small(workload))
         if not any(one.ops for one in rounds):
@@ -121,7 +121,7 @@ class Runner:
 
     async def turn(self, workload: Workload) -> Round:
         """Run a single round, for workloads that are measured in turns. Prepares the workload first if needed. With
-        large objects, each client transfers one, however long that takes."""
+        large objects, each client transfers one, however long that takes; a cold round reads all stored objects."""
         await self._prepare(workload)
         if workload.large:
             return await self._large_round(workload, self.clients_of(workload), 1)
@@ -144,7 +144,7 @@ class Runner:
         return rounds
 
     async def _round(self, workload: Workload, seconds: float) -> Round:
-        """Run one round for `seconds`. The result includes the CPU time that the peers used."""
+        """Run one round for `seconds`. The result includes the CPU time that the peers used, if it is known."""
         clients, target = self.clients_of(workload), self._target(workload)
         sources = self._sources(workload, clients, target.heads)
         before = await self.target.cpu_s()
@@ -154,7 +154,8 @@ class Runner:
         return one
 
     def _target(self, workload: Workload) -> Target:
-        """The S3 target for an S3 workload, else the native one."""
+        """The S3 target for an S3 workload, else that of the HTTP API. Raises BenchError if the workload needs an S3
+        port and no peer under load reports one."""
         return self.target.s3 if workload.s3 else self.target
 
     def _sources(self, workload: Workload, clients: int, heads: Heads) -> list[Source]:
@@ -190,8 +191,8 @@ class Runner:
 
     async def _run_large(self, workload: Workload) -> list[Round]:
         """Warm up, then measure a workload of large bodies in all rounds of the plan. The speed of the warm-up sets the
-        objects per round, so that a round lasts about `plan.seconds`. A cold round reads each stored object once.
-        Objects to read must have been prepared."""
+        objects per client and round, at least one, so that a round lasts about `plan.seconds`. A cold round reads each
+        stored object once. Objects to read must have been prepared."""
         clients = self.clients_of(workload)
         self._progress(f"{workload.name}: warming up")
         first = await self._large_round(workload, clients, 1)
@@ -223,7 +224,8 @@ class Runner:
         )
 
     async def _threads(self, act: Act, names: Sequence[Sequence[str]], size: int, target: Target) -> Round:
-        """Call `act` for all names, with one client on a thread for each list, and measure it."""
+        """Call `act` for all names, with one client on a thread for each list, and measure it. Each success counts as
+        `size` bytes moved."""
         bodies, deadline_s = self.bodies, self.plan.deadline_s
         ends = [spread[0] for spread in target.spread(max(len(names), 2))]
         load = LargeLoad([LargeClient(ends[i], target.heads, bodies, deadline_s) for i in range(len(names))])
@@ -241,7 +243,8 @@ class Runner:
     # --- preparing objects to read
 
     async def _prepare(self, workload: Workload) -> None:
-        """Store the objects that the workload reads or lists, unless they are stored already."""
+        """Store the objects that the workload reads or lists, unless this runner has stored them already. Raises
+        BenchError if one could not be stored."""
         if workload.kind == "list":
             if not self._listed:
                 self._progress(f"list: storing {self.plan.keys:,} keys")
@@ -268,7 +271,8 @@ class Runner:
 
 
 def forget_files(pids: Iterator[int | None] | Sequence[int | None]) -> int:
-    """Make the kernel drop the files that these processes have open from the page cache. Returns the number of files.
+    """Make the kernel drop these processes' open files and segments (`_open_files`) from the page cache. Returns the
+    number of files.
 
     Only clean pages are dropped, and only files of processes of this user on this machine. Raises BenchError if no file
     is found: the "cold" figure would be one of a warm cache.
