@@ -46,7 +46,7 @@ class SlowDisk:
             raise NoAilment(f"no limit of a device's writes: {error}") from error
 
     def end(self) -> None:
-        """Remove the limit, also if the process has ended."""
+        """Remove the limit, also if the process has ended. Failures are ignored."""
         with suppress(OSError):
             (self._home / "cgroup.procs").write_text(str(self._pid))
         with suppress(OSError):

@@ -91,15 +91,17 @@ def chaos(
 ) -> int:  # fmt: skip
     """Kill, freeze, cut off, corrupt, fill and hamper peers of a new local cluster, under load.
 
-    One fault at a time; after each the cluster must heal by itself. At the end every acknowledged object is read through
-    every peer, `status` must agree with an audit of the data directories, and every object must stay readable while each
-    peer in turn is killed. Exit 1 if anything was wrong. `drop` needs root and `ip`; `full`, `slow` and `readonly` need root
-    and mkfs.ext4, `slow` also the kernel's limits of writes, `readonly` also chattr. Faults that this machine does not allow
-    are left out and named. Everything is removed at the end.
+    One fault at a time, each at least once; after each the cluster must heal by itself. At the end every acknowledged
+    object is read through every peer, `status` must agree with an audit of the data directories, and (unless --quick)
+    every object must stay readable while each peer in turn is killed. Exit 1 if anything was wrong. `drop` needs root
+    and `ip`; `full`, `slow` and `readonly` need root and mkfs.ext4, `slow` also the kernel's limits of writes,
+    `readonly` also chattr. Faults that this machine does not allow are left out and named. Everything is removed at the
+    end.
 
-    With --figures: three peers under a mixed load lose one (killed, frozen, cut off), which comes back after 10,000 objects
-    were written; then five peers lose one for good, idle and under load. The measured figures are printed beside their aims.
-    This takes about eight minutes and 18 GB below --scratch, and uses only the options --port, --objects and --scratch.
+    With --figures: three peers under a mixed load lose one (killed, frozen, cut off if `drop` is possible), which comes
+    back after 10,000 objects were written; then five peers lose one for good, idle and under load. The measured figures
+    are printed beside their aims. Exit 1 also if an aim is missed. With the default --objects this takes about eight
+    minutes and 18 GB below --scratch. Of the options that shape a run, only --port, --objects and --scratch apply.
     """
     # run the clean-up on SIGTERM, too: disks are mounted and networks exist
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -116,7 +118,8 @@ def chaos(
 
 
 def _figures(scratch: Path, objects: int, port: int) -> int:
-    """Measure, and print a line for each figure. Returns 1 if something was wrong or an aim was missed."""
+    """Measure the figures of healing and print them in the chosen output format; a table is followed by at most 20
+    problems. Returns 1 if something was wrong or an aim was missed."""
     with tempfile.TemporaryDirectory(prefix="atoll-chaos-", dir=scratch) as directory:
         lines, problems = measure(Path(directory).absolute(), objects, port, lambda text: note(clean(text)))
     good = not problems and all(line.reached for line in lines)

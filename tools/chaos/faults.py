@@ -60,7 +60,8 @@ def _restore(machines: Machines, peer: int) -> None:
 
 
 def _corrupt(machines: Machines, peer: int, chance: random.Random) -> None:
-    """Kill the peer and flip bits in its segments and in the values of its rows."""
+    """Kill the peer and flip up to FLIPS bits in its segments, and one bit in each of up to five rows of objects,
+    versions or uploads. `chance` does not choose the rows."""
     machines.kill(peer)
     directory = machines.directory(peer)
     flip_bits(directory / "segments", FLIPS, chance)
@@ -97,7 +98,7 @@ def _unslow(machines: Machines, peer: int) -> None:
 
 
 def _refuse_writes(machines: Machines, peer: int, chance: random.Random) -> None:
-    """Make the peer's data directory read-only."""
+    """Make the peer's data directory read-only, except the database's `-shm` file. Raises NoAilment."""
     make_read_only(machines.directory(peer))
 
 

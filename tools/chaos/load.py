@@ -62,7 +62,8 @@ class State:
 
 @contextmanager
 def recording(operations: list[Operation], kind: str) -> Iterator[None]:
-    """Time the block and append it to `operations`. An AtollError is recorded as its failure and suppressed."""
+    """Time the block and append it to `operations`. An AtollError is recorded as its failure and suppressed. Any other
+    exception is raised, and nothing is appended."""
     begun_s, failure = time.monotonic(), ""
     try:
         yield
@@ -120,7 +121,8 @@ class Worker:
         self._thread.join()
 
     def _run(self) -> None:
-        """Run random operations with short pauses, until `stop`."""
+        """Run random operations with short pauses, until `stop`. An AtollError of an operation is recorded; any other
+        exception ends the thread and is added to `wrong`."""
         with reporting_crash(self.wrong), self._connect() as client:
             while not self._stop.is_set():
                 key = self._chance.choice(list(self.keys))
@@ -142,7 +144,8 @@ class Worker:
             client.delete(BUCKET, key)
 
     def check(self, client: Reads, key: str) -> None:
-        """Read the key and add to `wrong` if it holds none of the versions it may have. Raises the client's errors."""
+        """Read the key and add to `wrong` if it holds none of the versions it may have. Raises the client's errors,
+        except NotFound."""
         found = read(client, key)
         if not self.keys[key].allows(found, partial(body, key)):
             self.wrong.append(wrong_content(key, found))

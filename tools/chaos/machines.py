@@ -165,7 +165,7 @@ class Machines:
         return False
 
     def kill(self, peer: int) -> None:
-        """Send SIGKILL and wait until the process has ended."""
+        """Send SIGKILL and wait until the process has ended. Raises subprocess.TimeoutExpired after STOP_S."""
         process = self._processes.pop(peer)
         process.kill()
         process.wait(STOP_S)

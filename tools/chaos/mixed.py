@@ -150,14 +150,14 @@ class Filling:
         self.failures: list[str] = []
 
     def run(self, count: int, size: int, prefix: str) -> float:
-        """Create the bucket and put `count` objects of `size` bytes, named `prefix` plus a number. Returns the seconds
-        it took. Failed puts are added to `failures`."""
+        """Create the bucket if needed, and put `count` objects of `size` bytes, named `prefix` plus a number. Returns
+        the seconds it took. Failed puts are added to `failures`."""
         began_s = time.monotonic()
         asyncio.run(self._run(count, size, prefix))
         return time.monotonic() - began_s
 
     async def _run(self, count: int, size: int, prefix: str) -> None:
-        """Create the bucket, and store `count` objects of `size` bytes under `prefix`, several at once."""
+        """Create the bucket if needed, and put `count` objects of `size` bytes under `prefix`, several at once."""
         access, secret = self._credentials
         async with AsyncClient(self._urls, access_key=access, secret_key=secret, patience_s=20.0) as client:
             await client.create_bucket(self._bucket)
@@ -165,8 +165,8 @@ class Filling:
             await asyncio.gather(*(self._loop(client, numbers, size, prefix) for _ in range(self._at_once)))
 
     async def _loop(self, client: AsyncClient, numbers: object, size: int, prefix: str) -> None:
-        """Store objects one after the other. `numbers` is shared with the other clients, so that each number is stored
-        once."""
+        """Store objects one after the other. `numbers` is shared with the other clients, so that each number is put
+        once. A failed put is added to `failures`, not raised."""
         for number in numbers:  # type: ignore[attr-defined]
             content = _unlike(prefix, number, size)
             try:
@@ -176,6 +176,6 @@ class Filling:
 
 
 def _unlike(prefix: str, number: int, size: int) -> bytes:
-    """A unique body: prefix and number, padded to `size` bytes from `_BLOCK`."""
+    """A unique body: prefix and number, padded to `size` bytes with at most 8 MiB from `_BLOCK`."""
     own = f"{prefix}{number:012d}".encode()
     return own + _BLOCK[: max(0, size - len(own))].tobytes()

@@ -34,6 +34,7 @@ class Network:
         return f"10.219.{self._third}.254"
 
     def _mac(self, number: int) -> str:
+        """The MAC address of peer `number`, or of the bridge if that is 254."""
         return f"02:a7:{self._third:02x}:00:00:{number:02x}"
 
     def namespace(self, peer: int) -> str:
@@ -89,8 +90,8 @@ class Network:
                 self._know(space, self.address(other), other)
 
     def _know(self, space: str, address: str, number: int) -> None:
-        """Add a permanent ARP entry to namespace `space`, which maps the IP `address` to the MAC address of machine
-        `number`."""
+        """Add a permanent ARP entry to namespace `space`, which maps the IP `address` to the MAC address of peer
+        `number`, or of the bridge if that is 254."""
         self._ip(
             "-n", space, "neigh", "replace", address, "lladdr", self._mac(number), "dev", "eth0", "nud", "permanent"
         )  # fmt: skip
@@ -104,7 +105,7 @@ class Network:
         self._ip("link", "set", self._cable(peer), "master", self._bridge)
 
     def close(self) -> None:
-        """Remove namespaces, cables and bridge. Idempotent."""
+        """Remove namespaces, cables and bridge. Idempotent; failures are ignored."""
         for peer in range(self._peers):
             with suppress(NoNetwork):
                 self._ip("netns", "del", self.namespace(peer))
@@ -115,7 +116,7 @@ class Network:
 
     @staticmethod
     def _ip(*words: str) -> None:
-        """Run `ip` with these arguments. Raises NoNetwork if it fails."""
+        """Run `ip` with these arguments. Raises NoNetwork if it fails or takes more than 10 s."""
         try:
             done = subprocess.run(["ip", *words], capture_output=True, text=True, timeout=10)
         except (OSError, subprocess.TimeoutExpired) as error:

@@ -103,7 +103,8 @@ def _one(machines: Machines, way: str, clients: int, meanwhile: int, say: Say) -
 
 
 def judge(way: str, operations: list[Operation], began_s: float, stop_s: float) -> Outage:
-    """The figures of a fault that began at `began_s`, from operations of a load that was stopped at `stop_s`."""
+    """The figures of a fault that began at `began_s`, from operations of a load that was stopped at `stop_s`.
+    The counts of operations and errors include those before the fault. The first five failures become `problems`."""
     outage = Outage(way, len(operations))
     calm = [one for one in operations if began_s - CALM_S <= one.begun_s + one.took_s < began_s]
     outage.before_s = round(len(calm) / CALM_S, 1)

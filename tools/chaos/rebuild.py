@@ -62,7 +62,7 @@ class Rebuild:
 
     @property
     def kept(self) -> float:
-        """The share of their throughput that clients kept during the rebuild."""
+        """The share of their throughput that clients kept during the rebuild; 0 if that was not measured."""
         return self.during_s / self.before_s if self.before_s else 0.0
 
 
@@ -100,8 +100,9 @@ def measure(
 
 
 def _lose(machines: Machines, load: MixedLoad | None, found: Rebuild, say: Say) -> None:
-    """Kill the last peer, remove it from the ring, and measure until all copies are restored or REBUILT_S has passed.
-    Results and problems go into `found`. Without a load the disks are audited afterwards."""
+    """Kill the last peer, wait up to DEAD_S until the others report it dead, remove it from the ring, and measure until
+    all copies are restored or REBUILT_S has passed. Results and problems go into `found`. Without a load the disks are
+    audited afterwards. Raises AtollError if the removal fails."""
     lost = PEERS - 1
     left = [peer for peer in machines.peers if peer != lost]
     with machines.client(lost) as client:
@@ -134,8 +135,9 @@ def _is_dead(machines: Machines, name: str, peer: int) -> bool:
 
 
 def _follow(machines: Machines, found: Rebuild, removed_s: float, left: list[int]) -> None:
-    """Poll the remaining peers, `left`, until every object has all its copies again, or REBUILT_S has passed. Records
-    the times, or the timeout, in `found`. `removed_s` is the monotonic time of the removal."""
+    """Poll the remaining peers, `left`, until one reports that the cluster is healthy and every object has all its
+    copies, or REBUILT_S has passed. Records the times, or the timeout, in `found`. `removed_s` is the monotonic time of
+    the removal."""
     best, best_s = float("inf"), removed_s
     final_s = None
     with machines.client(*left) as client:

@@ -158,7 +158,9 @@ class Run:
                 faults.remove(fault)
 
     def _strike(self, machines: Machines, load: Load, fault: Fault) -> None:
-        """Begin one fault, hold it, end it, wait up to HEAL_S until the cluster has healed, and record the result."""
+        """Begin one fault, hold it, end it, wait up to HEAL_S until the cluster has healed, and record the result. The
+        fault hits a random peer, or the one with the small disk if it needs that. Raises NoAilment if this machine does
+        not allow it."""
         peer = next(iter(machines.small)) if fault.small else self._chance.choice(machines.peers)
         name = machines.place(peer).name
         # A frozen or cut-off peer does not report its count during the fault, so that is read beforehand.
@@ -186,8 +188,8 @@ class Run:
         time.sleep(CALM_S)
 
     def _await_whole(self, machines: Machines, when: str) -> float | None:
-        """Seconds until the cluster reports that every object has all its copies. After HEAL_S adds a problem and returns
-        None."""
+        """Seconds until the cluster reports that it is healthy and every object has all its copies. After HEAL_S adds a
+        problem, whose message ends with `when`, and returns None."""
         healed_s = await_whole(machines, HEAL_S)
         if healed_s is None:
             self.outcome.problems.append(f"not healed {HEAL_S:g} s {when}")
@@ -216,8 +218,9 @@ class Run:
             self._await_whole(machines, "after the last start")
 
     def _read_all(self, load: Load, peers: Sequence[int], how: str) -> int:
-        """Read and check every key through these peers. Returns the number of keys, deleted ones included. If a read
-        fails, adds a problem and returns 0. `how` describes the situation in messages."""
+        """Read and check every key with a client for these peers (see `Machines.client`). Returns the number of keys,
+        deleted ones included. If a read fails, adds a problem and returns 0. `how` describes the situation in
+        messages."""
         self._say(f"reading every object {how}")
         try:
             return load.verify(*peers)

@@ -19,9 +19,9 @@ ALLOWED_S = 15.0
 
 
 class Watch(Background):
-    """As a context manager, compares `status` with an audit of the disks every second, in a thread. `lies` describes
-    the copies that were missing for longer than ALLOWED_S while `status` reported health; `longest_s` is the longest
-    time for which `status` was wrong in this way, also below that limit."""
+    """As a context manager, compares `status` with an audit of the disks every second, in a thread. `lies` has at most
+    20 messages about copies that were missing for longer than ALLOWED_S while `status` reported health; `longest_s` is
+    the longest time for which `status` was wrong in this way, also below that limit."""
 
     def __init__(self, machines: Machines) -> None:
         self._machines = machines
@@ -60,8 +60,8 @@ class Watch(Background):
 
 
 def whole(machines: Machines) -> bool:
-    """Whether a peer reports that the cluster is healthy and every object has all its replicas. False if no peer
-    answers."""
+    """Whether the one peer that answers reports that the cluster is healthy and every object has all its replicas.
+    False if the request fails."""
     with suppress(AtollError), machines.client(patience_s=2.0) as client:
         info = client.cluster()
         return info.verdict == "healthy" and bool(info.raw.get("redundancy", {}).get("whole"))
