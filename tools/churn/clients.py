@@ -63,7 +63,8 @@ class Clients:
         self.working = True
 
     async def begin(self) -> None:
-        """Write every counter once, before any fault begins."""
+        """Increment every counter once, before any fault begins. Raises AssertionError if an increment is not
+        acknowledged."""
         for key in self.keys:
             await self._grow(key)
             assert self.acknowledged[key], "a register cannot be written in a whole cluster"
@@ -89,7 +90,8 @@ class Clients:
             self.answers["acknowledged"] += 1
 
     async def verify(self) -> list[str]:
-        """Read every counter after the cluster has healed. Returns what is wrong with them."""
+        """Read every counter after the cluster has healed. Returns what is wrong with them. All reads share READ_FOR_S;
+        the counters that are left after that are reported as unreadable."""
         problems = []
         until = self.fleet.loop.time() + READ_FOR_S
         for key in self.keys:

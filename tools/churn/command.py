@@ -34,8 +34,8 @@ STORY_LINES = 60
 def ring_churn(members: int, hours: float, seed: int, seeds: int, story: bool) -> None:
     """Simulate a large cluster whose members fail, come and go.
 
-    Gossip, the ring and its changes are the real code. Exit 1 if a living member was removed, an acknowledged write was
-    lost, or the members do not agree at the end.
+    Gossip, the ring and its changes are the real code. Exit 1 at the first seed in which a check fails: for example, a
+    living member was removed, an acknowledged write was lost, or the members do not agree at the end.
     """
     options = Options(members=members, seconds=hours * 3600)
     for number in range(seed, seed + seeds):
@@ -57,7 +57,7 @@ def ring_churn(members: int, hours: float, seed: int, seeds: int, story: bool) -
 
 @contextmanager
 def _refusals_untold() -> Iterator[None]:
-    """Silence the peers' log, as thousands of their changes are refused on purpose."""
+    """Silence the peers' log below CRITICAL during the block, as thousands of their changes are refused on purpose."""
     peers = logging.getLogger("peer")
     level = peers.level
     peers.setLevel(logging.CRITICAL)

@@ -90,7 +90,7 @@ class Faults:
         await asyncio.gather(*(self._draw(act, every_s) for act, every_s in kinds))
 
     async def _draw(self, act: Callable[[], Coroutine[Any, Any, None]], every_s: float) -> None:
-        """Begin `act` at random times, `every_s` seconds apart on average."""
+        """Until `calm`, begin `act` at random times, `every_s` seconds apart on average. Its runs may overlap."""
         rng = random.Random(self.rng.random())
         while self.running:
             try:
@@ -117,14 +117,14 @@ class Faults:
     # --- machines
 
     async def crash(self) -> None:
-        """One process is killed and started again, in most cases soon."""
+        """One process is killed and loses what it has not synced. It is started again after 2 to 240 s, or at `calm`."""
         machine = self._any_machine()
         self._fault("crash", machine, "its process is killed")
         await self._down(machine, self._random_s(2.0, 240.0))
 
     async def power_loss(self) -> None:
-        """Half of the machines of one zone lose power together. More could leave partitions without a majority of their
-        owners."""
+        """Of the machines that are up in one zone, half (rounded up) lose power together, each for 20 to 200 s or until
+        `calm`. More could leave partitions without a majority of their owners."""
         zone = self._any_machine().zone
         machines = [m for m in self._up() if m.zone == zone][::2]
         for machine in machines:
@@ -132,7 +132,8 @@ class Faults:
         await asyncio.gather(*(self._down(machine, self._random_s(20.0, 200.0)) for machine in machines))
 
     async def freeze(self) -> None:
-        """One process is stopped for a while, then continues."""
+        """One process is stopped for 0.3 to 300 s, then continues. At `calm` this returns early, but the freeze runs
+        its full length."""
         machine = self._any_machine()
         process, length_s = machine.process, self._random_s(0.3, 300.0)
         if process is None or process.node is None:
@@ -182,7 +183,8 @@ class Faults:
     # --- the network
 
     async def island(self) -> None:
-        """For 5 to 240 s, between a hundredth and a third of the machines can reach only each other."""
+        """For 5 to 240 s, or until `calm`, some machines can reach only each other: about 1 to 31 % of those that are
+        up, and at least one."""
         machines = self._up()
         count = max(1, int(len(machines) * (0.01 + 0.3 * self.rng.random() ** 2)))
         inside = set(self.rng.sample([machine.index for machine in machines], count))
@@ -191,7 +193,7 @@ class Faults:
         await self._cut(inside, lambda one, other: (one in inside) != (other in inside), length_s)
 
     async def one_way(self) -> None:
-        """For 5 to 120 s, everything that one machine sends is lost, or everything that is sent to it."""
+        """For 5 to 120 s, or until `calm`, everything that one machine sends is lost, or everything that is sent to it."""
         machine, length_s, deaf = self._any_machine(), self._random_s(5.0, 120.0), self.rng.random() < 0.5
         what = "hears nothing" if deaf else "is not heard"
         self._fault("one-way cut", machine, f"{what} for {length_s:.0f} s")
@@ -211,9 +213,9 @@ class Faults:
             self.fleet.back(self.fleet.machines[index], reason)
 
     async def storm(self) -> None:
-        """For 20 to 120 s the network loses a tenth or a fifth of gossip's packets, and 1 or 2 % of the messages of
-        calls between peers. Afterwards gossip loses `base_loss` and calls a tenth of that, even if another storm is
-        still on."""
+        """For 20 to 120 s, or until `calm`, the network loses a tenth or a fifth of gossip's packets, and 1 or 2 % of
+        the messages of calls between peers. Afterwards gossip loses `base_loss` and calls a tenth of that, even if
+        another storm is still on."""
         loss, length_s = self.rng.choice((0.1, 0.2)), self._random_s(20.0, 120.0)
         self._fault("storm", None, f"{loss:.0%} of all packets are lost for {length_s:.0f} s")
         self.fleet.air.loss, self.fleet.network.weather.loss = loss, loss / 10
@@ -240,7 +242,7 @@ class Faults:
         await self._change(lambda base: drained(base, machine.id, leave=True))
 
     async def drains(self) -> None:
-        """Drain a random machine, and undrain it 10 to 300 s after that was decided."""
+        """Request to drain a random machine. If that is decided, request to undrain it 10 to 300 s later, or at `calm`."""
         machine = self._any_machine()
         self._fault("drains", machine, "is to give everything away")
         if await self._change(lambda base: drained(base, machine.id)):
@@ -293,7 +295,8 @@ class Faults:
         return False
 
     async def _ask_once(self, change: Change) -> str:
-        """Request the change once, from one peer. Returns "decided", "refused", "told to wait" or "unknown"."""
+        """Request the change once, from a random peer. Returns "decided", "refused", "told to wait" (another change is
+        under way) or "unknown"."""
         process = self.fleet.any_serving(self.rng)
         try:
             await within(process, process.replica.change_ring(change))
@@ -304,7 +307,8 @@ class Faults:
         return "decided"
 
     def _up(self) -> list[Machine]:
-        """Active members that serve requests and were not asked to leave."""
+        """The machines of active members that serve requests, are neither frozen nor cut off, and were not asked to
+        leave."""
         fleet = self.fleet
         ring = fleet.newest()
         return [
