@@ -67,7 +67,7 @@ class FleetNetwork(SimNetwork):
         self.fleet = fleet
 
     def _cross(self, sender: str, target: str, data: bytes, arrive: Callable[[bytes], None]) -> None:
-        """Deliver a message unless the network between the two machines is cut."""
+        """Deliver a message unless a cut blocks the direction from `sender` to `target`."""
         fleet = self.fleet
         if fleet.cuts and not fleet.reaches(fleet.machine_of[sender], fleet.machine_of[target]):
             self.story.fault("message cut off", sender, "", quiet=True)
@@ -176,12 +176,12 @@ class Fleet(Surroundings):
         return bool(self._away.get(machine.index))
 
     def any_away(self) -> bool:
-        """Whether any machine is away, apart from those that are lost for good."""
+        """Whether any machine is away for a reason other than being lost for good."""
         return any(reasons.keys() - {"gone"} for reasons in self._away.values())
 
     def away_s(self, machine: Machine, lately_s: float) -> float:
         """The seconds of the machine's longest absence among the current one and those that ended within the last
-        `lately_s`; 0 if there is none."""
+        `lately_s`; 0 if there is none. Only the last 8 that ended are considered."""
         now = self.loop.now
         lengths = [to - since for since, to in self.absences.get(machine.index, ()) if to >= now - lately_s]
         reasons = self._away.get(machine.index)

@@ -27,8 +27,8 @@ class Judge:
         fleet.on_decided = self.decided
 
     def decided(self, before: Epoch | None, epoch: Epoch) -> None:
-        """Check the removals in an epoch that is used for the first time, and add it to the story. `before` is the
-        newest epoch until now; None at the founding."""
+        """Check the removals in an epoch that is used for the first time, and add it to the story. An aborted join is
+        no removal. `before` is the newest epoch until now; None for the founding epoch, which is only remembered."""
         fleet = self.fleet
         if before is not None:
             there = {member.id for member in epoch.members}
@@ -47,8 +47,8 @@ class Judge:
             self._last_final = epoch
 
     def _removed(self, member_id: str, name: str) -> None:
-        """Record the removal of a member. It goes into `false_removals` unless the member was asked to leave or was
-        away for `evict_after_s`."""
+        """Record the removal of a member. It goes into `false_removals` unless the member was asked to leave, was away
+        for `evict_after_s` (see LATELY_S), or its machine has a new member id already."""
         fleet = self.fleet
         if member_id in fleet.asked_to_leave:
             fleet.story.safeguards["left when it had given everything away"] += 1

@@ -110,7 +110,7 @@ class Machine:
             self.process = Process(self, founding)
 
     def crash(self) -> None:
-        """End the process as in a power loss: data that was not durable is gone."""
+        """End the process, if there is one, as in a power loss (`Process.kill`)."""
         if self.process is not None:
             process, self.process = self.process, None
             process.kill()
@@ -133,7 +133,7 @@ class Machine:
 
     def removed_while_away(self, epoch: Epoch) -> None:
         """The ring was changed to `epoch`, which does not contain this member. Start again with a new id and an empty
-        disk, and join through the members of that epoch."""
+        disk, and join through the members of that epoch, even if the member was asked to leave."""
         self.seeds = tuple((member.host, member.peer_port) for member in epoch.members)
         self.former = self.id
         self._as_new()
@@ -173,7 +173,7 @@ class Process:
         env.spawn(self._live(founding), "life")
 
     def kill(self) -> None:
-        """End the process. What it has not synced is lost."""
+        """End the process. Its queued commits are lost; one that is being written may survive."""
         fleet = self.fleet
         self.serving = False
         if self.node is not None:
@@ -185,8 +185,9 @@ class Process:
     # --- life, as peer.runtime.peer.Peer.start
 
     async def _live(self, founding: Epoch | None) -> None:
-        """Join or rejoin the ring, then start gossip and the workers. The process ends if the ring no longer contains
-        it, or if joining fails; the machine then starts another one."""
+        """Found, join or rejoin the ring, and start gossip. Once the identity is confirmed, serve and start the
+        workers. The process ends if the ring no longer contains it, or if joining fails; the machine then starts
+        another one."""
         machine, replica, env = self.machine, self.replica, self.env
         peers = cast(Peers, self)
         before = replica.epochs.current
@@ -241,7 +242,7 @@ class Process:
             await self.env.sleep(ALONE_S)
 
     def _on_epoch(self, epoch: Epoch) -> None:
-        """Take over a new epoch: report it to the fleet, and tell gossip and, once the process serves, its workers."""
+        """Report a new epoch to the fleet, to gossip if that runs, and to `_ring_changed` if the process serves."""
         self.fleet.installed(self.machine, epoch)
         if self.node is not None:
             self.node.swim.update(self.fleet.air.now, epoch=epoch.order)
@@ -287,6 +288,7 @@ class Process:
     def call(
         self, member_id: str, message: tuple[Any, ...], deadline_s: float, done: Callable[[Any], None]
     ) -> None:
+        """Send a request to a member. `done` gets the reply or an AtollError (`SimNetwork.call`)."""
         self._link.call(member_id, message, deadline_s, done)
 
     async def call_address(self, host: str, port: int, message: tuple[Any, ...], deadline_s: float) -> Any:

@@ -22,8 +22,8 @@ BEGIN_S = 30.0
 
 @dataclass(frozen=True)
 class Options:
-    """`members` at the start; `seconds` of churn on virtual time; `power`: partitions as a power of two; `client_s`: mean
-    seconds between two increments."""
+    """`members` at the start; `seconds` of churn on virtual time, rounded up to whole minutes; `power`: partitions as a
+    power of two; `client_s`: mean seconds between two increments."""
 
     members: int = 200
     seconds: float = 7200.0
@@ -92,7 +92,7 @@ class Run:
         self.datagrams = self.udp_bytes = self.tcp_bytes = 0
 
     def run(self) -> Result:
-        """Run the simulation to its end. A crash, deadlock or failed assertion becomes a problem of the result."""
+        """Run the simulation to its end. Crashed, Deadlock, Stuck and failed assertions become problems of the result."""
         began = resource.getrusage(resource.RUSAGE_SELF).ru_utime
         try:
             self.loop.run(self._main())
@@ -112,7 +112,8 @@ class Run:
         )  # fmt: skip
 
     async def _main(self) -> None:
-        """Start the fleet, run clients and faults, end the faults, and check the settled fleet."""
+        """Start the fleet, run clients and faults, end the faults, and check the settled fleet. If the fleet does not
+        settle after its start, the run ends there with a problem."""
         options, loop = self.options, self.loop
         founding = self.fleet.founding()
         for machine in self.fleet.machines:
@@ -156,7 +157,7 @@ class Run:
         self.member_seconds += seconds * len(self.fleet.running())
 
     async def _until_settled(self, within_s: float) -> None:
-        """Wait until the fleet has settled. Adds a problem if that takes longer than `within_s`."""
+        """Wait until the fleet has settled. After `within_s`, add a problem and stop waiting."""
         until = self.loop.time() + within_s
         while word := self.judge.apart():
             if self.loop.time() > until:
@@ -167,5 +168,5 @@ class Run:
 
 def run_seed(seed: int, options: Options | None = None, story: bool = False) -> Result:
     """Run one seed. Crashed, Deadlock, Stuck and failed assertions are returned in `problems`. With `story` the result
-    has the events as `lines`."""
+    has the first MAX_LINES events as `lines`."""
     return Run(seed, options or Options(), story).run()

@@ -115,7 +115,8 @@ class Totals:
 def run_seeds(
     seeds: Iterable[int], run: Callable[[int, Options], R], options: Options, jobs: int = 1
 ) -> Iterator[R]:
-    """The results of `run(seed, options)` in the order of the seeds. `jobs` processes compute them."""
+    """The results of `run(seed, options)` in the order of the seeds. With `jobs` above 1, that many processes compute
+    them, so `run` and `options` must be picklable."""
     work = partial(_run, run, options)
     if jobs <= 1:
         yield from map(work, seeds)

@@ -41,7 +41,7 @@ class Belief:
 
     def look(self) -> None:
         """Update what each peer believes of the others, and report the changes to `on_news`. Then spread the newest
-        epoch (`_spread`)."""
+        epoch (`_spread`). Peers that are stopped, paused or not yet on the network learn nothing."""
         peers = self._cluster.peers
         up = [peer for peer in peers if peer.env is not None and not peer.env.paused and self._listens(peer)]
         quiet = not self._cluster.network.cut and not self._silent and len(up) == len(peers)
@@ -90,7 +90,8 @@ class Belief:
             del self._silent[pair]
 
     def _introduce(self, up: list[SimPeer], new: SimPeer) -> None:
-        """A process has started: tell the others about it, and it about the others."""
+        """The process of `new` has started: tell it and each other peer in `up` that the other is alive, even across a
+        cut."""
         for other in up:
             if other is not new:
                 self._cluster.network.given_up.discard((other.id, new.id))

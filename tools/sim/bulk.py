@@ -42,7 +42,7 @@ class Transfer:
             done(result)
 
     def cancel(self) -> None:
-        """End the transfer with Unavailable."""
+        """End the transfer with Unavailable, unless it has ended already. The request is not withdrawn."""
         self.end(Unavailable("the transfer was cut off"))
 
 
@@ -61,11 +61,13 @@ class SimBulk:
         self, member_id: str, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | None,
         silence_s: float, done: Callable[[Any], None],
     ) -> Transfer:  # fmt: skip
-        """Fetch a chunk from a member into `into`. `header` is (operation, epoch tag, chunk name); `payload` is
-        ignored. `silence_s` is the deadline of the whole call. `done` gets (reply, bytes received) or an AtollError."""
+        """Fetch a chunk from a member into `into`; with None its bytes are dropped. `header` is (operation, epoch tag,
+        chunk name); `payload` is ignored. `silence_s` is the deadline of the whole call. `done` gets (reply, bytes
+        received) or an AtollError."""
         transfer = Transfer(done)
 
         def arrived(reply: Any) -> None:
+            """End the transfer with the reply. The chunk is copied into `into` only if the transfer was not cancelled."""
             if transfer.ended or isinstance(reply, AtollError):
                 return transfer.end(reply)
             if reply[0] != OK or into is None:
@@ -88,6 +90,7 @@ class SimBulk:
             return reply((FAILED, "ServiceUnavailable", "no buffer is free"))
 
         def read(result: int | AtollError) -> None:
+            """Give the buffer back and reply. `result` is the chunk's length, or the error of the read."""
             data = bytes(buffer.payload(result)) if isinstance(result, int) else b""
             self._pool.give(buffer)
             if isinstance(result, int):

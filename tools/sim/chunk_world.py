@@ -65,7 +65,7 @@ class ChunkWorld:
 
     def run(self) -> ChunkResult:
         """Run the simulation to its end. A broken invariant or assertion in a task becomes a problem of the result. One
-        in a callback of the disk raises Crashed."""
+        in a callback of the disk raises Crashed. A run that hangs raises Deadlock or Stuck."""
         try:
             self.loop.run(self._main())
         except (InvariantError, AssertionError) as error:
@@ -91,8 +91,8 @@ class ChunkWorld:
             self.problems.append(f"lost after a crash: {name.hex()[:8]} at {extent}: {reason}")
 
     async def _adopt(self) -> None:
-        """Recover from the loss of all rows: adoption writes a new row for each record. Before that, scrub reports every
-        record as stray, and none of them may be punched yet."""
+        """Recover from the loss of all rows: adoption writes a new row for each intact record. Before that, scrub
+        reports every record as stray, and none of them may be punched yet."""
         machine = self.chunks.machine
         segments = sorted(segment.id for segment in machine.all.values() if segment.earlier)
         found = {segment: self.chunks.scan(segment) for segment in segments}
@@ -124,7 +124,7 @@ class ChunkWorld:
 
     async def _main(self) -> None:
         """Let clients work until a crash, then check everything; repeat that until enough operations are done or a
-        problem is found."""
+        problem is found. If the last crash loses the rows, nothing is checked after it."""
         self._start()
         while self.done < self.operations and not self.problems:
             if self.adopting:
@@ -180,8 +180,8 @@ class ChunkWorld:
         self.story.bytes(name)
 
     async def _read(self) -> None:
-        """Read a random acknowledged chunk while other clients may delete it. Adds a problem if its bytes are
-        overwritten or removed during the read."""
+        """Read a random acknowledged chunk while other clients may delete it. Skips a chunk that has no row or cannot
+        be pinned. Adds a problem if its bytes are overwritten or removed during the read."""
         name = self.rng.choice(sorted(self.acknowledged))
         payload, row = self.acknowledged[name], self.rows.get("chunks", name)
         if row is None:
@@ -204,7 +204,8 @@ class ChunkWorld:
                 machine.unpin(extent)
 
     async def _delete(self) -> None:
-        """Delete an acknowledged chunk: first its row, then its bytes. A negative control does it the other way round."""
+        """Delete a random acknowledged chunk, if it has a row: first remove the row, then queue its bytes to be
+        punched. A negative control does it the other way round."""
         name = self.rng.choice(sorted(self.acknowledged))
         row = self.rows.get("chunks", name)
         if row is None or self.acknowledged.pop(name, None) is None:

@@ -65,7 +65,8 @@ class SimChunkFiles:
     # --- what a peer calls ---
 
     def append(self, payload: bytes, done: Named) -> None:
-        """Store a record. Calls `done` with its extent once a sync covers it, or with Full."""
+        """Store a record. Calls `done` with its extent once a sync covers it, or with Full, perhaps before this
+        returns."""
         try:
             extent = self.machine.allocate(len(payload))
         except Full as error:
@@ -116,8 +117,8 @@ class SimChunkFiles:
         return found
 
     def pump(self, *, flush: bool = False) -> None:
-        """Execute the operations that the state machine returns. They end in any order, each with a callback. With
-        `flush` pending punches do not wait for a full batch."""
+        """Begin the operations that the state machine returns. They end in any order. With `flush` pending punches do
+        not wait for a full batch."""
         for operation in self.machine.operations(flush=flush):
             self.running += 1
             self._execute(operation)
@@ -135,6 +136,7 @@ class SimChunkFiles:
             both = [2]
 
             def half(_: Exception | None) -> None:
+                """The write or the sync has ended. After both, report the extent as synced."""
                 both[0] -= 1
                 if not both[0]:
                     self._pretend_synced(extent, done)
@@ -170,7 +172,8 @@ class SimChunkFiles:
             self.files.sync(file_name(segment), partial(self._synced, sync))
 
     def _synced(self, sync: Sync, error: Exception | None) -> None:
-        """A sync has ended: report the records that it covers, and begin another one for the rest."""
+        """A sync has ended: call `done` for the appends that it covers, and begin another sync if written records of
+        the segment remain."""
         assert error is None
         self.machine.synced(sync)
         here = [extent for extent in self._written if extent.segment == sync.segment]
@@ -184,7 +187,8 @@ class SimChunkFiles:
     # --- what the machine asks for ---
 
     def _execute(self, operation: Operation) -> None:
-        """Execute one operation of the state machine, and report its end."""
+        """Begin one operation of the state machine, and report its end to it. A Remove is refused if the file still
+        holds data."""
         name = file_name(operation.segment)
         match operation:
             case Create(segment, size):

@@ -107,7 +107,8 @@ class SimPeer:
 
     def start(self, founding: Epoch | None = None) -> None:
         """Start a process on this machine's disk. None may be running. Returns before it serves. `founding` is the
-        first epoch of a new ring; without it a peer that has no epoch joins."""
+        first epoch of a new ring; without it a peer that has no epoch joins. Raises Corrupt if a row of the meta table
+        is damaged."""
         assert self.env is None, f"{self.name} runs already"
         cluster = self.cluster
         self.starts += 1
@@ -133,9 +134,9 @@ class SimPeer:
             self.hints.missed(member_id, row_key, ballot)
 
     async def _live(self, env: SimEnv, replica: Replica, founding: Epoch | None) -> None:
-        """Join or rejoin the ring, have the identity confirmed, then serve. Ends the process if its disk is an old
-        copy, or if the ring has removed the peer meanwhile. The peer checks for its removal only if eviction is on or
-        it was leaving."""
+        """Found, join or rejoin the ring, have the identity confirmed, then serve and, if the cluster `heals`, start
+        the workers. Ends the process if its disk is an old copy, or if the ring has removed the peer meanwhile. The
+        peer checks for its removal only if eviction is on or it was leaving."""
         cluster = self.cluster
         while True:
             try:
@@ -197,8 +198,8 @@ class SimPeer:
         changed(replica.epoch)
 
     async def _join(self, env: SimEnv, replica: Replica) -> None:
-        """Ask a running peer for admission, and install the epoch that contains this peer. If that fails, returns after
-        a short back-off, so that the caller can retry."""
+        """Ask a random serving peer for admission, and install the epoch that contains this peer. If that fails,
+        returns after a short back-off, so that the caller can retry."""
         seeds = [peer for peer in self.cluster.peers if peer is not self and peer.serving]
         try:
             if not seeds:
@@ -238,8 +239,8 @@ class SimPeer:
         self.cluster.loop.call_soon(end)
 
     def crash(self) -> None:
-        """End the process as in a power loss: data that was not durable is gone. Its counters are added to the
-        cluster's, and its open requests fail with Gone. A process must be running."""
+        """End the process as in a power loss: queued commits are lost, and one that is being written may survive. Its
+        counters are added to the cluster's, and its open requests fail with Gone. A process must be running."""
         assert self.env is not None and self.rows is not None
         self.cluster.collect(self)
         self.env.kill()
@@ -254,9 +255,9 @@ class SimPeer:
                 answer.set_exception(Gone("the connection broke"))
 
     async def request(self, work: Callable[[], Awaitable[Any]], patience_s: float = 8.0) -> Any:
-        """Run a client's request on this peer and return its result. Raises the AtollError of `work`; NotServing if
-        `work` was not begun; Gone if the peer crashes or does not answer within `patience_s`. A timeout does not cancel
-        `work`."""
+        """Run a client's request on this peer and return its result. Raises the AtollError of `work`; NotServing,
+        without beginning `work`, if the peer does not serve; Gone if the peer crashes or does not answer within
+        `patience_s`. A timeout does not cancel `work`."""
         loop, env = self.cluster.loop, self.env
         await asyncio.sleep(CLIENT_DELAY_S)
         if env is None or env.dead or not self.serving or self.env is not env:
@@ -265,6 +266,7 @@ class SimPeer:
         self._requests[answer] = None
 
         async def run() -> None:
+            """Do `work`, and pass its result or AtollError to `settle` after CLIENT_DELAY_S."""
             try:
                 result, error = await work(), None
             except AtollError as caught:
@@ -272,6 +274,7 @@ class SimPeer:
             loop.call_later(CLIENT_DELAY_S, settle, result, error)
 
         def settle(result: Any, error: AtollError | None) -> None:
+            """End the request with `error`, or else with `result`, unless it has ended already."""
             self._requests.pop(answer, None)
             if not answer.done():
                 answer.set_exception(error) if error is not None else answer.set_result(result)
@@ -284,7 +287,8 @@ class SimPeer:
             timer.cancel()
 
     def _watched(self, replica: Replica) -> Callable[[str, list[Any], Callable[[Any], None]], None]:
-        """The replica's message handler, wrapped to count refusals and delayed reads as safeguards in the story."""
+        """The replica's message handler, wrapped to count refusals (`spell.REFUSALS`) and delayed reads as safeguards
+        in the story. If the story keeps `details`, replies also become lines."""
         story, safeguards = self.cluster.story, self.cluster.story.safeguards
         names = self.cluster.names
 
@@ -352,7 +356,7 @@ class Cluster:
         return peer
 
     def newest(self) -> Epoch | None:
-        """The newest epoch that a running peer has; None if no peer has one."""
+        """The newest epoch that a running peer has; None if no running peer has one."""
         epochs = [peer.replica.epochs.current for peer in self.peers if peer.replica is not None]
         return max(
             (epoch for epoch in epochs if epoch is not None), key=lambda epoch: epoch.order, default=None
@@ -389,6 +393,7 @@ class Cluster:
         return peer
 
     def by_id(self, member_id: str) -> SimPeer:
+        """The machine with this member id. Raises StopIteration if it is not, or no longer, in `peers`."""
         return next(peer for peer in self.peers if peer.id == member_id)
 
     def stop_outdated(self, peer: SimPeer, error: Amnesia) -> None:
@@ -403,7 +408,7 @@ class Cluster:
             self.failures.append(f"{peer.name}: task {name} ended with {error!r}")
 
     def collect(self, peer: SimPeer) -> None:
-        """Add a process's counters to the totals before it ends."""
+        """Add the counters of the peer's process, if it has one, to `counts`. A second call counts them again."""
         replica = peer.replica
         if replica is None:
             return
@@ -421,8 +426,8 @@ class Cluster:
 
 
 def believes_alive(cluster: Cluster, viewer: str, other: str) -> bool:
-    """Whether `viewer` believes `other` alive: it runs, is not paused, and the two reach each other, directly or through a
-    third peer. Pairs in `doubted` are believed dead in any case."""
+    """Whether `viewer` believes `other` alive: `other` runs, is not paused, and the two reach each other, directly or
+    through a third peer. Pairs in `doubted` are believed dead in any case."""
     if (viewer, other) in cluster.network.doubted:
         return False
     up = {peer.id for peer in cluster.peers if peer.env is not None and not peer.env.paused}
@@ -438,7 +443,7 @@ def believes_alive(cluster: Cluster, viewer: str, other: str) -> bool:
 
 
 def was_leaving(replica: Replica) -> bool:
-    """Whether a starting peer had been asked to leave the ring before it went away."""
+    """Whether a starting peer is leaving the ring, according to the epoch on its own disk."""
     epoch = replica.epochs.current
     me = epoch.member(replica.me) if epoch is not None else None
     return me is not None and me.state == LEAVING

@@ -1,8 +1,8 @@
 """Negative controls: remove one safeguard at a time, and check that the judges notice.
 
-A checker that has never failed proves nothing. Each control names a safeguard that the Replica switches off on request
-(`unsafe`), with the habits of clients and the faults that show its absence soonest. The same seeds pass with the safeguard
-in place.
+A checker that has never failed proves nothing. Each control names a safeguard that a run switches off on request
+(`unsafe`), with the habits of clients and the faults that show its absence soonest. The same seeds pass with the
+safeguard in place.
 """
 
 from __future__ import annotations
@@ -132,8 +132,8 @@ def hunt(
     control: Control, first: int = 0, seeds: int | None = None, tell: Callable[[Result], None] | None = None
 ) -> Caught | None:
     """Run seeds without the safeguard until one of them shows a broken promise. Returns None if none does. Tries
-    `seeds` seeds from `first` on, by default `control.seeds`. Only problems that name one of PROMISES count. `tell`
-    gets every result."""
+    `seeds` seeds from `first` on, by default `control.seeds`. Only problems that begin with one of PROMISES count.
+    `tell` gets every result."""
     for seed in range(first, first + (seeds or control.seeds)):
         result = run_seed(seed, control.options(unsafe=True))
         if tell is not None:

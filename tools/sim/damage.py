@@ -25,7 +25,8 @@ def damaged_rows(disk: SimDisk) -> int:
 
 
 def damaged(disk: SimDisk) -> int:
-    """How many rows and chunks are damaged."""
+    """How many registers, references and chunks are damaged. A chunk counts if its row is damaged, or if its bytes are
+    wrong or missing."""
     tables = disk.tables
     count = damaged_rows(disk) + sum(
         _fails(decode_reference, key, row) for key, row in tables["refs"].items()

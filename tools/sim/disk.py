@@ -148,7 +148,8 @@ class SimDisk:
         return None if stored is None else meta.value_of(key, stored)
 
     def corrupt(self, rng: random.Random, table: str) -> Key | None:
-        """Flip one bit in a random row of the table. Returns the key of the row; None if the table is empty."""
+        """Flip one bit in a random row of the table, unless its value is empty. Returns the key of the row; None if the
+        table is empty."""
         rows = self.tables[table]
         if not rows:
             return None
@@ -186,7 +187,7 @@ class SimRows:
 
     @property
     def roomy(self) -> bool:
-        """Whether the simulated disk is not low on space."""
+        """Whether the simulated disk is not marked `low`. Its being `full` does not count."""
         return not self.disk.low
 
     @property
@@ -228,8 +229,9 @@ class SimRows:
         return rows.keys()[-1] if rows else None
 
     def commit(self, writes: Sequence[Write], done: Done, least_format: int = 0) -> None:
-        """Queue the writes. `done` later gets None, Full, ReadOnly, or Unavailable if the queue was saturated. After
-        `close` or a crash the call is ignored, and `done` never runs."""
+        """Queue the writes. Their commit raises the database's format to at least `least_format`. `done` later gets
+        None, Full, ReadOnly, or Unavailable if the queue was saturated. An error also fails all commits queued behind.
+        After `close` or a crash the call is ignored, and `done` never runs."""
         if self._gone or self.env.dead:
             return
         for name, key, _ in writes:
@@ -240,8 +242,8 @@ class SimRows:
             self.env.loop.call_later(self.traits.wake_s, self._next)
 
     def close(self) -> None:
-        """Commit the running and queued batches at once, even on a full disk, and call their callbacks. Later commits
-        are ignored, as after a crash."""
+        """Commit the running and queued batches at once, even on a full or read-only disk, and call their callbacks.
+        Batches that a saturated queue refused may get no callback. Later commits are ignored, as after a crash."""
         if not self._gone:
             group, self._writing, self._queue = [*self._writing, *self._queue], [], []
             self._gone = True
@@ -251,7 +253,7 @@ class SimRows:
 
     def crash(self) -> None:
         """The process was killed, or the power failed. A commit that was running becomes durable in half of the cases.
-        A lying disk also loses acknowledged commits. Call this after `env.kill()`."""
+        A lying disk may also lose acknowledged commits. Call this after `env.kill()`. Does nothing after `close`."""
         if self._gone:
             return
         self._gone = True

@@ -86,8 +86,8 @@ class SimEnv:
         return Awaited(loop=self.loop)
 
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str = "") -> asyncio.Task[Any]:
-        """Start a task that ends with the peer. An error of the task is reported to `on_task_failure`, because the task
-        might never be awaited."""
+        """Start a task that ends with the peer. It begins even while the peer is paused. An error of the task is
+        reported to `on_task_failure`, because the task might never be awaited."""
         task = self.loop.create_task(coro, name=f"{self.name}/{name}")
         self._tasks[task] = None
         task.add_done_callback(self._ended)
@@ -105,7 +105,7 @@ class SimEnv:
             timer.cancel()
 
     def failed(self, what: str, error: Exception) -> AtollError:
-        """Raise the error: a bug in the software ends the run."""
+        """Raise `error` instead of returning an AtollError for it, so that a bug in the software fails the run."""
         raise error
 
     # Called by the simulation
@@ -134,7 +134,8 @@ class SimEnv:
                 callback()
 
     def kill(self) -> None:
-        """End the process. Its tasks are cancelled only to free them: nothing that they do has an effect any more."""
+        """End the process. Its tasks are cancelled only to free them: any timer, call or commit that they still begin
+        is dropped."""
         self.dead = True
         self.paused = False
         self._late.clear()

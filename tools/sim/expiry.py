@@ -45,10 +45,11 @@ class Expiry:
         self._now = now
         self.operations: list[Op] = []
         self.removals: list[tuple[str, versioned.Op]] = []
-        """(key, operation) for each version that was removed."""
+        """(key, operation) for each removal of a version that was begun."""
 
     def begins(self, who: str, key: bytes, head: Head) -> int:
-        """Record that a peer begins to delete an object. Returns the number that `ends` needs."""
+        """Record that a peer begins to delete an object on the condition that it still is `head`. The outcome is
+        UNKNOWN until `ends`. Returns the number that `ends` needs."""
         now = self._now()
         op = Op(who, linear.DELETE_IF_MATCH, key.decode(), now, now, linear.UNKNOWN, expect=head.content_type)
         self.operations.append(op)
@@ -92,7 +93,8 @@ class JudgedUpkeep(Upkeep):
         self._chance = random.Random(f"expiry {who} {self.env.rng.random()}")
 
     async def _expire(self, bucket: Bucket, key: bytes, head: Head) -> None:
-        """Delete an expired object after a random pause, and record the outcome unless it is unknown."""
+        """Delete an expired object after a random pause, and record the outcome unless it is unknown. Raises the
+        deletion's AtollError."""
         await self.env.sleep(PAUSE_S * self._chance.random())
         number = self._expiry.begins(self._who, key, head)
         try:
@@ -107,7 +109,8 @@ class JudgedUpkeep(Upkeep):
         self._expiry.ends(number, linear.OK)
 
     async def _remove(self, bucket: Bucket, key: bytes, expired: Conditions) -> None:
-        """Remove an expired version after a random pause, and record the outcome unless it is unknown."""
+        """Remove an expired version after a random pause, and record the outcome unless it is unknown. Raises the
+        removal's AtollError."""
         await self.env.sleep(PAUSE_S * self._chance.random())
         number = self._expiry.removes(self._who, key, expired)
         try:

@@ -1,7 +1,7 @@
 """Chunk files of simulated peers: what `peer.runtime` does with threads, on virtual time.
 
-The bytes are on the machine (`SimDisk.extents`) and outlive processes. In one way this is harsher than real segments: bytes
-that no row names and no reader uses are removed at once.
+The bytes are on the machine (`SimDisk.extents`) and outlive processes. In one way this is harsher than real segments:
+bytes whose row was removed are freed as soon as no reader uses them.
 """
 
 from __future__ import annotations
@@ -43,7 +43,8 @@ class SimExtents:
     def append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None]
     ) -> None:
-        """Store the chunk after a delay; `done` gets its extent, or Full. Leave `buffer` unchanged until then."""
+        """Store the chunk after a delay; `done` gets its extent, or Full. Leave `buffer` unchanged until then. `name`
+        must be the chunk's hash."""
 
         def act() -> None:
             if self._disk.full:
@@ -137,11 +138,11 @@ class SimExtents:
         self._named.add(extent)
 
     def adopted(self, segment: int) -> None:
-        """Nothing to do: bytes are released as soon as no row names them."""
+        """Nothing to do: simulated segments keep no state of adoption. Strays stay until `reclaim`."""
 
     def _strays(self) -> list[Extent]:
-        """Bytes of earlier processes that no row names. They remain if a crash comes after the bytes were written and before
-        the row was."""
+        """Bytes of earlier processes that no row names and that are not released yet. They remain, for example, if a
+        crash comes after the bytes were written and before the row was."""
         found = self._disk.extents.keys() - self._named - self._dying
         return sorted(extent for extent in found if extent.segment < self._segment)
 

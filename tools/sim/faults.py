@@ -111,8 +111,8 @@ class Nemesis(Striking):
             task.add_done_callback(self._tasks.discard)
 
     async def calm(self) -> None:
-        """Begin no more faults and wait until the running ones have ended: the network works, and all machines run on
-        their own disks. Wrong clocks and damaged data remain."""
+        """Begin no more faults, cut short what `_mend` repairs, and wait until all faults have ended: the network
+        works, and all machines run on their own disks. Wrong clocks and damaged data remain."""
         self.running = False
         while self._tasks:
             self._mend()  # a fault may wait for a change of the ring, which needs a majority
@@ -133,7 +133,8 @@ class Nemesis(Striking):
     # --- the network
 
     async def bad_weather(self) -> None:
-        """For a while the network delays, loses, repeats and reorders more messages."""
+        """For a while the network has a random delay, and random rates of loss, duplication and reordering, which may
+        be 0."""
         rng = self.rng
         weather = Weather(
             delay_s=rng.choice([0.0002, 0.001, 0.01, 0.05]),
@@ -150,7 +151,7 @@ class Nemesis(Striking):
         await self._weather("stragglers", Weather(straggle=0.35, straggle_s=2.0))
 
     async def _weather(self, fault: str, mine: Weather) -> None:
-        """Make the network as unreliable as `mine` for a random time."""
+        """Make the network as unreliable as `mine` for a random time, or until other weather replaces it."""
         network = self.cluster.network
         network.weather = mine
         self.note(fault, None, str(mine))
@@ -174,7 +175,7 @@ class Nemesis(Striking):
         await self._cut("one-way cut", {(one.id, other.id)}, f"{one.name} -> {other.name}")
 
     async def _cut(self, fault: str, cut: set[tuple[str, str]], text: str) -> None:
-        """Cut these directed links for a random time."""
+        """Cut these directed links for a random time. Then restore them, even those that another fault has cut, too."""
         network = self.cluster.network
         self.note(fault, None, text)
         network.cut |= cut
@@ -183,14 +184,14 @@ class Nemesis(Striking):
         self.cluster.story.event("world", f"{fault} over: {text}")
 
     async def reset(self) -> None:
-        """Break the connection between two peers once."""
+        """Break the connection between two random peers once. That counts as a fault only if it breaks a call."""
         one, other = self.rng.sample(self.cluster.peers, 2)
         broken = self.cluster.network.reset(one.id, other.id)
         if broken:
             self.note("reset", None, f"{one.name} - {other.name}, {broken} calls broken")
 
     async def false_suspicion(self) -> None:
-        """One peer wrongly believes another one dead for a random time."""
+        """For a random time one peer believes another one dead, whether or not it is."""
         one, other = self.rng.sample(self.cluster.peers, 2)
         self.note("false suspicion", one, f"believes {other.name} dead")
         self.cluster.network.doubted.add((one.id, other.id))
@@ -200,7 +201,7 @@ class Nemesis(Striking):
     # --- machines
 
     async def crash(self) -> None:
-        """Crash a random peer, if it runs, and start it again after a random time."""
+        """Crash a random peer, if it runs, and start it again after a random time if `_start_after` allows it."""
         peer = self.peer()
         if peer.running:
             self.note("crash", peer, "loses what was not durable")
@@ -208,7 +209,7 @@ class Nemesis(Striking):
             await self._start_after(peer, self.short_s(4))
 
     async def power_loss(self) -> None:
-        """Crash all running peers at once, and start each again after a random time."""
+        """Crash all running peers at once, and start each again after a random time if `_start_after` allows it."""
         up = [peer for peer in self.cluster.peers if peer.running]
         self.note("power loss", None, "every machine at once")
         for peer in up:
@@ -224,7 +225,7 @@ class Nemesis(Striking):
 
     async def pause(self, most_s: float = 6.0) -> None:
         """Pause the process of a random peer for a random time, then resume it. The time is at most `most_s`,
-        multiplied by the scale of the climate."""
+        multiplied by the scale of the climate. Does nothing if that peer is stopped or paused already."""
         peer = self.peer()
         if peer.env is None or peer.env.paused:
             return
@@ -237,8 +238,8 @@ class Nemesis(Striking):
             env.resume()
 
     async def crash_beside_a_pause(self) -> None:
-        """Pause up to two random peers and crash one, at the same time. So coordinators may pause between their two
-        rounds, while an owner forgets what was not durable."""
+        """Pause up to two random peers and crash up to one, perhaps one of these, at the same time. So coordinators may
+        pause between their two rounds, while an owner forgets what was not durable."""
         await asyncio.gather(self.pause(3.0), self.pause(3.0), self.crash())
 
     async def clock_jump(self) -> None:
@@ -253,7 +254,7 @@ class Nemesis(Striking):
     # --- disks
 
     async def slow_disks(self) -> None:
-        """Most disks are slow for a while; in half of the cases all machines lose power then."""
+        """Each disk is slow for a while with a probability of 0.7; in half of the cases all machines lose power then."""
         slow = [peer for peer in self.cluster.peers if self.rng.random() < 0.7]
         self.note("slow disks", None, " ".join(peer.name for peer in slow))
         for peer in slow:
@@ -274,7 +275,7 @@ class Nemesis(Striking):
         disk.full = False
 
     async def short_queue(self) -> None:
-        """For a while limit a random peer's commit queue to a few batches, perhaps to none, so that it refuses
+        """For a while limit a random peer's commit queue to a few batches, perhaps to none, so that it may refuse
         writes."""
         peer = self.peer()
         soft = self.rng.choice([0, 1, 2, 4])
@@ -286,11 +287,12 @@ class Nemesis(Striking):
 
     async def old_disk(self) -> None:
         """Start a random peer on an old copy of its disk, and then on the right disk again. It is a failure of the run
-        if the peer serves on the copy. Does nothing unless a machine may lose data now (`may_lose`).
+        if the peer serves on the copy, except under the control "no_amnesia_check". Does nothing unless the peer runs
+        and a machine may lose data now (`may_lose`).
 
         The copy is used only once all other peers have durably recorded a later start of the peer; otherwise none could
-        know that it is old. Afterwards they may refuse the peer on the right disk, too. So it is marked `doubtful`, and
-        `may_lose` is false while it is in the cluster.
+        know that it is old. If that takes too long, the peer is only restarted. After the copy the others may refuse
+        the peer on the right disk, too. So it is marked `doubtful`, and `may_lose` is false while it is in the cluster.
         """
         peer = self.peer()
         if not self.may_lose() or not peer.running:
@@ -332,8 +334,9 @@ class Nemesis(Striking):
         return boot > 0 and all(other.remembers(peer.id) >= boot for other in others)
 
     async def rotten_row(self) -> None:
-        """Flip a bit of one register on a random machine, if a machine may lose data now. Afterwards `may_lose` is
-        false for the rest of the run, as a second damaged copy could be the last good one."""
+        """Flip a bit of one register on a random machine, if it has one. Does nothing unless a machine may lose data
+        now. Afterwards `may_lose` is false for the rest of the run, as a second damaged copy could be the last good
+        one."""
         peer = self.peer()
         if not self.may_lose():
             return
@@ -343,7 +346,8 @@ class Nemesis(Striking):
             self.note("rotten row", peer, f"a bit of row {key!r} flipped")
 
     async def rotten_chunk(self) -> None:
-        """Flip a bit of a chunk that has a good copy elsewhere."""
+        """On a random machine, flip a bit of a chunk that has a good copy elsewhere, if there is one. Does nothing in
+        runs without chunks, or while `wrong_disk` is set."""
         peer = self.peer()
         if self.survival is not None and self.wrong_disk is None:
             extent = self.survival.rot_chunk(peer, self.rng)
@@ -351,7 +355,9 @@ class Nemesis(Striking):
                 self.note("rotten chunk", peer, f"a bit of {extent} flipped")
 
     async def rotten_rows(self) -> None:
-        """Flip a bit in one row of registers, inline bytes, chunks or references, if another machine has a good copy."""
+        """On a random machine, flip a bit in one row of registers, inline bytes, chunks or references, if
+        `Survival.rot_row` allows it. Does nothing in runs without chunks, without a `spare` machine, or while
+        `wrong_disk` is set."""
         peer, table = self.peer(), self.rng.choice(["rows", "side", "chunks", "refs"])
         if self.survival is not None and self.spare and self.wrong_disk is None:
             key = self.survival.rot_row(peer, table, self.rng)
@@ -360,7 +366,7 @@ class Nemesis(Striking):
 
     async def lost_rows(self) -> None:
         """A machine loses all rows of chunks and references and restarts. It has to learn from its segments what it
-        holds. Does nothing unless the cluster would survive the loss of that machine."""
+        holds. Does nothing unless that machine runs, the cluster would survive its loss, and `wrong_disk` is None."""
         peer = self.peer()
         if self.spare and peer.running and self.wrong_disk is None and self.survives(peer):
             self.note("lost rows of chunks", peer, "and restarts")

@@ -48,7 +48,8 @@ class _File:
 
 
 class SimFiles:
-    """One directory of files. `later(action)` runs an action after a random time, so operations end in any order."""
+    """One directory of files. `later(action)` runs an action after a random time, so operations end in any order.
+    Except for `create`, a method that is given the name of a missing file raises FileNotFoundError at once."""
 
     def __init__(self, later: Callable[[Callable[[], None]], None]) -> None:
         self._later = later
@@ -92,11 +93,11 @@ class SimFiles:
         self._when_alive(act)
 
     def punch(self, name: str, offset: int, length: int, done: Done) -> None:
-        """Simulate punching a hole by writing zeros over the range."""
+        """Simulate punching a hole by writing zeros over the range, which must be whole blocks."""
         self.write(name, offset, bytes(length), done)
 
     def sync(self, name: str, done: Done) -> None:
-        """fdatasync: covers what returned before this call (BLOCK-2)."""
+        """fdatasync: covers the file's writes that returned before this call (BLOCK-2), but not its creation (BLOCK-3)."""
         file = self._open(name)
         covered = {number: file.current[number] for number in file.loose if number in file.current}
         length = file.length
@@ -142,7 +143,7 @@ class SimFiles:
         self._when_alive(act)
 
     def truncate(self, name: str, length: int, done: Done) -> None:
-        """Set the file's length, in whole blocks. That is durable when `done` runs, without a sync."""
+        """Set the file's length in bytes, a multiple of BLOCK_BYTES. That is durable when `done` runs, without a sync."""
         assert length % BLOCK_BYTES == 0
         file = self._open(name)
 
@@ -186,7 +187,8 @@ class SimFiles:
         self._truncate(self._open(name), length)
 
     def corrupt(self, name: str, offset: int, rng: random.Random) -> None:
-        """Flip one bit of the byte at `offset`, durably."""
+        """Flip one bit of the byte at `offset`. The damage survives a crash for certain only if the block has no
+        unsynced write."""
         file = self._open(name)
         number = offset // BLOCK_BYTES
         held = file.current.get(number, NEVER_WRITTEN)
