@@ -102,7 +102,8 @@ class Retag(NamedTuple):
     found: bool | None = None
 
     def after(self, state: State) -> State | None:
-        """The state with the version's tags replaced, if it exists; None if `state` contradicts `found`."""
+        """The state with the version's tags replaced, if it exists; None if `state` contradicts `found`. A delete
+        marker counts as absent."""
         there = find(state, self.name)
         if there is not None and there.marker:
             there = None
@@ -219,7 +220,8 @@ class _Search:
         self.max_steps = max_steps
 
     def run(self, initial: State) -> Verdict:
-        """Search for an order of the operations that explains all answers."""
+        """Search for an order of the operations that explains all answers, starting from the versions `initial`. Raises
+        Undecided after `max_steps` configurations."""
         start = self._with_reads(0, initial)
         path = start[0].copy()
         longest, best = path.copy(), start
@@ -245,8 +247,9 @@ class _Search:
         return tuple(self.ops[index] for index in path)
 
     def _moves(self, placed: int, state: State) -> Iterator[_Move]:
-        """Every next configuration: one change, and all reads that can follow it directly. Adds this configuration to
-        `failed`, and yields nothing if it was there already. Raises Undecided after `max_steps` configurations."""
+        """Every next configuration: one possible change that keeps ORDER-1, and all reads that can follow it directly.
+        Adds this configuration to `failed`, and yields nothing if it was there already. Raises Undecided after
+        `max_steps` configurations."""
         if (placed, state) in self.failed:
             return
         self.failed.add((placed, state))
@@ -260,7 +263,8 @@ class _Search:
                     yield [index, *reads], now, after
 
     def _with_reads(self, placed: int, state: State) -> _Move:
-        """Place all reads that may come next. They change nothing, so there is no reason to place them later."""
+        """Place all reads that may come next and whose answers fit `state`. They change nothing, so there is no reason
+        to place them later."""
         path: list[int] = []
         while True:
             ready = self._ready(placed)
@@ -300,7 +304,7 @@ def _bits(indices: Iterable[int]) -> int:
 
 
 def found_by(act: Act) -> State:
-    """The versions that the operation found."""
+    """The versions that a Read or ReadAll returned; empty for any other operation."""
     if isinstance(act, ReadAll):
         return act.found
     return (act.found,) if isinstance(act, Read) and act.found is not None else ()

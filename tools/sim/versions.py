@@ -103,8 +103,8 @@ class Register:
         self.held = [NOTHING for _ in OWNERS]
 
     def accept(self, owner: int, held: Held) -> bool:
-        """Store a value on one owner, unless that owner has promised a higher ballot, or has accepted this ballot or a
-        higher one. Returns whether it was stored."""
+        """Store a value on one owner and raise its promise to the value's ballot, unless that owner has promised a
+        higher ballot, or has accepted this ballot or a higher one. Returns whether it was stored."""
         if held.ballot < self.promised[owner] or held.ballot <= self.held[owner].ballot:
             return False
         self.promised[owner] = held.ballot
@@ -165,7 +165,7 @@ class Key:
         return self.history[name]
 
     def arrive(self) -> None:
-        """One of the late accepts reaches its owner."""
+        """Deliver a random one of the late accepts, if there are any. Its owner may refuse it."""
         if self.under_way:
             register, owner, held = self.under_way.pop(self.rng.randrange(len(self.under_way)))
             if register.accept(owner, held):
@@ -311,7 +311,8 @@ class Coordinator:
     # --- writing
 
     def write(self, *, marker: bool = False, null: bool = False) -> Steps[Version]:
-        """Make a new version current: a put, or a delete, whose version is a marker. `null`: versioning is suspended."""
+        """Make a new version current, and return it: a put, or a delete, whose version is a marker. `null`: versioning
+        is suspended. The former version is kept in history, unless both are null versions."""
         mine = self.writing = Version(self.ballot(), marker, null)
         kept: Version | None = None
         above = 0
@@ -343,8 +344,9 @@ class Coordinator:
                 return mine
 
     def tidy(self, mine: Version) -> Steps[None]:
-        """Finish a write after its answer. A delete marker moves to history, so that a deleted key has no head. A null
-        version in history is removed after the one in the head has replaced it."""
+        """Finish the write of `mine` after its answer, if the head still holds it unchanged. A delete marker moves to
+        history, so that a deleted key has no head. A null version in history is removed after the one in the head has
+        replaced it."""
         above = 0
         while mine.marker or mine.null:
             head = yield from self.look(above)
@@ -372,8 +374,8 @@ class Coordinator:
             yield from self.note_copy(there)
 
     def note_copy(self, mine: Version) -> Steps[None]:
-        """If `mine` is still in the head and has a row in history, bring that row up to date and mark the head as
-        kept."""
+        """If `mine` is still in the head and has a row in history, bring that row up to date and mark the head as kept.
+        Gives up if the row is too young (`alter`)."""
         head = yield from self.look(0)
         if head.value == mine and (yield from self.read(self.key.row(mine.row))).value is not None:
             done = yield from self.keep(mine, head)
@@ -381,8 +383,8 @@ class Coordinator:
                 yield from self.change(self.key.head, partial(_replace, mine, mine._replace(kept=True)))
 
     def retag(self, name: int, tag: int) -> Steps[bool]:
-        """Change the tags of a version. For the current version this makes its row in history out of date. Returns False if
-        there is no such version, or if it is a delete marker."""
+        """Change the tags of the version whose row is `name`. For the current version this makes its row in history out
+        of date. Returns False if there is no such version, or if it is a delete marker."""
         above = 0
         while True:
             head = yield from self.look(above)
@@ -408,7 +410,8 @@ class Coordinator:
     # --- removing
 
     def remove(self, name: int) -> Steps[None]:
-        """Remove a version for good."""
+        """Remove the version whose row is `name` for good, if it exists. If it was current, the newest remaining one
+        takes over (`settle`)."""
         above = 0
         while True:
             head = yield from self.look(above)
@@ -494,9 +497,9 @@ class Coordinator:
                     return row.value
 
     def versions(self) -> Steps[list[Version]]:
-        """All versions, newest first. The version in the head replaces its own row in history, or that of an older null
-        version. If there is no head, the newest version must be a delete marker; otherwise the key has changed
-        meanwhile, and is read again."""
+        """All versions, newest first. Settles an unsettled head first. The version in the head replaces its own row in
+        history, or that of an older null version. If there is no head, the newest version must be a delete marker;
+        otherwise the key has changed meanwhile, and is read again."""
         while True:
             head, rows = yield from self.head_first(self.settled(), self.rows())
             found = {version.row: version for version in rows}
@@ -561,13 +564,13 @@ def _newer(one: Held, other: Held) -> tuple[Held, bool]:
 
 
 def _replace(there: Value, by: Value, head: Reading) -> Answer:
-    """Judges the head: replace it by `by` if it still holds `there`."""
+    """Judges the head: replace it by `by` if it still holds `there`. Otherwise answer OTHER."""
     return Put(by) if head.value == there else OTHER
 
 
 def _judge_replaced(mine: Version, row: Reading) -> Answer:
-    """Judges the row of null versions while `mine` is in the head: delete any other version. A copy of `mine` stays
-    there: the head may be marked as kept, and another coordinator may be about to replace it."""
+    """Judges the row of null versions while `mine` is in the head: delete any other version. An exact copy of `mine`
+    stays there: the head may be marked as kept, and another coordinator may be about to replace it."""
     return STANDS if row.value in (None, mine._replace(kept=False)) else Put(None)
 
 
@@ -587,8 +590,8 @@ def _judge_removal(deleted: bool, row: Reading) -> Answer:
 
 
 def _judge_gone(head: Reading, row: Reading) -> Answer:
-    """Judges the row of a version that was removed from the head: write a tombstone, unless it has one that is newer
-    than the head. The tombstone also keeps late copies out."""
+    """Judges the row of a version that was removed from the head: write a tombstone, unless the row is empty and its
+    tombstone or purge floor is newer than the head. The tombstone also keeps late copies out."""
     return STANDS if row.value is None and row.age > head.ballot else Put(None)
 
 

@@ -60,6 +60,7 @@ def judge_of(kind: str, value: str, expect: str | None, side: bool) -> Judge:
     wanted = Assign(None if "delete" in kind else value.encode(), side_of(value) if side else None)
 
     def judge(current: Current) -> Assign | type[Keep] | AtollError:
+        """The change; Conflict or NotFound if its condition fails; Keep for a plain delete of an absent key."""
         found = None if current.payload is None else current.payload.decode()
         if kind == linear.PUT_IF_ABSENT and found is not None:
             return Conflict("it exists")
@@ -96,8 +97,8 @@ class Workload:
 
     async def open_gates(self) -> None:
         """Raise every gate to the next generation, as the object layer does when it creates a bucket or changes its
-        configuration. Requests use the new generation only when all gates have it. Returns at once if another call is
-        under way."""
+        configuration. Requests use the new generation only when all gates have it. Failed changes are retried without
+        limit. Returns at once if another call is under way."""
         if self._raising:
             return
         self._raising = True
@@ -137,7 +138,7 @@ class Workload:
                 )
 
     async def client(self, name: str) -> None:
-        """One client: it runs one operation after the other until the run ends."""
+        """One client: it runs one operation after the other until `stopping` is set."""
         while not self.stopping:
             await asyncio.sleep(self.rng.expovariate(1 / self.habits.think_s))
             peer = self._pick_peer()
@@ -170,9 +171,10 @@ class Workload:
         patience_s: float = 8.0,
         generation: int | None = None,
     ) -> Op:
-        """Run one operation on one key through one peer. It is recorded in the history and returned. `expect` is the value
-        that a conditional operation requires, by default the last one seen. `generation` is the one of the gates, by
-        default the present one."""
+        """Run one operation on one key through one peer. It is recorded in the history and returned. An AtollError
+        becomes its outcome, which is UNKNOWN without an answer within `patience_s`. `expect` is the value that an
+        if-match requires, by default the last one that any client saw. `generation` is the one of the gates, by default
+        the present one."""
         loop, replica = self.cluster.loop, peer.replica
         gate = self.generation if generation is None else generation
         self._values += 1
@@ -218,8 +220,8 @@ class Workload:
         return value
 
     def _record(self, op: Op) -> Op:
-        """Add an operation to the history and the counters, and return it. A value that it read or wrote becomes the
-        key's default for `expect`."""
+        """Add an operation to the history and the counters, and return it. If its outcome is OK, a value that it read
+        or wrote becomes the key's default for `expect`."""
         self.history.append(op)
         self.outcomes[op.outcome] += 1
         if op.outcome in (linear.OK, linear.ABSENT, linear.MISMATCH):

@@ -52,6 +52,8 @@ class World:
     """The parts of one run, wired together."""
 
     def __init__(self, seed: int, options: Options, story: bool = False, details: bool = False) -> None:
+        """`story` and `details`: see `run_seed`. If the seed turns eviction on and `options.peers` equals REPLICAS, the
+        cluster gets one more peer."""
         self.seed = seed
         self.options = options
         self.loop = VirtualLoop(limit_s=MOST_S + 120 + CONVERGE_S)
@@ -70,7 +72,8 @@ class World:
         self.problems: list[str] = []
 
     def run(self) -> Result:
-        """Run the simulation and check its history. A crash, deadlock or failed assertion becomes a problem."""
+        """Run the simulation and check its history. Crashed, Deadlock, Stuck and failed assertions are returned in
+        `problems`."""
         try:
             self.loop.run(self._main())
         except (Crashed, Deadlock, Stuck, AssertionError) as error:
@@ -120,7 +123,7 @@ class World:
         await asyncio.gather(nemesis, *clients)
 
     def _enough(self) -> bool:
-        """Whether enough operations have completed and enough kinds of faults have occurred."""
+        """Whether `options.operations` operations have completed and LEAST_FAULTS kinds of faults have occurred."""
         return self.workload.completed >= self.options.operations and self._faults() >= LEAST_FAULTS
 
     def _faults(self) -> int:
@@ -130,7 +133,7 @@ class World:
     async def _read_everything(self) -> None:
         """Wait up to HEAL_S until the peers serve and the ring is final, then read every key and one page through each
         member, for the history. If anti-entropy runs, wait until the replicas converge. Failures are added to
-        `problems`."""
+        `problems`; nothing is read if HEAL_S runs out. `doubtful` peers that were refused are left out."""
         until = self.loop.time() + HEAL_S
         while True:
             expected = [peer for peer in self.cluster.peers if not (peer.doubtful and peer.refused)]
@@ -157,8 +160,8 @@ class World:
             await self._converge()
 
     async def _converge(self) -> None:
-        """Wait until all owners hold the same rows and no other member holds any (P7). Adds a problem after
-        CONVERGE_S."""
+        """Wait until the replicas have converged (P7), as `_apart` defines it. Gives up after CONVERGE_S, and adds a
+        problem."""
         until = self.loop.time() + CONVERGE_S
         while (apart := self._apart()) and self.loop.time() < until:  # noqa: ASYNC110 - virtual time
             await asyncio.sleep(2.0)
@@ -166,8 +169,9 @@ class World:
             self.problems.append(f"P7 not healed {CONVERGE_S:.0f} s after the last fault: {apart}")
 
     def _apart(self) -> str:
-        """Why the replicas have not converged; "" if each member serves in the newest epoch, owners hold the same rows,
-        and other members hold none. Ignores partitions with a damaged row, and `doubtful` peers that do not serve."""
+        """Why the replicas have not converged; "" if each member serves in the newest epoch, owners hold the same rows
+        by key and ballot, and other members hold none. Ignores partitions with a damaged row, and `doubtful` peers that
+        do not serve."""
         newest = self.cluster.newest()
         assert newest is not None
         rows: dict[int, dict[str, list[tuple[bytes, bytes]]]] = {}
@@ -202,7 +206,7 @@ class World:
 
     def _judge(self) -> None:
         """Check the histories and listings, and that a run without a schedule contained enough operations and faults.
-        Findings are added to `problems`."""
+        Findings are added to `problems`. An undecided search is a finding, and ends the checks."""
         work = self.workload
         try:
             faults = judge(work.history, work.pages, work.keys)
@@ -230,5 +234,6 @@ def _evict_after_s(seed: int, options: Options) -> float:
 
 def run_seed(seed: int, options: Options | None = None, story: bool = False, details: bool = False) -> Result:
     """Run one seed. Crashed, Deadlock, Stuck and failed assertions are returned in `problems`. With `story` the result
-    has the events as `lines`; with `details` also the messages between peers."""
+    has the events as `lines`; with `details` also the messages between peers. Only the first `story.MAX_LINES` are
+    kept."""
     return World(seed, options or Options(), story, details).run()
