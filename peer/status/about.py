@@ -21,10 +21,10 @@ def about(sources: Sources) -> dict[str, Any]:
     ring.
 
     Peers of older versions do not send all keys. These may be missing: `traffic`, `durations`, `pending` (a bitmap of
-    the partitions that still move here), `believes`, `heard_s` and `called_at` (for each member not believed alive: its
-    state in gossip, seconds since it was heard, and the host and peer port where this peer calls it), `forgetful`
-    (members that lost their databases and asked to be admitted anew), `journal` (the mark of its last entry),
-    `wall_us`, `encryption`, `failing` (`peer.failures`), `network` (`interface`) and `notifications`.
+    the partitions that still move here), `believes`, `heard_s` and `called_at` (for each member not believed alive, as
+    far as known: its state in gossip, seconds since it was heard, and the host and peer port where this peer calls it),
+    `forgetful` (members that lost their databases and asked to be admitted anew), `journal` (the mark of its last
+    entry), `wall_us`, `encryption`, `failing` (`peer.failures`), `network` (`interface`) and `notifications`.
     """
     files, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
     chunks, healing = sources.chunks, sources.healing
@@ -76,7 +76,7 @@ def full_disk(why: str | None, roomy: bool) -> str:
 
 def not_alive(sources: Sources) -> dict[str, MemberView | None]:
     """Member id -> what gossip knows about it (None if nothing), for the members whose state is not "alive", suspects
-    included. Empty before gossip has started."""
+    included. Former members count while the ring is being changed. Empty before gossip has started."""
     membership, replica = sources.running.membership, sources.replica
     if membership is None:
         return {}

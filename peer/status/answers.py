@@ -63,7 +63,7 @@ def _remedies(cluster: Cluster) -> list[dict[str, Any]]:
 
 
 def _down(cluster: Cluster) -> list[str]:
-    """The names of the members that are not living."""
+    """The names of the members whose state in gossip is neither "alive" nor "suspect"."""
     return [node["name"] for node in cluster["nodes"] if node["state"] not in LIVING]
 
 
@@ -191,7 +191,7 @@ def _whole(cluster: Cluster) -> dict[str, str]:
 
 
 def _span(seconds: float) -> str:
-    """A duration in words, rounded so that the shown text seldom changes."""
+    """A duration in words, rounded so that the shown text seldom changes; at least 10 s."""
     if seconds < 90:
         return f"{max(10, 10 * round(seconds / 10))} s"
     return f"{round(seconds / 60)} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"

@@ -25,9 +25,9 @@ from ring.members import DRAINING, Member
 class ClusterView:
     """What one peer knows about the cluster.
 
-    `members()` returns the gossip service, None before it has started. `info()` returns what this peer reports about itself
-    (`about`). Coroutines ask the other peers first, which takes a second if one of them is silent. The other methods answer
-    from what this peer knows already.
+    `members()` returns the gossip service, None before it has started. `info()` returns what this peer reports about
+    itself (`about`). Coroutines ask the other peers first, which takes a second if one of them is silent; `node` asks
+    only one, for up to two seconds. The other methods answer from what this peer knows already.
     """
 
     def __init__(
@@ -50,7 +50,8 @@ class ClusterView:
     # --- members
 
     def state(self, member: str) -> str:
-        """A member's state in gossip; "unknown" if gossip has not heard of it since this peer started."""
+        """A member's state in gossip; "unknown" if gossip has not heard of it since this peer started, or has forgotten
+        it. This peer itself is always "alive"."""
         if member == self._replica.me:
             return "alive"
         members = self._members()
@@ -81,8 +82,8 @@ class ClusterView:
         return {member.id: self._infos.of(member.id) for member in self.snapshot().answering}
 
     def find(self, name: str) -> Member:
-        """A member by id or name; "self" is this peer. Raises NotFound, or Unavailable if this peer is meant and is not
-        in the ring."""
+        """A member by id or name; "self" is this peer. Raises NotFound. Raises Unavailable before this peer has a ring,
+        or if `name` is its id or "self" and it has left the ring."""
         if name == "self":
             name = self._replica.me
         if name == self._replica.me and not self._replica.is_member:
@@ -95,8 +96,8 @@ class ClusterView:
         return found[0]
 
     def members_below(self, level: int) -> list[str]:
-        """The members that are not known to read this format level, each as "name (reason)". Those that gossip has not
-        heard of are included."""
+        """The members that are not known to read this format level, each as "name (reason)". Those that gossip does not
+        know are included."""
         snapshot = self.snapshot()
         found = []
         for member in in_order(snapshot.epoch.members):
@@ -109,8 +110,8 @@ class ClusterView:
         return found
 
     def used_bytes(self, member: str) -> int | None:
-        """Bytes of chunks that a member holds, as it reported last. None if it is dead or did not answer just now,
-        because an old answer may be far off."""
+        """Bytes of chunks that a member holds, as it reported last. None if it never reported. Also None if it is not
+        living or did not answer just now, because an old answer may be far off."""
         if not self.lives(member) or member in self._infos.silent:
             return None
         return self._infos.of(member).get("used_bytes")
@@ -119,8 +120,8 @@ class ClusterView:
 
     def ready(self) -> tuple[bool, list[str]]:
         """Whether this peer is ready to serve clients, and the reasons why not. It is ready if it takes part in the
-        ring, believes a majority alive, has a writable disk with room, is not recovering, and lacks no master key.
-        Raises Unavailable before this peer has a ring."""
+        ring, believes a majority alive or suspect, has a writable disk with room, is not recovering, and lacks no
+        master key. Raises Unavailable before this peer has a ring."""
         reasons, info = self.waits_for(), self._own_info()
         if (epoch := self._replica.epochs.current) is not None:
             reached = sum(self.lives(member.id) for member in epoch.members)
@@ -138,13 +139,13 @@ class ClusterView:
 
     @property
     def disk_full(self) -> bool:
-        """Whether this peer's disk is below its free-space floor. Then it takes no new data, but serves reads and
-        deletions."""
+        """Whether this peer has no room for new chunks, or none for metadata (`about.full_disk`). It still serves reads
+        and deletions. Raises Unavailable before this peer has a ring."""
         return bool(self._own_info().get("full"))
 
     def waits_for(self) -> list[str]:
-        """The reasons why this peer does not take part in the ring; [] if it does. Its disk is left out, because the verdict
-        reports the disks of all peers."""
+        """A list with the first reason why this peer does not take part in the ring; [] if it does. Its disk is left
+        out, because the verdict reports the disks of all peers."""
         reasons = []
         if self._replica.epochs.current is None:
             reasons.append("not joined yet")
@@ -163,8 +164,8 @@ class ClusterView:
         return verdict(snapshot, self._count(snapshot), self.waits_for())
 
     def safe_without(self, name: str) -> bool:
-        """Whether every partition keeps its majority if this node is stopped, too. Raises NotFound, and Unavailable if
-        this peer is meant and is not in the ring."""
+        """Whether every partition keeps its majority if the member `name` is stopped, too. `name` and the errors are
+        those of `find`."""
         return self._count(self.snapshot(), (self.find(name).id,))["unavailable"] == 0
 
     def _count(self, snapshot: Snapshot, gone: tuple[str, ...] = ()) -> dict[str, int]:
@@ -175,12 +176,13 @@ class ClusterView:
     # --- views
 
     async def overview(self) -> dict[str, Any]:
-        """The answer of /v1/cluster. Raises Unavailable if this peer has left the ring."""
+        """The answer of /v1/cluster. Raises Unavailable before this peer has a ring, and the errors of `overview_of`."""
         await self._infos.refresh()
         return self.overview_of(self.snapshot())
 
     def overview_of(self, snapshot: Snapshot) -> dict[str, Any]:
-        """The answer of /v1/cluster, from a snapshot. Raises Unavailable if this peer has left the ring."""
+        """The answer of /v1/cluster, from a snapshot. Raises Unavailable if this peer has left the ring, and NotFound
+        while a joint epoch has it only as a former member."""
         epoch, me = snapshot.epoch, self.find(self._replica.me)
         infos = {member.id: snapshot.info(member.id) for member in snapshot.living}
         redundancy = Redundancy(
@@ -208,7 +210,8 @@ class ClusterView:
 
     def peer(self, me: Member | None = None) -> dict[str, str]:
         """Id, name and version of this peer, whose view the answers show. `me`: its entry in the ring, if the caller
-        has it. Outside of the ring, the name is the id."""
+        has it. Outside of the ring, the name is the id. Without `me`, raises Unavailable before this peer has a
+        ring."""
         me = me or self._replica.epoch.member(self._replica.me)
         name = me.name if me is not None else self._replica.me
         return {"id": self._replica.me, "name": name, "version": self._version}
@@ -248,7 +251,7 @@ class ClusterView:
         return {"members": [{"id": member.id, "name": member.name} for member in members], "views": views}
 
     def epochs(self) -> list[dict[str, Any]]:
-        """For /v1/cluster/epochs: the epochs that this peer remembers."""
+        """For /v1/cluster/epochs: summaries of the last epochs that this peer has used, oldest first."""
         return self._replica.epochs.history()
 
     # --- nodes
@@ -259,8 +262,8 @@ class ClusterView:
         return self._nodes(self.snapshot())
 
     async def node(self, name: str) -> dict[str, Any]:
-        """One node with the details that it reports about itself, such as `process`. These are null if it does not answer.
-        Raises NotFound."""
+        """One node with the details that it reports about itself, such as `process`. These are null if it does not
+        answer. `name` and the errors are those of `find`."""
         member = self.find(name)
         info = await self._infos.asked(member.id)
         member = self.find(member.id)  # it may have left the ring meanwhile

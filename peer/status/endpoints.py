@@ -32,7 +32,8 @@ class Endpoints:
 
     @property
     def all(self) -> list[Endpoint]:
-        """The addresses of all members, this peer's own first. The list is cached for KEPT_S."""
+        """The addresses of all members, dead ones included, this peer's own first. The list is cached for KEPT_S.
+        Raises Unavailable before this peer has a ring."""
         if self._env.now() >= self._until_s:
             snapshot = self._cluster.snapshot()
             self._known = [

@@ -133,8 +133,9 @@ class Events:
 
     def subscribe(self, types: Collection[str], *, mails: bool = False) -> Subscription:
         """Return a subscription to these types, with the recent log entries and the last states queued. The first
-        client starts the task that polls the cluster; each must call `leave` at its end. `mails`: also send log entries
-        that hold mails (`journal.MAIL`). Raises Unavailable if too many clients follow, or if the peer is stopping."""
+        client instead starts the task that polls the cluster, and gets them from its first poll. Each client must call
+        `leave` at its end. `mails`: also send log entries that hold mails (`journal.MAIL`). Raises Unavailable if
+        CLIENTS_MOST clients follow already, or if the peer is stopping."""
         if self._over:
             raise Unavailable("this peer is stopping; follow the events of another one")
         if len(self._clients) >= CLIENTS_MOST:
@@ -207,7 +208,7 @@ class Events:
     # --- states
 
     async def _watch(self) -> None:
-        """Run `check` every EVERY_S, until `leave` cancels it. Errors are logged."""
+        """Run `check` every EVERY_S, with a pause of at least PAUSE_S, until `leave` cancels it. Errors are logged."""
         now = asyncio.get_running_loop().time
         while True:
             began_s = now()
@@ -220,7 +221,8 @@ class Events:
             await asyncio.sleep(max(PAUSE_S, began_s + EVERY_S - now()))
 
     async def check(self) -> None:
-        """Poll the peers once. Send the states that have changed or are due, always `requests`, and new log entries."""
+        """Poll the peers, unless that was done a moment ago. Send the states whose important part has changed or that
+        are due (`_state`), always `requests`, and new log entries. Raises as `ClusterView.overview`."""
         await self._cluster.refresh()
         snapshot = self._cluster.snapshot()
         infos = {member.id: snapshot.info(member.id) for member in snapshot.answering}

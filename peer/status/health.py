@@ -113,7 +113,7 @@ def verdict(snapshot: Snapshot, counts: dict[str, int], not_ready: Iterable[str]
 
 
 def _down(snapshot: Snapshot) -> list[Sentence]:
-    """Reasons for members that are dead, have left, or were never heard of."""
+    """Reasons for members that are dead, have left, or are unknown to gossip."""
     outlook = snapshot.healing(snapshot.me).get("outlook", {})
     found = []
     for member in snapshot.epoch.members:
@@ -127,7 +127,7 @@ def _down(snapshot: Snapshot) -> list[Sentence]:
 
 
 def _outdated(snapshot: Snapshot) -> list[Sentence]:
-    """Reasons for peers whose version is too old for the ring."""
+    """Reasons for living members whose version cannot read the ring's format level."""
     found = []
     for member in snapshot.outdated:
         version = snapshot.views[member.id].version
@@ -151,8 +151,8 @@ def _no_quorum(snapshot: Snapshot, partitions: int) -> Sentence:
 
 
 def moves(snapshot: Snapshot) -> list[Sentence]:
-    """Reasons for data that new owners have still to copy: registers while the ring is being changed, and chunks, which may
-    take longer."""
+    """Reasons for data that new owners have still to copy: registers while the ring is being changed, and chunks, which
+    may take longer. Only what living members reported is counted."""
     healing = [snapshot.healing(member.id) for member in snapshot.living]
     found = []
     if snapshot.epoch.kind == "joint":

@@ -61,7 +61,8 @@ class HealthJournal:
         self._clocks(snapshot)
 
     def _verdict(self, told: Mapping[str, Any]) -> None:
-        """Write an entry if the verdict's word, such as "degraded", has changed. Other reasons alone make no entry."""
+        """Write an entry if the verdict's word, such as "degraded", is not the one last written. The entry names the
+        first REASONS_MOST reasons. A change of the reasons alone makes no entry."""
         before, self._word = self._word, told["verdict"]
         if self._word == before:
             return
@@ -74,7 +75,7 @@ class HealthJournal:
         self._journal.note(LEVELS[self._word], RING, f"verdict_{self._word}", message)
 
     def _clocks(self, snapshot: Snapshot) -> None:
-        """Write one entry when a clock's skew begins to exceed SKEW_S, and one when that ends."""
+        """Write one entry when a clock's skew begins to exceed SKEW_S, and one when it is measured within SKEW_S again."""
         names = {member.id: member.name for member in snapshot.epoch.members}
         for member, skew_s in snapshot.skews.items():
             if abs(skew_s) > SKEW_S and member not in self._skewed and member in names:

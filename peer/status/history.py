@@ -127,7 +127,8 @@ class History:
     # --- keeping
 
     async def watch(self) -> NoReturn:
-        """Run `check` at the end of each slot, until cancelled."""
+        """Run `check` AFTER_S after the end of each slot, until cancelled. After an AtollError the peers' last counters
+        are forgotten (`Hour.pause`). Other errors are logged."""
         while True:
             past_s = self._replica.env.wall_us() / 1e6 % EVERY_S
             await asyncio.sleep(EVERY_S - past_s + AFTER_S)
@@ -159,7 +160,8 @@ class History:
 
     async def listed(self) -> dict[str, Any]:
         """The answer of /v1/cluster/history: the samples of the last hour, oldest first. `failed` names the living
-        peers that did not answer, and those whose version is too old to report durations."""
+        peers that did not report their state, and those whose version is too old to report durations. A peer that fails
+        only to send its samples is not named."""
         infos = await self._cluster.infos()
         living = in_order(self._cluster.snapshot().living)
         last = self._slot(SETTLED_S) - 1

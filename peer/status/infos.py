@@ -43,7 +43,8 @@ class Infos:
         return self._own() if member == self._replica.me else self._told.get(member, {})
 
     async def asked(self, member: str) -> dict[str, Any] | None:
-        """Ask this member now, and keep and return its answer; None if it does not answer. `silent` is not updated."""
+        """Ask this member now, and keep and return its answer; None if it refuses, or does not answer within twice
+        DEADLINE_S. `silent` and `offsets` are not updated."""
         if member == self._replica.me:
             return self._own()
         try:
@@ -54,10 +55,10 @@ class Infos:
         return self._told[member]
 
     async def refresh(self, anew: bool = False) -> None:
-        """Ask all living members, unless that was done within the last EVERY_S seconds; with `anew` always. Suspects
-        are asked, too: if one does not answer, it is in `silent`, and its old answer is not taken for its present
-        state. A poll under way is awaited, and is enough unless `anew`. Raises Unavailable before this peer has a
-        ring."""
+        """Ask all living members, unless a poll began within the last EVERY_S seconds; with `anew` always. Each has
+        DEADLINE_S to answer. Suspects are asked, too: if one does not answer, it is in `silent`, and its old answer is
+        not taken for its present state. A poll under way is awaited, and is enough unless `anew`. Raises Unavailable
+        before this peer has a ring."""
         replica = self._replica
         while self._asking is not None:
             await asyncio.shield(self._asking)
@@ -106,6 +107,7 @@ class Infos:
 
 def offset_s(theirs_us: int, sent_us: int, round_trip_s: float) -> float | None:
     """The seconds by which another clock is ahead of this peer's; None if the round trip took longer than ROUND_TRIP_S.
+    `theirs_us` is the time in the answer, `sent_us` this peer's time when it asked.
 
     The offset is the other clock's time minus this clock's time halfway between question and answer (Cristian, Probabilistic
     clock synchronization, 1989). It is off by half of the round trip at most.

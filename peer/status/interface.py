@@ -34,7 +34,8 @@ def interface_of(member: Member | None) -> dict[str, str | None] | None:
     """{"ip", "mac"} of the interface that has the address in `member`, this peer's entry in the ring. None if `member`
     is None or no interface is found. Cached for KEPT_S at most.
 
-    If no interface has that address, as with a host name or behind a NAT, the first one with a MAC address is taken.
+    If `interfaces` does not list that address, as with a host name, a secondary IPv4 address or behind a NAT, the first
+    one with a MAC address is taken.
     """
     if member is None:
         return None
@@ -79,8 +80,8 @@ def interfaces() -> Iterator[Interface]:
 
 
 def _names() -> list[str]:
-    """The names of all interfaces. Read from files, because the systemd unit forbids the sockets that `socket.if_nameindex`
-    uses."""
+    """The names of all interfaces; [] if they cannot be read. Read from files, because the systemd unit forbids the
+    sockets that `socket.if_nameindex` uses."""
     try:
         return sorted(path.name for path in SYSTEM.iterdir())
     except OSError:
@@ -88,7 +89,7 @@ def _names() -> list[str]:
 
 
 def _mac(name: str) -> str | None:
-    """The MAC address of an interface; None if it has none."""
+    """The MAC address of an interface; None if it has none, or if it cannot be read."""
     try:
         told = (SYSTEM / name / "address").read_text(encoding="ascii").strip()
     except OSError:

@@ -84,8 +84,9 @@ class Journal:
         return self._boot, self._number
 
     def note(self, level: str, kind: str, code: str, message: str, about: Sequence[str] = ()) -> None:
-        """Write an entry. A message longer than MESSAGE_MOST is cut. `about`: the name of the member that the entry is
-        about, or the changes of the ring, such as "peer-4 joins"; the first ABOUT_MOST are kept."""
+        """Write an entry; beyond KEPT, the oldest is dropped. A message longer than MESSAGE_MOST is cut. `about`: the
+        name of the member that the entry is about, or the changes of the ring, such as "peer-4 joins"; the first
+        ABOUT_MOST are kept."""
         self._number += 1
         short = message if len(message) <= MESSAGE_MOST else message[: MESSAGE_MOST - 1] + "…"
         self._entries.append(
@@ -115,15 +116,16 @@ class ClusterJournal:
         self._journal = journal
         self._seen: dict[str, Mark] = {}
         self.recent: deque[dict[str, Any]] = deque(maxlen=FIRST)
-        """The entries that `news` returned last."""
+        """The last FIRST entries that `news` has returned."""
         replica.serve(messages.Log, self._on_log, votes=False)
 
     async def listed(self, limit: int) -> dict[str, Any]:
         """{"events": the newest `limit` entries of all peers together, oldest first; "failed": the members that are not
         living or gave no usable answer}.
 
-        Each peer is first asked for a part of `limit`. Only those that may have more of the newest entries are asked
-        again, so with 300 peers a thousand entries are not sent 300 times.
+        Each living peer is first asked for a part of `limit`. Only those that may have more of the newest entries are
+        asked again, so with 300 peers a thousand entries are not sent 300 times. A peer that fails only the second time
+        is not named in `failed`, though entries of it may be missing.
         """
         members = {member.id: member for member in in_order(self._replica.epoch.members)}
         share = min(limit, max(AT_LEAST, 2 * limit // max(1, len(members))))
@@ -146,7 +148,7 @@ class ClusterJournal:
         }
 
     def forget(self) -> None:
-        """Make the next `news` return the newest FIRST entries of all peers again, for new clients."""
+        """Empty `recent`, and make the next `news` return the newest FIRST entries of all peers again, for new clients."""
         self._seen.clear()
         self.recent.clear()
 
@@ -224,7 +226,7 @@ class ClusterJournal:
         return {member.id: member.name for member in members}
 
     def _on_log(self, message: messages.Log, reply: Reply) -> None:
-        """(LOG, 0, boot, number, limit) -> OK, this peer's newest entries after that mark, oldest first."""
+        """(LOG, 0, boot, number, limit) -> OK, this peer's newest `limit` entries after that mark, oldest first."""
         found = self._journal.since((message.boot, message.number), min(message.limit, KEPT))
         reply((OK, [tuple(entry) for entry in found]))
 

@@ -39,11 +39,12 @@ class Lookup:
         replica.serve(messages.Holds, self._on_holds, votes=False)
 
     async def find(self, bucket: str, key: bytes | None, chunks_from: int | None = None) -> dict[str, Any]:
-        """The members that own a key; without a key, the owners of the bucket's shard 0.
+        """The members that own a key's head; without a key, the owners of the bucket's shard 0. While the ring is being
+        changed, these are the new owners.
 
         With a key and `chunks_from`, also which of them hold the newest head, and `object`: at most CHUNKS_MOST chunks
         from that number on, or None if there is no such object. That reads the object's head, which may repair it.
-        Raises Invalid without a bucket, NotFound for an unknown one, and the errors of a read.
+        Raises Invalid for a missing or malformed bucket name, NotFound for an unknown one, and the errors of a read.
         """
         if not bucket:
             raise Invalid("name a bucket: /v1/cluster/ring/lookup?bucket=B&key=K", code="InvalidArgument")
@@ -79,8 +80,9 @@ class Lookup:
         return told | {"owners": [one | {"holds": holds[one["id"]]} for one in owners], "object": found}
 
     async def _heads(self, row: bytes, gate: int, owners: Sequence[str]) -> dict[str, bool | None]:
-        """Owner -> whether it holds the newest head that any of these owners has. None if it did not answer, or if
-        there is no head at all. `row`: the head's row key. `gate`: the generation of the bucket's configuration."""
+        """Owner -> whether it holds the newest head that any of these owners has. None if it is believed dead, refused
+        or did not answer, or if no answer shows a head. `row`: the head's row key. `gate`: the generation of the
+        bucket's configuration."""
         living = [owner for owner in owners if self._replica.may_be_alive(owner)]
         poll = Poll(
             self._replica.env, self._replica.send, (BALLOT, self._replica.tag, row, gate), living, ASK_S
@@ -144,7 +146,8 @@ class Lookup:
         return list(dict.fromkeys((*self._replica.places_of(name), *self._replica.fallbacks(partition))))
 
     async def _pieces(self, head: Head, first: int) -> list[Piece]:
-        """The object's chunks from number `first` on, at most CHUNKS_MOST."""
+        """The object's chunks from number `first` on, at most CHUNKS_MOST. Reads the manifests that list them, and
+        raises the errors of those reads."""
         pieces = Pieces(self._objects.chunks.load, head, self._replica.epoch.chunk_bytes, first=first)
         found: list[Piece] = []
         while len(found) < CHUNKS_MOST and (piece := await pieces.next()):
@@ -153,7 +156,7 @@ class Lookup:
 
     async def _held(self, places: Mapping[bytes, Iterable[str]]) -> dict[tuple[str, bytes], bool]:
         """Ask the members in `places` (chunk name -> members) which of these chunks they hold. Returns (member, chunk
-        name) -> whether it does, for the members that answer."""
+        name) -> whether it does, for the members that answer. Those believed dead are not asked."""
         wanted: dict[str, list[bytes]] = {}
         for name, members in places.items():
             for member in members:
@@ -171,7 +174,7 @@ class Lookup:
         return held
 
     def _on_holds(self, message: messages.Holds, reply: Reply) -> None:
-        """(HOLDS, 0, [chunk name]) -> OK, [whether this peer's durable rows have the chunk]. Names beyond CHUNKS_MOST
-        are ignored."""
+        """(HOLDS, 0, [chunk name]) -> OK, [whether this peer holds the chunk]. The durable rows decide, and the bytes
+        are not read; a chunk known to be damaged or lost counts as not held. Names beyond CHUNKS_MOST are ignored."""
         store = self._objects.chunks.store
         reply((OK, [store.find(name) is not None for name in message.names[:CHUNKS_MOST]]))

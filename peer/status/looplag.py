@@ -95,7 +95,8 @@ class LoopLag:
         self._timer = loop.call_later(BEAT_S, self._beat, loop)
 
     def beat(self) -> None:
-        """Note that the loop runs, and report a standstill that has ended. Called on the loop every BEAT_S."""
+        """Note that the loop runs. A beat that is at least LATE_S late ends a standstill, which is logged and passed to
+        `on_standstill`. Called on the loop every BEAT_S."""
         now = self._now()
         late_s = now - self._beat_s - BEAT_S
         slept_s = max(self._slept_s, now - self._looked_s - BEAT_S)

@@ -52,7 +52,8 @@ class Snapshot:
     # --- one member
 
     def state(self, member: str) -> str:
-        """The member's state in gossip; "unknown" if gossip has not heard of it since this peer started."""
+        """The member's state in gossip; "unknown" if gossip has not heard of it since this peer started, or has
+        forgotten it. This peer itself is always "alive"."""
         if member == self.me:
             return "alive"
         view = self.views.get(member)
@@ -63,7 +64,7 @@ class Snapshot:
         return self.state(member) in LIVING
 
     def reads(self, member: str) -> int:
-        """The highest format level that the member can read, from gossip; 0 if gossip has not heard of it."""
+        """The highest format level that the member can read, from gossip; 0 if gossip does not know it."""
         if member == self.me:
             return READS
         view = self.views.get(member)
@@ -90,7 +91,7 @@ class Snapshot:
     def addresses(self, member: Member) -> dict[str, str]:
         """{"host", "s3_url", "api_url", "peer_address"} of a member.
 
-        They come from gossip. If gossip has not heard of the member, the host and peer port are those where this peer
+        They come from gossip. If gossip does not know the member, the host and peer port are those where this peer
         tries to reach it, the other ports are those in the ring, and TLS is assumed if this peer has it.
         """
         view, own = self.views.get(member.id), self.views.get(self.me)
@@ -135,9 +136,9 @@ class Snapshot:
 
     @cached_property
     def non_voting(self) -> frozenset[str]:
-        """Members that do not vote: dead ones, suspects that did not answer when asked last, and those that still merge
-        the data of the survivors after `atoll recover epoch`. Such suspects are included because with few peers left it
-        takes half a minute until a suspect is declared dead."""
+        """Members that the verdict counts as not voting: dead ones, suspects that did not answer when asked last, and
+        those that still merge the data of the survivors after `atoll recover epoch`. Such suspects are included because
+        with few peers left it takes half a minute until a suspect is declared dead."""
         recovering = {m.id for m in self.epoch.members if self.number(m.id, "recovering")}
         dying = {member for member in self.silent if self.state(member) == "suspect"}
         return self.dead | recovering | dying
@@ -149,7 +150,7 @@ class Snapshot:
 
     @cached_property
     def damaged(self) -> frozenset[str]:
-        """Living members on which chunks or rows of metadata are damaged or lost."""
+        """Living members whose last report shows damaged or lost chunks or rows of metadata."""
         return frozenset(
             m.id for m in self.living if self.number(m.id, "damaged") or self.number(m.id, "damaged_rows")
         )

@@ -18,7 +18,7 @@ def requests_in(counts: Mapping[str, int]) -> dict[str, int]:
 
 
 def errors_in(counts: Mapping[str, int]) -> int:
-    """How many requests a peer answered with 5xx."""
+    """How many requests a peer answered with 5xx, health probes excepted. `counts` is `requests` in its report."""
     return sum(count for kind, count in counts.items() if kind.startswith("status 5"))
 
 
@@ -38,7 +38,7 @@ class Rates:
         """The event `requests` without its time. `nodes` is the list in the overview. `infos` has the reports of the
         peers that answered just now. Rates of peers that are not in `infos` are null, and so are the bytes of a peer
         whose version does not count them. Rates cover the time since the previous call, whose counters this call
-        replaces."""
+        replaces. `backlog` is the number of items that wait for the repair workers of the peers in `infos`."""
         shown = [self._of(node, infos.get(node["id"])) for node in nodes]
         for gone in self._counted.keys() - {node["id"] for node in shown}:
             del self._counted[gone]
@@ -46,8 +46,9 @@ class Rates:
         return {"nodes": shown, **sums, "backlog": sum(map(_backlog, infos.values()))}
 
     def _of(self, node: Mapping[str, Any], info: Mapping[str, Any] | None) -> dict[str, Any]:
-        """The rates of one peer since the previous call; its counters are kept for the next. If `info` is None, because
-        the peer did not answer, the rates are null and its counters are forgotten."""
+        """The rates of one peer since the previous call; its counters are kept for the next. Without earlier counters
+        the rates are 0. If its uptime has fallen, they cover the time since its restart. If `info` is None, because the
+        peer did not answer, the rates are null and its counters are forgotten."""
         one = {key: node[key] for key in ("id", "name", "used_bytes", "last_heard_s")}
         if info is None:
             self._counted.pop(node["id"], None)

@@ -82,8 +82,8 @@ def warnings_of(reports: Iterable[Report]) -> list[Sentence]:
 
 
 def _refusing(reports: Iterable[Report]) -> list[Sentence]:
-    """Warnings about targets that have refused notifications for long. Each peer sends a part of every target's events,
-    so the reports of all peers are put together."""
+    """One warning for each target that has refused some peer's notifications for more than REFUSES_LONG_S. Each peer
+    sends a part of every target's events; the waiting events are summed over the peers that were refused so long."""
     parts: dict[str, list[tuple[str, Mapping[str, Any]]]] = {}
     for name, info, _ in reports:
         for target, part in (info.get("notifications") or {}).items():
@@ -114,7 +114,8 @@ def lacks_master(info: Mapping[str, Any]) -> str:
 
 
 def _failing(places: Sequence[Mapping[str, Any]]) -> str:
-    """The latest fault of a peer's software in the last minutes, in words; "" if there was none."""
+    """The latest fault of a peer's software in the last minutes, in words; "" if there was none. `places` is `failing`
+    in its report (`Failures.latest`)."""
     if not places:
         return ""
     last = places[0]
@@ -125,7 +126,8 @@ def _failing(places: Sequence[Mapping[str, Any]]) -> str:
 
 
 def _certificate(told: Mapping[str, Any]) -> str:
-    """What is wrong with a peer's TLS certificate, or soon will be; "" if nothing is."""
+    """What is wrong with a peer's TLS certificate, or soon will be; "" if nothing is. `told` is `tls` in its report, {}
+    without TLS."""
     if not told:
         return ""
     day, left_s = str(told["not_after"])[:10], told["expires_in_s"]
