@@ -86,8 +86,8 @@ class Verdict:
     steps: int
 
     def explain(self, last: int = 8) -> str:
-        """The reason for a bad verdict: the end of the longest order, the value after it, and the operations that cannot
-        follow."""
+        """The reason for a bad verdict: the `last` operations of the longest order, the value after it, and the
+        operations that cannot follow. "linearizable" for a good verdict."""
         if self.ok:
             return "linearizable"
         lines = [f"not linearizable: after {len(self.order)} operations, ending"]
@@ -103,7 +103,7 @@ ILLEGAL = object()
 
 def _next_state(op: Op, state: State) -> object:
     """The register's value after `op` runs on `state`; ILLEGAL if its recorded answer is impossible there. An UNKNOWN
-    write is treated as successful."""
+    write is treated as successful. `op` must be neither FAILED nor an UNKNOWN read."""
     kind, done = op.kind, op.outcome in (OK, UNKNOWN)
     if kind == GET:
         return state if state == (op.output if op.outcome == OK else None) else ILLEGAL
@@ -125,7 +125,8 @@ def _next_state(op: Op, state: State) -> object:
 
 
 def _validate(op: Op) -> None:
-    """Raise ValueError if an operation cannot have this outcome, or ends before it starts."""
+    """Raise ValueError if an operation is malformed: there is no such kind, the kind cannot have this outcome, or it is
+    answered before it starts."""
     allowed = {
         GET: (OK, ABSENT),
         SEEN: (OK, ABSENT),
@@ -152,7 +153,7 @@ def _finds(op: Op) -> State:
 
 
 def _masks(ops: Sequence[Op], value_of: Callable[[Op], State]) -> dict[str, int]:
-    """Value -> the set of operations for which `value_of` returns it, as bits."""
+    """Value -> the set of operations for which `value_of` returns it, as bits. None is left out."""
     masks: dict[str, int] = {}
     for index, op in enumerate(ops):
         value = value_of(op)
@@ -163,7 +164,7 @@ def _masks(ops: Sequence[Op], value_of: Callable[[Op], State]) -> dict[str, int]
 
 class _Search:
     """Depth-first search over configurations; `placed` and `used` are bit sets over `known` and `unknown`, the
-    operations of known and of unknown outcome."""
+    operations of known and of unknown outcome. FAILED operations and UNKNOWN reads are left out."""
 
     def __init__(self, ops: Sequence[Op], max_steps: int) -> None:
         known = [op for op in ops if op.outcome not in (UNKNOWN, FAILED)]
@@ -221,7 +222,7 @@ class _Search:
 
     def lost(self, value: State, placed: int, used: int) -> bool:
         """LINEAR-5: whether an unplaced operation must still find `value`, while no remaining operation can write it
-        again."""
+        again. Always False for None (absence)."""
         return bool(
             value is not None
             and self.finders.get(value, 0) & ~placed
@@ -230,8 +231,8 @@ class _Search:
         )
 
     def moves(self, ready: list[int], bound: float, placed: int, used: int, state: State) -> Iterator[Move]:
-        """Every next configuration: one known operation, after the unknown ones it needs (LINEAR-3). `ready` and
-        `bound` are the result of `candidates`."""
+        """Every next configuration that LINEAR-5 allows: one known operation, after the unknown ones it needs
+        (LINEAR-3). `ready` and `bound` are the result of `candidates`."""
         for i in ready:
             after, now = _next_state(self.known[i], state), placed | 1 << i
             if after is not ILLEGAL and not (after != state and self.lost(state, now, used)):
@@ -248,7 +249,8 @@ class _Search:
         self, before: object, state: State, bound: float, placed: int, used: int, chain: tuple[Op, ...]
     ) -> Iterator[tuple[State, State, int, tuple[Op, ...]]]:
         """Yield each way to extend `chain` by unused operations of unknown outcome that start by `bound`. Each must
-        change the value, and must be impossible without the one before it (LINEAR-3).
+        change the value, and must be impossible without the one before it (LINEAR-3). Ways that LINEAR-5 rules out are
+        skipped. Of equal operations only the earliest is tried.
 
         `state` is the value after `chain`, `before` the value before its last operation; ILLEGAL if it is empty. Each
         item is (value before the last operation, value after it, new `used`, the extended chain).
@@ -291,7 +293,8 @@ class _Search:
         return self.moves(ready, bound, placed, used, state)
 
     def run(self, initial: State) -> bool:
-        """Whether there is an order of the operations that explains all answers. `path` then holds it."""
+        """Whether there is an order of the operations that explains all answers. `path` then holds it. Raises Undecided
+        after `max_steps` configurations."""
         stack: list[tuple[Iterator[Move], int]] = []
         found = self.enter(0, 0, initial)
         while found is not None:
@@ -314,7 +317,7 @@ class _Search:
 def check_key(history: Iterable[Op], initial: State = None, max_steps: int = MAX_STEPS) -> Verdict:
     """Verdict on the operations of one key, whose register held `initial` before them.
 
-    Raises ValueError for an impossible operation, and Undecided after `max_steps` configurations.
+    Raises ValueError for a malformed operation, and Undecided after `max_steps` configurations.
     """
     ops = list(history)
     for op in ops:
@@ -327,7 +330,7 @@ def check_key(history: Iterable[Op], initial: State = None, max_steps: int = MAX
 
 def check(history: Iterable[Op], max_steps: int = MAX_STEPS) -> dict[str, Verdict]:
     """The verdict on each key. Linearizability is local: a history is linearizable if the history of each key is. All
-    keys are absent at first. Raises ValueError for an impossible operation, and Undecided after `max_steps`
+    keys are absent at first. Raises ValueError for a malformed operation, and Undecided after `max_steps`
     configurations of one key."""
     keys: dict[str, list[Op]] = defaultdict(list)
     for op in history:

@@ -21,9 +21,9 @@ from tools.sim.linear import ABSENT, GET, OK, SEEN, Op, Verdict, check_key
 
 @dataclass(frozen=True, slots=True)
 class PageSeen:
-    """A page as its client saw it. It covers the keys from `first` to `bound`, or to the end of the range if `bound` is
-    None. The range ends before `end`, or has no end if that is None. An entry without a value shows only that the key is
-    present."""
+    """A page as its client saw it, between the times `start` and `finish`. It covers the keys from `first` to `bound`
+    inclusive, or to the end of the range if `bound` is None. The range ends before `end`, or has no end if that is
+    None. An entry without a value shows only that the key is present."""
 
     client: str
     start: float
@@ -86,7 +86,7 @@ def sentences(page: PageSeen, keys: Iterable[str]) -> list[Op]:
 def judge(history: Iterable[Op], pages: Sequence[PageSeen], keys: Iterable[str]) -> list[Fault]:
     """The faults of malformed pages, and one fault for each key whose history is not linearizable together with what
     the pages say about it. `keys` are all keys that operations may have touched; at first all are absent. Raises
-    ValueError for an impossible operation, and Undecided if a search reaches its bound."""
+    ValueError for a malformed operation, and Undecided if a search reaches its bound."""
     universe = sorted(set(keys))
     by_key: dict[str, list[Op]] = defaultdict(list)
     for op in history:

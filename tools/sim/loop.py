@@ -143,7 +143,7 @@ class VirtualLoop(EventLoop):
         heappush(self._timers, timer)
 
     def run_forever(self) -> None:
-        """Run turns until `stop` is called."""
+        """Run turns until `stop` is called. Raises Deadlock or Stuck."""
         before = sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(finalizer=self._close_generator)
         asyncio._set_running_loop(self)  # exported for event loops
@@ -161,8 +161,8 @@ class VirtualLoop(EventLoop):
             self.call_soon(self.create_task, generator.aclose())
 
     def run_until_complete(self, future: Awaitable[T]) -> T:  # type: ignore[override]
-        """Run the loop until `future` is done, and return its result. Raises RuntimeError if the loop is stopped
-        before."""
+        """Run the loop until `future` is done, and return its result. Raises Deadlock, Stuck, or RuntimeError if the
+        loop is stopped before."""
         waited = asyncio.ensure_future(future, loop=self)
         waited.add_done_callback(self._stop_after)
         try:
@@ -174,7 +174,7 @@ class VirtualLoop(EventLoop):
         return waited.result()
 
     def _stop_after(self, done: asyncio.Future[Any]) -> None:
-        """Stop the loop now; for use as a future's done callback."""
+        """Stop the loop after the present turn; for use as a future's done callback."""
         self.stop()
 
     def stop(self) -> None:
@@ -260,7 +260,8 @@ class VirtualLoop(EventLoop):
 
     def run(self, main: Coroutine[Any, Any, T]) -> T:
         """Run `main` to its end on virtual time, cancel the remaining tasks, close the loop. Raises the error of
-        `main`, or Deadlock, Stuck or Crashed."""
+        `main`, or Deadlock, Stuck or Crashed. Once `main` has ended, errors that no code awaits are only stored in
+        `failure`. Python's garbage collector is off during the run if `limit_s` is at most SHORT_S."""
         task = self.create_task(main, name="main")
         collecting = gc.isenabled()
         if self.limit_s <= SHORT_S:

@@ -105,16 +105,16 @@ class SimNetwork:
             self._carry(sender, target, _pack(message), partial(self._arrive, call, message[0]))
 
     def reset(self, one: str, other: str) -> int:
-        """Break the connection between two members. Their calls fail at once, though the other side may have handled them.
-        Returns the number of these calls."""
+        """Break the connection between two members. The open calls between them fail at once, though their targets may
+        have handled them, or still may. Returns the number of these calls. Later calls are not affected."""
         broken = [call for call in self._calls if call.pair in ((one, other), (other, one))]
         for call in broken:
             self._later(0.0, self._end, call, Unavailable("the connection was reset"))
         return len(broken)
 
     def died(self, member: str) -> None:
-        """A member's process has ended. Its own calls are dropped. Most calls to it fail at once, the others at their
-        deadline."""
+        """A member's process has ended. Its own calls are dropped. Of the open calls to it, the share `noticed` fails
+        at once; the others wait for an answer or their deadline."""
         self.nodes.pop(member, None)
         for call in list(self._calls):
             if call.pair[0] == member:
@@ -134,7 +134,7 @@ class SimNetwork:
 
     def _carry(self, sender: str, target: str, data: bytes, arrive: Callable[[bytes], None]) -> None:
         """Send `data` with the weather's delay. `arrive` is called once for each copy that gets through: none, one or
-        two."""
+        two. A message to the sender itself arrives once, without delay."""
         rng, weather, story = self.rng, self.weather, self.story
         if sender == target:
             self._later(0.0, arrive, data)
@@ -177,7 +177,8 @@ class SimNetwork:
             env.post(partial(self._handle, call, env, handler, data))
 
     def _handle(self, call: _Call, env: SimEnv, handler: Handler, data: bytes) -> None:
-        """Let the process handle the request, and send its answer back."""
+        """Let the process handle the request, and send its answer back. An AtollError as the answer is not subject to
+        loss or cuts."""
         sender, target = call.pair
         answered = False
 
@@ -193,7 +194,7 @@ class SimNetwork:
         handler(sender, _unpack(data), reply)
 
     def _answered(self, call: _Call, data: bytes) -> None:
-        """Add the answer's bytes to the run's digest, and end the call with the decoded answer."""
+        """Add the answer's bytes to the run's digest, and end the call with the decoded answer, if it is still open."""
         self.story.bytes(data)
         self._end(call, _unpack(data))
 

@@ -35,8 +35,8 @@ class Receiver(Targets):
         return self._target
 
     async def send(self, target: Target, id: str, body: bytes) -> str:
-        """Record an event after a short delay and return "". The share REFUSED is refused at random instead, with an
-        error text as the result."""
+        """Accept an event after a short delay and return "". The share REFUSED is refused at random instead, with an
+        error text as the result. Only the first accepted event for each object value is recorded."""
         await asyncio.sleep(0.05 * self._rng.random())
         if self._rng.random() < REFUSED:
             return "it answered 500"

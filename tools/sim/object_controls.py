@@ -287,8 +287,8 @@ OBJECT_CONTROLS = {
 
 
 def hunt(control: ObjectControl) -> tuple[int, str] | None:
-    """The first seed that noticed the missing safeguard, and the problem it reported. None if no seed did. Only
-    violations of P2, P3 and P5 count."""
+    """The first seed that noticed the missing safeguard, and the problem it reported. None if none of the first
+    `control.seeds` seeds did. Only violations of P2, P3 and P5 count."""
     for seed in range(control.seeds):
         for problem in control.run(seed, unsafe=True).problems:
             if problem.startswith(("P2", "P3", "P5")):

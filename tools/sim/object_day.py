@@ -24,7 +24,8 @@ ONCE = ("old disk",)
 
 
 def long_options(hours: float, peers: int = PEERS) -> ObjectOptions:
-    """Options of a run of so many virtual hours. Healing may take four times as long as a tombstone is kept."""
+    """Options of a run in which clients and faults last `hours` virtual hours. Healing may then take four times as long
+    as a tombstone is kept."""
     weights = {name: weight for name, weight in WEIGHTS.items() if name not in ONCE}
     return ObjectOptions(
         peers=peers,

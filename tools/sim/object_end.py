@@ -71,7 +71,7 @@ class Ending:
 
     def _payloads(self) -> dict[bytes, bytes]:
         """Row key -> payload, for the rows of heads, histories and parts. Tombstones are left out. Reads the members'
-        disks, so the result is valid only once the owners agree."""
+        disks, so the result is valid only once the owners agree. Raises Corrupt for a damaged row."""
         found = {}
         for peer in self._members():
             for key, row in peer.disk.tables["rows"].items():
@@ -83,7 +83,8 @@ class Ending:
         return found
 
     def _heads(self) -> dict[bytes, Head]:
-        """Row key -> head, for the rows of heads, histories and parts. For a part, a head is built from its record."""
+        """Row key -> head, for the rows of heads, histories and parts. For a part, a head is built from its record.
+        Raises Corrupt for a damaged row or an unsettled head."""
         return {key: _head_in(key, payload) for key, payload in self._payloads().items()}
 
     def _unfinished(self) -> list[str]:
@@ -109,7 +110,8 @@ class Ending:
         return wrong
 
     async def standing(self, bucket: str) -> dict[str, list[Head]]:
-        """The versions of each key of a bucket, oldest first."""
+        """The versions and delete markers of each key of a bucket, oldest first. Reads the members' disks, so the
+        result is valid only once the owners agree. Raises Corrupt for a damaged row or an unsettled head."""
         store = self._stores[self._members()[0].name]
         known = await store.objects.buckets.find(bucket)
         found: dict[str, dict[bytes, Head]] = {}
@@ -145,14 +147,15 @@ class Ending:
 
     @staticmethod
     def _left(peer: SimPeer) -> list[str]:
-        """Hints and tombstones that are left on the peer. There should be none."""
+        """One message if tombstones are left on the peer, and one if hints are."""
         tables = peer.disk.tables
         stones = sum(is_tombstone(decode_row(key, row).value) for key, row in tables["rows"].items())
         found = ((stones, "tombstones"), (len(tables["hints"]), "hints"))
         return [f"{peer.name} has {count} {what}" for count, what in found if count]
 
     def _rows(self, newest: Epoch) -> list[str]:
-        """Partitions whose owners hold different registers, and registers on peers that do not own them."""
+        """A message for each partition whose owners hold different keys or ballots, and for each holder of its
+        registers that is not an owner."""
         held: dict[int, dict[str, list[tuple[bytes, bytes]]]] = {}
         for peer in self._cluster.peers:
             for key, row in peer.disk.tables["rows"].items():
@@ -211,7 +214,8 @@ class Ending:
 
     async def _usage(self, store: Store) -> list[str]:
         """Compare the buckets' usage, as `store` reports it, with the sum of the versions and parts on the disks.
-        Returns one message if it differs, is incomplete or cannot be read; otherwise none."""
+        Returns one message if it differs, is incomplete or cannot be read; otherwise none. Buckets without objects or
+        parts on the disks are skipped."""
         expected: dict[bytes, dict[tuple[bytes, bytes], tuple[int, int]]] = {}
         for row, head in self._heads().items():
             key = row[PREFIX_BYTES:] if row[0] == OBJECT else unescaped(row[PREFIX_BYTES:])[0]
@@ -236,7 +240,7 @@ class Ending:
 
     @staticmethod
     async def _names(store: Store, head: Head) -> list[bytes]:
-        """All chunks of an object, manifests included."""
+        """The names of all chunks of an object, manifests included. Raises AtollError if a manifest cannot be read."""
         found = []
         for names, kind in named_in(head):
             for name in split_names(names):
@@ -246,7 +250,8 @@ class Ending:
 
 
 def _head_in(key: bytes, payload: bytes) -> Head:
-    """The head that a row contains. For a part of an upload it is made from the part's record."""
+    """The head that a row contains. For a part of an upload it is made from the part's record. Raises Corrupt for an
+    unsettled head."""
     if key[0] != PART:
         return Head.decode(payload)
     part = PartRecord.decode(payload)

@@ -116,8 +116,8 @@ class Store:
         self.peer.stop(str(why))
 
     def counts(self) -> dict[str, int]:
-        """The non-zero counters of this process's chunk layer and of its workers, keyed by name. Those of transition
-        and eviction are left to `Cluster.collect`."""
+        """Selected non-zero counters of this process's chunk layer and of its workers, keyed by name. Those of
+        transition and eviction are left to `Cluster.collect`."""
         healing, found = self.healing, dict[str, int]()
         for group in (
             *(worker.detail for worker in healing.workers.statuses() if worker.name == "adoption"),

@@ -45,9 +45,10 @@ class SimUploads:
     async def put(
         self, key: bytes, data: bytes, content_type: str, conditions: Conditions | None, issued: list[bytes] | None = None
     ) -> Head:  # fmt: skip
-        """Upload an object in parts. Raises the errors of a put, and Unavailable for the share GIVEN_UP that is
-        abandoned on purpose. After UnknownOutcome the object may exist, or appear later, under one of the attempts that
-        were added to `issued`."""
+        """Upload an object in parts through random peers, and return its head. Raises the errors of a put, and
+        Unavailable for the share GIVEN_UP that is abandoned on purpose. Once a completion may have succeeded, every
+        error becomes UnknownOutcome. Then the object may exist, or appear later, under one of the attempts that were
+        added to `issued`."""
         upload = await self._ask(
             lambda objects: objects.multipart.begin(self._bucket, key, content_type=content_type)
         )
@@ -130,7 +131,8 @@ class SimUploads:
 
     async def end(self) -> None:
         """Abort and clean up the run's uploads, retrying until that succeeds; `upkeep` would take longer. Uploads that
-        were abandoned on purpose stay. Call this after the faults have ended."""
+        were abandoned on purpose stay, and so do those whose id the client never learned. Call this after the faults
+        have ended."""
         for key, upload in self._begun:
             while True:
                 try:
@@ -140,7 +142,8 @@ class SimUploads:
                     await asyncio.sleep(5.0)
 
     async def _remove(self, key: bytes, upload: str, objects: Objects) -> None:
-        """Abort an upload, and remove what is left of it at once."""
+        """Abort an upload unless it is finished or gone, and remove what is left of it at once. Raises Conflict while
+        it is being completed."""
         try:
             await objects.multipart.abort(self._bucket, key, upload)
         except NotFound:

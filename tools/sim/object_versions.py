@@ -164,7 +164,7 @@ class VersionClients:
             await self._world.pause()
 
     async def operate(self, client: str, peer: SimPeer) -> None:
-        """Run one random operation through one peer."""
+        """Run one random operation through `peer`. An upload in parts uses random peers instead."""
         kind = self._rng.choices(list(MIX), list(MIX.values()))[0]
         await getattr(self, kind)(client, peer, self._rng.choice(self._keys))
 
@@ -173,7 +173,8 @@ class VersionClients:
     async def _ask(
         self, client: str, peer: SimPeer, key: str, work: Callable[[Store], Awaitable[T]]
     ) -> _Answer[T]:
-        """Run a request on a peer. The answer includes the start time, and the attempts that the peer issued for it."""
+        """Run a request on a peer. An AtollError is returned in the answer, not raised. The answer also includes the
+        start time, and the attempts that the peer issued for it."""
         answer = _Answer[T](client, key, self._world.loop.time())
 
         async def noted(store: Store) -> T:
@@ -264,7 +265,8 @@ class VersionClients:
             self._perhaps(answer, Write(source[0]))
 
     async def move(self, client: str, peer: SimPeer, key: str) -> None:
-        """Move the current object to another key. A delete marker remains, unless the bucket never kept versions."""
+        """Move the current object to another key. The source stays if it has changed meanwhile. Otherwise a delete
+        marker remains, unless the bucket never kept versions."""
         target, source = self._rng.choice([other for other in self._keys if other != key]), list[Version]()
 
         async def move(store: Store) -> Moved:

@@ -120,7 +120,7 @@ class ObjectWorld:
         """Each body pauses for this long before its last bytes."""
 
     def _on_start(self, peer: SimPeer) -> None:
-        """A peer has started: create its object layer."""
+        """A peer has started: create its `Store`. The counters of its former one are added to the totals."""
         self._collect(peer)
         self.stores[peer.name] = Store(peer, self.options, self.expiry, self.receiver)
 
@@ -145,7 +145,8 @@ class ObjectWorld:
             self.counts.update(store.counts())
 
     def run(self) -> Result:
-        """Run the simulation and check its history. A crash, deadlock or failed assertion becomes a problem."""
+        """Run the simulation and check its history. Crashed, Deadlock, Stuck and failed assertions are returned in
+        `problems`; any other error is raised."""
         try:
             self.loop.run(self._main())
         except (Crashed, Deadlock, Stuck, AssertionError) as error:
@@ -199,8 +200,8 @@ class ObjectWorld:
         gossip.cancel()
 
     def _restart_rotten(self) -> None:
-        """Restart the machines on which the row of a chunk was damaged: only a start finds the bytes that no row names any
-        more."""
+        """Restart the running machines on which the row of a chunk was damaged: only a start finds the bytes that no
+        row names any more."""
         assert self.nemesis.survival is not None
         for peer in self.cluster.peers:
             if peer.name in self.nemesis.survival.rotten and peer.running:
@@ -246,7 +247,7 @@ class ObjectWorld:
         await set_rules(peer.replica.epoch, self.stores[peer.name].objects.buckets, bucket, [RULE])
 
     async def _until_serving(self) -> None:
-        """Wait until every peer serves and the ring is final. Adds a problem if that takes longer than SERVING_S."""
+        """Wait until every peer serves and the ring is final. After SERVING_S, add a problem and return."""
         until_s = self.loop.time() + SERVING_S
         while not (all(peer.serving for peer in self.cluster.peers) and self.cluster.whole):
             await asyncio.sleep(0.1)
@@ -262,8 +263,8 @@ class ObjectWorld:
                 return
 
     async def _until_clean(self, ending: Ending) -> None:
-        """Wait until `ending` finds no differences. Adds a problem if that takes longer than `calm_s`: healing must end
-        without an operator (P7)."""
+        """Wait until `ending` finds no differences. After `calm_s`, add a problem and return: healing must end without
+        an operator (P7)."""
         calm_s = self.options.calm_s
         until_s = self.loop.time() + calm_s
         while wrong := await ending.differences():
@@ -278,7 +279,8 @@ class ObjectWorld:
     # --- clients
 
     async def _client(self, name: str) -> None:
-        """One client: after random pauses it sends random operations to random peers, until the run ends."""
+        """One client: after random pauses it sends random operations to random peers, serving ones if there are any,
+        until `stopping` is set."""
         while not self.stopping:
             await asyncio.sleep(self.rng.expovariate(1 / self.options.think_s))
             serving = [peer for peer in self.cluster.peers if peer.serving] or self.cluster.peers
@@ -304,9 +306,9 @@ class ObjectWorld:
     async def operate(
         self, client: str, peer: SimPeer, kind: str, key: str, chunks: int | None = None
     ) -> None:
-        """Run one operation on one key through one peer, and record it in the history. `chunks`: the number of shared
-        chunks in a put. The share `in_parts` of the puts are multipart uploads, which use random peers instead of
-        `peer`."""
+        """Run one operation on one key through one peer, and record it in the history. `kind` is a key of MIX.
+        `chunks`: the number of shared chunks in a put. The share `in_parts` of the puts are multipart uploads, which
+        use random peers instead of `peer`. A few puts fail on purpose, also in a schedule."""
         value = self.new_value(chunks) if kind.startswith("put") else None
         start_s, output = self.loop.time(), None
 
@@ -425,7 +427,8 @@ class ObjectWorld:
             self.problems.append(f"P5 broken at {found.key.decode()}: {value} was read as other bytes")
 
     def _judge(self) -> None:
-        """Check the history of every key, the versions and the notifications. Findings are added to `problems`."""
+        """Check the history of every key, the versions and the notifications. Findings are added to `problems`. If a
+        key's history is undecided, that is the only finding."""
         try:
             verdicts = linear.check([*self.history, *self.expiry.operations])
         except linear.Undecided as error:

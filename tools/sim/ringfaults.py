@@ -47,7 +47,8 @@ class RingFaults:
         }
 
     async def joins(self) -> None:
-        """Start a new machine, which asks for admission, and wait up to PATIENCE_S until it serves."""
+        """Start a new machine, which asks for admission, and wait up to PATIENCE_S until it serves. Does nothing if the
+        cluster has grown by MACHINES_MORE, or began with fewer than REPLICAS."""
         if len(self._cluster.peers) < self._most and self._large:
             peer = self._cluster.add()
             self._n.note("peer joins", peer, "a new machine")
@@ -55,8 +56,9 @@ class RingFaults:
             await self._n.until(lambda: peer.serving, PATIENCE_S)
 
     async def drains(self) -> None:
-        """Drain a random peer. It is then undrained, or removed from the ring; it stays drained if its removal would
-        not be safe. In runs with chunks, half of the peers are instead asked to drain and leave by themselves."""
+        """Drain a random peer, if the ring can spare it. It is then undrained, or removed from the ring; it stays
+        drained if its removal would not be safe. In runs with chunks, half of the peers are instead asked to drain and
+        leave by themselves."""
         peer = self._n.peer()
         if not self._may_spare(peer) or self._busy:
             return
@@ -78,8 +80,8 @@ class RingFaults:
         self._busy = False
 
     async def is_removed(self) -> None:
-        """Crash a random peer and remove it from the ring. In some cases its machine then runs for a short time under
-        the old id, or joins again under a new one."""
+        """Crash a random peer and remove it from the ring, if the cluster can afford that. In some cases its machine
+        then runs for a short time under the old id, or joins again under a new one."""
         peer = self._n.peer()
         if not self._n.may_lose() or not self._may_spare(peer) or self._busy or not self._n.survives(peer):
             return
@@ -96,7 +98,8 @@ class RingFaults:
             await self._joins_again(peer)
 
     async def is_replaced(self) -> None:
-        """A machine is lost for good, and one change removes its peer and adds a new machine."""
+        """If the cluster can afford it, a random machine is lost for good, and one change removes its peer and adds a
+        new machine."""
         peer = self._n.peer()
         if not self._n.may_lose() or not self._large or self._busy or not peer.serving:
             return
@@ -108,7 +111,9 @@ class RingFaults:
         self._busy = False
 
     async def stays_away(self) -> None:
-        """Crash a random peer. Start it again once the ring has removed it, or after `evict_after_s` plus AWAY_S."""
+        """Crash a random peer, if the ring can spare it. Start it again once the ring has removed it, or after
+        `evict_after_s` plus AWAY_S, unless another fault has started it, removed it or holds its disk
+        (`wrong_disk`)."""
         peer = self._n.peer()
         if not peer.running or not self._may_spare(peer):
             return
@@ -120,7 +125,8 @@ class RingFaults:
             peer.start()
 
     async def is_held_for_dead(self) -> None:
-        """All other peers wrongly believe a peer dead, for long enough to remove it. But it answers their calls."""
+        """All other peers wrongly believe a random peer dead, for long enough to remove it. But it answers their calls.
+        Does nothing unless the ring can spare that peer."""
         peer = self._n.peer()
         if not self._may_spare(peer):
             return
@@ -131,7 +137,7 @@ class RingFaults:
         self._cluster.network.doubted -= pairs
 
     async def is_aborted(self) -> None:
-        """Abort the change that is under way, if there is one."""
+        """Try to abort the change of the ring that is under way, if there is one. It may complete first."""
         epoch = self._cluster.newest()
         if epoch is not None and epoch.kind == "joint":
             self._n.note("change aborted", None, f"epoch {epoch.number}")
@@ -157,8 +163,8 @@ class RingFaults:
 
     async def _let_go(self, peer: SimPeer, word: str, replace: bool = False) -> None:
         """Crash the peer, request its removal until the ring no longer contains it, and drop its machine from the
-        cluster. With `replace`, or after a failed request, a new machine takes its place. `word` is the event for the
-        story."""
+        cluster. With `replace`, or after a failed request, a new machine takes its place. Any change that is not final
+        after PATIENCE_S is aborted. `word` is the event for the story."""
         self._n.wrong_disk = peer.name
         if peer.running:
             peer.crash()
@@ -201,7 +207,7 @@ class RingFaults:
 
     async def _change(self, change: Callable[[Epoch], Epoch]) -> bool:
         """Request the change from random peers. Returns True once it is decided. Returns False if it is refused, or
-        after PATIENCE_S, when its outcome may be unknown."""
+        after PATIENCE_S, when its outcome may be unknown. A refusal because another change is under way is retried."""
         until = self._cluster.loop.time() + PATIENCE_S
         while self._cluster.loop.time() < until:
             peer = self._n.peer()

@@ -273,8 +273,8 @@ async def accepted_on_two(world: World) -> None:
 
 
 async def dies_over_a_join(world: World) -> None:
-    """A machine joins a ring of three. Meanwhile it, or one of the three, dies for good. The ring must become final
-    without the dead one."""
+    """A machine joins a ring of three. Meanwhile it, or one of the three, dies for good. Adds a problem unless the ring
+    is final without the dead one by second PATIENCE_S of the run. Needs `evict_after_s`."""
     cluster, work = world.cluster, world.workload
     for key in work.keys:
         await work.operate("c1", world.rng.choice(cluster.peers), linear.PUT, key)
@@ -335,7 +335,7 @@ def _deafen(world: World, deaf: SimPeer) -> None:
 
 async def _joining(world: World) -> tuple[SimPeer, SimPeer, SimPeer, SimPeer, str]:
     """Add a machine D without starting it, and find a key of which D will replace X as an owner, beside A and B.
-    Returns (X, A, B, D, key)."""
+    Returns (X, A, B, D, key). Raises AssertionError if D gets none of the workload's keys."""
     cluster, newest = world.cluster, world.cluster.newest()
     assert newest is not None
     d = cluster.add()
@@ -355,14 +355,15 @@ async def _joining(world: World) -> tuple[SimPeer, SimPeer, SimPeer, SimPeer, st
 
 
 def _owners(world: World, key: str) -> tuple[str, ...]:
-    """The ids of the members that own a key in the newest epoch."""
+    """The ids of the members that own a key in the newest epoch; the new owners if it is joint."""
     newest = world.cluster.newest()
     assert newest is not None
     return newest.table.owners(partition_in(SPACE.row_key(key.encode())))
 
 
 def _is_out(world: World, peer: SimPeer) -> bool:
-    """Whether the newest epoch does not have this peer."""
+    """Whether the newest epoch does not have this peer. In a joint epoch only the new members count. False if no
+    running peer has an epoch."""
     newest = world.cluster.newest()
     return newest is not None and newest.member(peer.id) is None
 

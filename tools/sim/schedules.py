@@ -39,7 +39,8 @@ def _prefer(world: World, who: SimPeer, over: SimPeer) -> None:
 
 
 async def forgotten_promise(world: World) -> None:
-    """B promises C's ballot and restarts. Only then A's accept, which has a lower ballot, reaches B.
+    """A and C create the same key. B promises C's ballot and restarts. Only then A's accept, which has a lower ballot,
+    reaches B.
 
     If B has forgotten the promise, it accepts, and both creators are told that they succeeded.
     """

@@ -38,7 +38,7 @@ _REQUESTS = {
 
 
 def request(message: list[Any]) -> str:
-    """A request in words: its kind, key, ballot and value."""
+    """A request in words: its kind. A request on one register also shows its key, and any ballot and value."""
     op = message[0]
     text = _REQUESTS.get(op, f"operation {op}")
     if op in (*READS, m.ACCEPT):
@@ -52,7 +52,7 @@ def request(message: list[Any]) -> str:
 
 
 def reply(answer: Any) -> str:
-    """An answer in words: its status, then ballots and values."""
+    """An answer in words: its status, then any ballot, value or text in the next two fields. For an error, its message."""
     if isinstance(answer, Exception):
         return str(answer)
     words = [REFUSALS.get(answer[0], "ok" if answer[0] == m.OK else f"status {answer[0]}")]
@@ -73,6 +73,6 @@ def ballot(data: bytes) -> str:
 
 
 def _value(value: bytes) -> str:
-    """The payload of a register's value as text."""
+    """The payload of a register's value as text; "nothing" for a tombstone or a register never written."""
     payload = payload_of(value)
     return "nothing" if payload is None else payload.decode(errors="replace")

@@ -14,7 +14,8 @@ MAX_LINES = 200_000
 
 
 class Story:
-    """Counts faults by name, digests every event, and keeps lines if `keep` (messages too if `details`)."""
+    """Counts faults by name, digests every event, and keeps the first MAX_LINES lines if `keep` (messages too if
+    `details`)."""
 
     def __init__(self, clock: Callable[[], float], keep: bool = False, details: bool = False) -> None:
         self.clock = clock
@@ -26,14 +27,14 @@ class Story:
         self._digest = blake2b(digest_size=8)
 
     def event(self, who: str, what: str) -> None:
-        """Add an event to the digest, and a line if lines are kept. Events are not counted."""
+        """Add an event to the digest, and a line if lines are kept (at most MAX_LINES). Events are not counted."""
         line = f"{self.clock():11.6f}  {who:<8} {what}"
         self._digest.update(line.encode())
         if self.keep and len(self.lines) < MAX_LINES:
             self.lines.append(line)
 
     def note(self, who: str, what: str) -> None:
-        """Add a line that explains something, if lines are kept. It is not part of the digest."""
+        """Add a line that explains something, if lines are kept (at most MAX_LINES). It is not part of the digest."""
         if self.keep and len(self.lines) < MAX_LINES:
             self.lines.append(f"{self.clock():11.6f}  {who:<8} {what}")
 

@@ -20,7 +20,7 @@ class Striking:
         self.wrong_disk: str | None = None
         """The name of the machine that may lack data that it has acknowledged; None if there is none."""
         self.rotten = False
-        """Whether the row of a register was damaged. That happens only once in a run."""
+        """Whether the fault "rotten row" has struck, which damages a register at most once in a run."""
         self.survival: Survival | None = None
         """Decides what may be destroyed, where the peers store chunks."""
         self.spare = len(cluster.peers) >= 3
@@ -28,8 +28,8 @@ class Striking:
 
     def may_lose(self) -> bool:
         """Whether a fault may now destroy acknowledged data on one machine. False if the cluster began with fewer than
-        three peers, or if a machine may lack data already: a register was damaged (`rotten`), a machine's disk is being
-        swapped or lost (`wrong_disk`), or a peer once ran on an old copy of its disk (`doubtful`)."""
+        three peers, or if a machine may lack data already: the fault "rotten row" has struck (`rotten`), a machine's
+        disk is being swapped or lost (`wrong_disk`), or a peer once ran on an old copy of its disk (`doubtful`)."""
         doubtful = any(peer.doubtful for peer in self.cluster.peers)
         return self.spare and not self.rotten and self.wrong_disk is None and not doubtful
 

@@ -48,15 +48,16 @@ class Survival:
         return all(self._referenced(key, others) for key in peer.disk.tables["refs"])
 
     def last_copies(self, peer: SimPeer) -> int:
-        """The number of chunks named by heads of which this machine has the only good copy. A peer with such chunks must not
-        leave the ring by itself."""
+        """The number of chunks named by heads of which this machine has a good copy, and no other member has one. A
+        peer with such chunks must not leave the ring by itself."""
         mine = _good_chunks(peer.disk)
         others = {key for other in self._others(peer) for key in _good_chunks(other.disk)}
         alone = {key[2:] for key in mine if key not in others}
         return len(alone & self._named()) if alone else 0
 
     def _named(self) -> set[bytes]:
-        """Every chunk that a head on some disk names, including manifests and the chunks that they list."""
+        """Every chunk that a head or an old version on some disk names, including manifests and the chunks that their
+        good copies list. Parts of unfinished uploads do not count."""
         named: dict[bytes, int] = {}  # name -> the kind of its head if it is a manifest, else 0
         for peer in self._cluster.peers:
             for key, row in peer.disk.tables["rows"].items():
@@ -71,8 +72,8 @@ class Survival:
         return listed.union(named)
 
     def rot_chunk(self, peer: SimPeer, rng: random.Random) -> Extent | None:
-        """Flip a bit in a chunk of this machine of which another machine has a good copy. Returns its extent; None if there
-        is no such chunk."""
+        """Flip a bit in a chunk of this machine of which another member has a good copy. Returns its extent; None if
+        there is no such chunk."""
         disk, held = peer.disk, {key for other in self._others(peer) for key in _good_chunks(other.disk)}
         extents = [extent for key, extent in _good_chunks(disk).items() if key in held]
         if not extents:
@@ -84,9 +85,9 @@ class Survival:
         return extent
 
     def rot_row(self, peer: SimPeer, table: str, rng: random.Random) -> bytes | int | None:
-        """Flip a bit in a random row of this table. A chunk or reference must have a good copy on another machine. For
-        registers and inline bytes, no other machine may have a damaged register. Returns the row's key; None if TRIES
-        draws find no such row. Damage in "chunks" adds the machine to `rotten`."""
+        """Flip a bit in a random row of this table. A chunk or reference must have a good copy on another member. For
+        registers and inline bytes, no other member may have a damaged register. Returns the row's key; None if no row
+        may be damaged, or TRIES draws find none. Damage in "chunks" adds the machine to `rotten`."""
         rows, others = peer.disk.tables[table], self._others(peer)
         if not rows or (table in ("rows", "side") and any(damaged_rows(other.disk) for other in others)):
             return None
@@ -136,7 +137,7 @@ class Survival:
 
 def _names_in(key: bytes, row: bytes) -> list[tuple[bytes, int]]:
     """The chunks that the head in this row names directly, as groups (concatenated names, kind). The kind is the head's
-    if the chunks are manifests, otherwise 0. Empty for a tombstone or a damaged row."""
+    if the chunks are manifests, otherwise 0. Empty for a tombstone, a damaged row or an unsettled head."""
     try:
         payload = payload_of(decode_row(key, row).value)
         return [] if payload is None else named_in(Head.decode(payload))
@@ -145,7 +146,7 @@ def _names_in(key: bytes, row: bytes) -> list[tuple[bytes, int]]:
 
 
 def _good_chunks(disk: SimDisk) -> dict[bytes, Extent]:
-    """Key -> extent of each chunk on this disk whose bytes are correct."""
+    """Key -> extent of each chunk on this disk whose row is intact and LIVE, and whose bytes are correct."""
     found = {}
     for key, row in disk.tables["chunks"].items():
         try:

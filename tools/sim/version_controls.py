@@ -66,7 +66,8 @@ VERSION_CONTROLS = {
 
 
 def hunt(control: VersionControl, first: int = 0) -> tuple[int, str] | None:
-    """The first seed that noticed the missing rule, and the problem it reported. None if no seed did."""
+    """The first seed that noticed the missing rule, and the first problem it reported. Tries `control.seeds` seeds from
+    `first` on; None if none of them did."""
     for seed in range(first, first + control.seeds):
         if problems := control.run(seed, unsafe=True).problems:
             return seed, problems[0]

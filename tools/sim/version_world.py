@@ -108,7 +108,8 @@ class VersionWorld:
         """(time, id) of each version that garbage collection called dead."""
 
     def run(self) -> Result:
-        """Run the operations and check their history. An operation that never ends becomes a problem."""
+        """Run the operations and check their history. A run that exceeds MOST_STEPS becomes a problem. Raises Undecided
+        if the check reaches its bound."""
         calls: list[Call] = []
         try:
             before = self._write_first()
@@ -142,7 +143,8 @@ class VersionWorld:
         return Call(client, Coordinator(self.key, client, self.coordinators, ahead))
 
     def _write_first(self) -> State:
-        """Write some versions one after the other, before the concurrent operations. Returns the resulting state."""
+        """Write up to three versions one after the other, and perhaps purge tombstones, before the concurrent
+        operations. Returns the resulting state."""
         state: State = ()
         for _ in range(self.rng.randrange(4)):
             first = self.call("first", self.rng.choice(CLOCKS))
@@ -154,7 +156,8 @@ class VersionWorld:
         return state
 
     def alone(self, steps: Steps[T]) -> T:
-        """Run all steps without any other operation between them, and return the result."""
+        """Run all steps without any other operation between them, and return the result. Raises Lost and Endless like
+        `step`."""
         while True:
             try:
                 self._tick()
@@ -171,7 +174,8 @@ class VersionWorld:
             next(call.steps)
 
     def end(self, call: Call) -> None:
-        """Run the remaining steps of an operation, without any other one between them."""
+        """Run the remaining steps of an operation, without any other one between them. Raises Lost and Endless like
+        `step`."""
         try:
             self.step(call, times=MOST_STEPS)
         except StopIteration:
@@ -184,8 +188,9 @@ class VersionWorld:
             raise Endless
 
     def _schedule_at_random(self) -> list[Call]:
-        """Run some random operations at the same time, until each has ended or its coordinator has died. The first one often
-        gets more turns, so that some end early."""
+        """Run some random operations at the same time, until each has ended or its coordinator has died. The first one
+        often gets more turns, so that some end early. Purges and late accepts happen between the steps. Returns all
+        calls, answered or not."""
         key, rng = self.key, self.rng
         mix, weights = list(self.options.mix), list(self.options.mix.values())
         calls = [
@@ -214,7 +219,8 @@ class VersionWorld:
     # --- operations
 
     def _answer(self, call: Call, act: Act | None) -> None:
-        """End a call with the operation that the client saw; `act` is None if it saw nothing that can be checked."""
+        """Mark a call as answered now, with the operation that the client saw; `act` is None if it saw nothing that can
+        be checked."""
         call.act, call.end = act, self.key.now
         self.story.event(call.client, f"answers {act}")
 
@@ -265,13 +271,14 @@ class VersionWorld:
         self._answer(call, None)
 
     def upkeep(self, call: Call) -> Steps[None]:
-        """Finish what a dead coordinator has left undone, and mark the call as answered."""
+        """Finish what a dead coordinator has left undone, as far as one random owner's head shows it, and mark the call
+        as answered."""
         yield from call.coordinator.upkeep()
         self._answer(call, None)
 
     def ask_garbage(self, call: Call) -> Steps[None]:
-        """Ask garbage collection whether a random version is dead. Only if it is, the call gets an answer and the
-        version is added to `dead`."""
+        """Ask garbage collection whether a random version in `known` is dead. Only if it is, the call gets an answer
+        and the version is added to `dead`."""
         if self.known:
             version = self.rng.choice(self.known)
             if (yield from call.coordinator.is_dead(version)):
@@ -341,6 +348,7 @@ def _shows(act: Act, name: str) -> bool:
 
 
 def run_version_seed(seed: int, options: VersionOptions | None = None, story: bool = False) -> Result:
+    """Run one seed. With `story` the result has the events as `lines`."""
     return VersionWorld(seed, options or VersionOptions(), story).run()
 
 
