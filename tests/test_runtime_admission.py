@@ -17,16 +17,18 @@ from tests.replication_world import Peer, World, member, ring_of, simulate
 
 @dataclass
 class Surroundings:
-    """What the admitting peer learns of the former one: `there`, the result of `Peers.answers`, and what gossip believes."""
+    """What the admitting peer learns of the former one: `there`, the result of `Peers.answers`, and what gossip believes.
+    With `only_at`, the result is False at every other address."""
 
     there: bool | None = False
     believed: bool = False
     seen_at: tuple[str, int] | None = None
+    only_at: tuple[str, int] | None = None
     asked: list[tuple[str, int]] = field(default_factory=list)
 
     async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool | None:
         self.asked.append((host, port))
-        return self.there
+        return self.there if self.only_at in (None, (host, port)) else False
 
     def get(self, member_id: str) -> Any:
         return SimpleNamespace(host=self.seen_at[0], peer_port=self.seen_at[1]) if self.seen_at else None
@@ -59,11 +61,12 @@ def test_a_returning_peer_replaces_its_former_id_only_if_that_is_dead() -> None:
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"data")
         before = a.replica.epoch
-        for seen_at in (None, ("10.0.0.9", 7)):
-            around = Surroundings(there=True, seen_at=seen_at)
+        in_ring, moved = (c.member.host, c.member.peer_port), ("10.0.0.9", 7)
+        for seen_at, alive_at in ((None, in_ring), (moved, in_ring), (moved, moved)):
+            around = Surroundings(there=True, seen_at=seen_at, only_at=alive_at)
             answer = await ask(a, c.id, 9, around)
             assert answer[:2] == (FAILED, "StillAlive") and "is a copy of" in answer[2]
-            assert (seen_at or (c.member.host, c.member.peer_port)) in (*around.asked, seen_at)
+            assert alive_at in around.asked and f"is alive at {alive_at[0]}:{alive_at[1]}," in answer[2]
         answer = await ask(a, c.id, 9, Surroundings(there=None, believed=True, seen_at=("10.0.0.9", 7)))
         assert answer[:2] == (FAILED, "ServiceUnavailable")
         assert a.replica.epoch is before
