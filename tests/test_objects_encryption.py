@@ -321,7 +321,7 @@ def test_upkeep_encrypts_existing_versions_without_visible_change(versioning: in
         for (key, version), told in before.items():
             if version != NULL:
                 assert after[key, version][:3] == told[:3] and after[key, version][4] == told[4]
-        assert peers
+        assert all(one.garbage.detail["dropped"] for one in peers), "each owner dropped references"
 
     simulate(scenario, switched_on=False)
 

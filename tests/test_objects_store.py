@@ -132,11 +132,13 @@ def test_a_stray_head_of_a_deleted_bucket_is_invisible_in_the_recreated_bucket(
         world.isolate(a.peer)
         await objects[b].buckets.delete("bucket")
         new = (await objects[b].buckets.create("bucket", 1))[0] if anew == "before" else None
+        assert [one.peer.holds(stray) is not None for one in (a, b, c)] == [True, False, False]
         world.join_up()
-        running = [watch(store.peer, {one.peer.id for one in (a, b, c)}) for store in (a, b, c)]
+        running = [watch(store.peer, {one.peer.id for one in (a, b, c)})[1] for store in (a, b, c)]
         await until(lambda: all(one.peer.holds(stray) for one in (a, b, c)), 600)
+        await until(lambda: any(worker.detail["differed"] for worker in running[1:]), 10)
         new = new or (await objects[b].buckets.create("bucket", 1))[0]
-        assert new.id != old.id and len(running) == 3
+        assert new.id != old.id
         for store in (a, c, b):
             with pytest.raises(NotFound):
                 await objects[store].find("bucket", b"key")
