@@ -93,17 +93,31 @@ def test_headers_and_extents_of_format_1_keep_their_encoding() -> None:
     assert Extent(1, 8192, 5).encode().hex() == "01000000" + "0020000000000000" + "05000000"
 
 
-def test_concurrent_appends_are_all_readable_and_do_not_overlap(opened: Opener) -> None:
-    """Eight threads append at once over several segments: all chunks can be read, no records overlap, and a restart
-    counts the same bytes."""
+def test_concurrent_appends_are_all_readable_and_do_not_overlap(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Eight threads append at once over several segments: all chunks can be read, no records overlap, appends share
+    syncs, and a restart counts the same bytes."""
     files = opened()
+    all_written, fdatasync = threading.Event(), files._fdatasync
+
+    def held_back(fd: int, segment: int) -> None:
+        all_written.wait()
+        fdatasync(fd, segment)
+
+    monkeypatch.setattr(files, "_fdatasync", held_back)
 
     def work(seed: int) -> list[tuple[bytes, Extent]]:
         buffer = Buffer(256 * KIB)
         return [store(files, 1000 + (seed * 40 + n) * 331 % 60_000, buffer) for n in range(40)]
 
     with ThreadPoolExecutor(8) as pool:
-        kept = [row for rows in pool.map(work, range(8)) for row in rows]
+        results = pool.map(work, range(8))
+        try:
+            wait_until(lambda: sum(len(one.unsynced) for one in list(files._machine.all.values())) == 8)
+        finally:
+            all_written.set()
+        kept = [row for rows in results for row in rows]
     buffer = Buffer(256 * KIB)
     for name, extent in kept:
         assert files.read(extent, name, buffer) == extent.length
@@ -111,7 +125,8 @@ def test_concurrent_appends_are_all_readable_and_do_not_overlap(opened: Opener) 
     spans = sorted((e.segment, e.offset, e.end) for _, e in kept)
     assert all(a[0] != b[0] or a[2] <= b[1] for a, b in zip(spans, spans[1:]))  # noqa: B905, RUF007
     stats = files.stats
-    assert stats["appends"] == 320 >= stats["syncs"]
+    assert stats["appends"] == 320
+    assert stats["syncs"] <= 320 - 8 + 2, "the first eight appends need at most two syncs"
     assert stats["live_count"] == 320 and stats["segments"] > 5
     reopened = opened(kept)
     assert reopened.stats["live_bytes"] == sum(e.record_bytes for _, e in kept)
