@@ -165,18 +165,16 @@ def test_dialling_an_address_without_a_peer_raises_an_error_with_the_cause(run: 
 def test_peers_connect_over_ipv6_and_show_such_addresses_in_brackets(run: Run) -> None:
     """Goal: peers can use IPv6 addresses, which are shown in brackets."""
     assert (address_text("::1", 7402), address_text("h", 1)) == ("[::1]:7402", "h:1")
-    if not socket.has_ipv6:
-        pytest.skip("no IPv6 here")
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError as error:
+        pytest.skip(f"no IPv6 loopback here: {error}")
 
     async def main() -> None:
         a, b = Peer(1), Peer(2)
         async with peers(b):
-            try:
-                a.address = ("::1", await a.listener.start("::1", 0))
-            except StartupError:
-                return  # no loopback of that family on this machine
-            finally:
-                b.knows(a)
+            a.address = ("::1", await a.listener.start("::1", 0))
+            b.knows(a)
             assert await b.call(a.id, "echo", 1) == [1]
             await a.close()
 
