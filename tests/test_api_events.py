@@ -107,6 +107,7 @@ def test_a_new_stream_sends_every_state(cluster: ClusterWorld) -> None:
                 missing.discard(kind)
                 if not missing:
                     break
+            assert not missing, "the stream ended before it had sent these states"
 
 
 def test_a_stream_sends_only_the_requested_types(cluster: ClusterWorld) -> None:

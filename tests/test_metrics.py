@@ -42,7 +42,8 @@ def series(cluster: ClusterWorld, peer: int = 0) -> Series:
 
 
 def number(found: Series, name: str, **labels: str) -> float:
-    return found.get((name, frozenset(labels.items())), 0.0)
+    """The value of a sample. Raises KeyError if there is none with this name and these labels."""
+    return found[name, frozenset(labels.items())]
 
 
 def test_metrics_need_credentials_and_come_in_both_formats(cluster: ClusterWorld) -> None:
@@ -113,7 +114,7 @@ def test_requests_are_counted_by_operation_and_status(cluster: ClusterWorld, buc
     after = series(cluster)
 
     def grown(name: str, **labels: str) -> float:
-        return number(after, name, **labels) - number(before, name, **labels)
+        return number(after, name, **labels) - before.get((name, frozenset(labels.items())), 0.0)
 
     for operation, code in (
         ("put_object", "200"), ("get_object", "200"), ("get_object", "404"), ("head_object", "200"),
