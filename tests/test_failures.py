@@ -99,7 +99,7 @@ def test_uncaught_errors_of_callbacks_and_tasks_are_recorded(caplog: pytest.LogC
     here = Failures()
 
     async def fails() -> None:
-        raise fault()
+        raise KeyError("another place than the callback's, so that both are logged")
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
@@ -111,7 +111,9 @@ def test_uncaught_errors_of_callbacks_and_tasks_are_recorded(caplog: pytest.LogC
 
     asyncio.run(main())
     assert here.faults == 2
-    assert "never retrieved (left alone)" in caplog.text or len(caplog.records) == 1
+    of_callback, of_task = (record.getMessage() for record in caplog.records)
+    assert "Exception in callback" in of_callback and "(TypeError at " in of_callback
+    assert "never retrieved (left alone) (KeyError at " in of_task
     assert all(record.levelno == logging.ERROR for record in caplog.records)
 
 
