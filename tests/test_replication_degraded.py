@@ -102,15 +102,17 @@ def test_an_accept_that_a_read_only_disk_refused_is_refused_when_repeated() -> N
 # --- chunks
 
 
-@pytest.mark.parametrize("data", [SMALL, LARGE])
-def test_a_slow_owner_gets_a_fallback_sooner(data: bytes) -> None:
+@pytest.mark.parametrize("data", [SMALL, LARGE], ids=["small", "large"])
+@pytest.mark.parametrize("through", ["no owner", "a degraded owner"])
+def test_a_slow_owner_gets_a_fallback_sooner(data: bytes, through: str) -> None:
     """Goal: if two of three owners are degraded, fallbacks get their copies after DEGRADED_FALLBACK_S instead of FALLBACK_S,
-    with hints for the owners."""
+    with hints for the owners. The coordinator is no owner, or one of the degraded ones."""
 
     async def scenario(world: World, *stores: Store) -> None:
-        first, *slow = owners_first(stores, name_of(data))[:3]
-        coordinator = stores[-1]
-        assert coordinator not in (first, *slow) or len(stores) > 4
+        ordered = owners_first(stores, name_of(data))
+        first, *slow = ordered[:3]
+        coordinator = ordered[-1] if through == "no owner" else slow[-1]
+        assert (coordinator.peer.id in coordinator.chunks.owners_of(name_of(data))) == (through != "no owner")
         for store in slow:
             store.files.append_s = 60.0
         degrade(stores, *slow)

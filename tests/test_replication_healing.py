@@ -328,7 +328,8 @@ def test_a_returning_peer_is_behind_until_it_has_pulled_what_it_missed() -> None
 @pytest.mark.parametrize("stood_s", [3.0, 15.0])
 def test_a_peer_that_was_frozen_for_long_is_behind_until_it_has_compared(stood_s: float) -> None:
     """Goal (P7): a peer whose process was frozen for long is behind until it has compared its data with the others,
-    although gossip never considered it dead. The others are not behind, after a short freeze or a long one."""
+    although gossip never considered it dead. After a short freeze it is not behind. The others are not behind in either
+    case."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         alive = {a.id, b.id, c.id}
@@ -341,10 +342,15 @@ def test_a_peer_that_was_frozen_for_long_is_behind_until_it_has_compared(stood_s
             c.env.pause()
             await asyncio.sleep(stood_s)
         c.env.resume()
-        await until(lambda: watched[c].behind or stood_s < 4, 2)
         if stood_s > 4:
+            await until(lambda: watched[c].behind, 2)
             await until(lambda: not watched[c].behind, 10)
             assert c.holds() == b"missed" and world.now - began_s < 30
+        else:
+            resumed_s = world.now
+            while world.now < resumed_s + 2:
+                assert not watched[c].behind
+                await asyncio.sleep(0.001)
         assert not watched[a].behind and not watched[b].behind
 
     simulate(scenario)

@@ -9,7 +9,6 @@ from peer.errors import Unavailable
 from peer.replication.selection import LATE_MOST_S, TRIAL_S, Lateness
 from peer.replication.throttle import BUSY_PER_S, REST_MOST_S, SAMPLE_S, SHARE, Activity, Throttle
 from tests.replication_world import Peer, World, error_of, simulate
-from tests.waiting import until
 
 
 class Work:
@@ -136,7 +135,8 @@ def test_a_late_peer_is_avoided_with_back_off_and_tried_by_one_request_at_a_time
 
 
 def test_only_a_few_of_many_reads_wait_for_a_silent_owner() -> None:
-    """Goal: if an owner is frozen but alive by gossip, only a few of many reads wait for it."""
+    """Goal: if an owner is frozen but alive by gossip, only a few of many reads wait for it. Once it answers
+    again, it is no longer asked last."""
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         await a.put(b"x")
@@ -146,7 +146,15 @@ def test_only_a_few_of_many_reads_wait_for_a_silent_owner() -> None:
             assert await a.get() == b"x"
             await a.env.sleep(0.1)
         assert 1 <= a.counts["hedges"] - before <= 4
+        assert a.replica.prefer([b.id, c.id]) == [c.id, b.id]
         world.join_up()
-        await until(lambda: True)
+        hedges, until_s = a.counts["hedges"], world.now + LATE_MOST_S + 2 * TRIAL_S
+        while world.now < until_s:
+            assert await a.get() == b"x"
+            await a.env.sleep(0.1)
+        assert a.counts["hedges"] == hedges
+        assert [a.replica.prefer([b.id, c.id]) for _ in range(2)] == [[b.id, c.id]] * 2, (
+            "not only for a trial"
+        )
 
     simulate(scenario)
