@@ -66,7 +66,8 @@ def test_coordinator_and_owners_log_a_put_with_its_request_id(world: ClusterWorl
 def test_background_work_is_not_logged_with_a_clients_request_id(world: ClusterWorld) -> None:
     """Goal: messages of background work are not logged with a client's request id, although they use the same connections
     as requests."""
-    assert world.call("GET", OBJECT + "small", headers={"x-request-id": "only-this"}, peer=2).status == 200
+    assert world.call("PUT", OBJECT + "read", b"x").status == 200
+    assert world.call("GET", OBJECT + "read", headers={"x-request-id": "only-this"}, peer=2).status == 200
     wait_for(world, 2, "only-this", "GET ")
     for peer in range(3):
         for line in lines(world, peer, "only-this"):

@@ -127,17 +127,19 @@ def test_clients_go_on_when_a_peer_dies(secured: ClusterWorld) -> None:
 
 def test_stalled_readers_keep_no_buffers(secured: ClusterWorld) -> None:
     """Goal: many downloads over TLS that are not read hold no buffers that other requests need."""
+    with secured.client() as client:
+        client.put("box", "stalled", BIG)
     stalled = []
     for number in range(40):
         connection = secured.connection(number % 3, 30.0)
         connection.connect()
         headers = {"Authorization": secured.authorization}
-        connection.request("GET", f"/v1/buckets/box/objects/k{len(BIG)}", headers=headers)
+        connection.request("GET", "/v1/buckets/box/objects/stalled", headers=headers)
         assert connection.getresponse().status == 200
         stalled.append(connection)
     with secured.client() as client:
         for _ in range(6):
-            assert client.get("box", f"k{len(BIG)}").read() == BIG
+            assert client.get("box", "stalled").read() == BIG
     for connection in stalled:
         connection.close()
 
