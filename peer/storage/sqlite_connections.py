@@ -74,7 +74,7 @@ _DELETE = {t: [_delete_sql(t, n) for n in range(1, MULTI_ROWS + 1)] for t in TAB
 
 def connect(path: Path, cache_bytes: int, statements: int) -> sqlite3.Connection:
     """A connection without implicit transactions that any thread may use, one at a time. `statements` is the number of
-    prepared statements that it caches."""
+    prepared statements that it caches. It creates a missing file, and returns text as bytes."""
     connection = sqlite3.connect(
         path, isolation_level=None, check_same_thread=False, cached_statements=statements
     )
@@ -90,7 +90,7 @@ def written_files(path: Path) -> tuple[Path, Path]:
 
 
 def reader(path: Path, options: SqliteOptions) -> sqlite3.Connection:
-    """A read-only connection."""
+    """A connection that refuses writes. Opening it still creates the file if that is missing."""
     connection = connect(path, options.reader_cache_bytes, 64)
     connection.execute("pragma query_only = on")
     return connection
@@ -136,8 +136,8 @@ class Writer:
     """The connection of the writer thread: creates the file, writes groups, finishes checkpoints."""
 
     def __init__(self, path: Path, options: SqliteOptions) -> None:
-        """Open or create the database. Raises sqlite3.Error; Corrupt if it is not a peer's, or its commit number is
-        damaged; StartupError for an unknown format, or a file system that cannot hold a write-ahead log."""
+        """Open or create the database. Raises sqlite3.Error, OSError; Corrupt if it is not a peer's, or its commit
+        number is damaged; StartupError for an unknown format, or a file system that cannot hold a write-ahead log."""
         self.sequence = 0
         self.format = FORMATS[0]
         self._path = path
@@ -156,7 +156,7 @@ class Writer:
     def _set_up(self, path: Path, options: SqliteOptions, created: bool) -> None:
         """Configure the connection, create the tables of a new database, and check format and checksum of an existing
         one. Sets `format` and `sequence`. `created`: the file is new, so its directory is synced. Raises StartupError,
-        Corrupt."""
+        Corrupt, sqlite3.Error, OSError."""
         db = self._db
         db.execute(f"pragma page_size = {PAGE_BYTES}")
         mode = db.execute("pragma journal_mode = wal").fetchone()[0]

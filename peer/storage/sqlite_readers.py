@@ -84,7 +84,7 @@ class Readers:
         return rows[0][0]
 
     def scan(self, table: str, start: Key, end: Key, limit: int) -> list[tuple[Key, bytes]]:
-        """At most `limit` rows (key, value) with start <= key < end, in key order. Raises Corrupt."""
+        """At most `limit` rows (key, value) with start <= key < end, in key order. Raises Corrupt, Unavailable."""
         found = self._query(connections.SCAN[table], (start, end, limit))
         self._check(table, found)
         return found
@@ -105,7 +105,7 @@ class Readers:
                 raise self._wrong_type(table)
 
     def last(self, table: str) -> Key | None:
-        """The greatest committed key of the table; None if it is empty. Raises Corrupt."""
+        """The greatest committed key of the table; None if it is empty. Raises Corrupt, Unavailable."""
         rows = self._query(connections.LAST[table], ())
         if rows and type(rows[0][0]) is not KEY_TYPE[table]:
             raise self._wrong_type(table)
@@ -120,9 +120,9 @@ class Readers:
         )
 
     def _query(self, sql: str, parameters: tuple[Key, ...]) -> list[tuple[Any, ...]]:
-        """Run a query: on the event loop in the loop's snapshot, in a thread on a spare connection. Raises Corrupt for
-        a damaged file, after calling `damaged`; Corrupt with the code UNREADABLE for an I/O error; Unavailable for any
-        other error, and after `close`."""
+        """Run a query: on the event loop in the loop's snapshot if it has one, otherwise on a spare connection, which
+        may block. Raises Corrupt for a damaged file, after calling `damaged`; Corrupt with the code UNREADABLE for an
+        I/O error; Unavailable for any other error, and after `close`."""
         if self._closed:  # a connection would create a new file if the database was moved away
             raise Unavailable("this peer is shutting down")
         try:

@@ -39,10 +39,10 @@ def punch_hole(fd: int, offset: int, size: int) -> None:
 
 
 def data_end(fd: int) -> int:
-    """Offset at which the file's last block of data ends; 0 if it has none. Preallocated space and punched holes do not
-    count.
+    """Offset at which the file's last block of data ends; 0 if it has none. Punched holes do not count. Preallocated
+    space may count while a read has left it in the page cache.
 
-    If the file system cannot tell holes from data, this is the file's size. Raises OSError.
+    If the file system cannot tell holes from data, this is the file's size. Moves the position of `fd`. Raises OSError.
     """
     size = os.fstat(fd).st_size
     end = offset = 0
