@@ -27,7 +27,8 @@ LEFT = "Requested. You may close this with Escape: the log will show the result.
 
 
 class Acting(Confirm, TellsTroubles):
-    """Show what an action would do, run it after the user confirms, and close when it has ended.
+    """Show what an action would do, run it after the user confirms, and close when it has ended, unless the request
+    failed.
 
     An action that has begun belongs to the app: it continues if the user closes the dialog. The server's error is shown
     as it is.

@@ -131,7 +131,8 @@ def _fuller(peer: Peer | None, more: int) -> str:
 
 def _afterwards(cluster: Cluster, peer: Peer) -> list[str]:
     """One line on the cluster without `peer`: how many peers keep how many copies, and how many copies may fail while a
-    majority remains. Only peers that are alive or suspect count. Empty if the number of replicas is not known."""
+    majority remains. Peers whose `state` is dead, left, unknown or one of LEAVING do not count. Empty if the number of
+    replicas is not known."""
     staying = [
         one
         for one in cluster.peers
@@ -162,7 +163,8 @@ def refusal(action: Action, peer: Peer | None, error: AtollError) -> str:
 
 
 def outcome(action: Action, peer: Peer | None, answer: Json) -> tuple[str, str]:
-    """The result as a sentence, and its level in the journal."""
+    """The result as a sentence, and its level in the journal. It names at most LISTED_MOST peers on which the action
+    failed."""
     words = title(action, peer)
     if action.ring:
         copies = _count(answer, "copies")

@@ -148,7 +148,7 @@ class TopApp(Top, TellsTroubles):
             self._redraw_soon()
 
     def hear(self, event: Event) -> None:
-        """Apply one event. Draw it within `SOON_S` if its kind is urgent, else with the next regular drawing."""
+        """Apply one event. If its kind is URGENT, call `_redraw_soon`; any other waits for the next drawing."""
         self.state.apply(event, self.clock())
         if event.kind in URGENT:
             self._redraw_soon()
@@ -177,7 +177,7 @@ class TopApp(Top, TellsTroubles):
 
     def redraw(self) -> None:
         """Draw the header, the current page and the newest lines of the journal. While paused draw only the header, so
-        that the age of the data keeps growing."""
+        that the age of the data keeps growing. Does nothing unless the app is running."""
         if not self.is_running or not self.screen_stack:
             return
         base = self.screen_stack[0]
@@ -222,7 +222,8 @@ class TopApp(Top, TellsTroubles):
         return page
 
     async def action_page(self, number: int) -> None:
-        """Switch to page `number` (from 1), creating it on first use. Closes the filter line."""
+        """Switch to page `number` (from 1), creating it on first use, and draw it even while paused. Closes the filter
+        line."""
         switcher = self.query_one("#pages", ContentSwitcher)
         if number not in self._pages:
             await switcher.add_content(self._made(number))
@@ -265,18 +266,20 @@ class TopApp(Top, TellsTroubles):
     # --- keys
 
     def action_pause(self) -> None:
-        """Freeze the view, or let it continue. Events are still applied to the state meanwhile."""
+        """Freeze the view below the header, or let it continue. Events are still applied to the state meanwhile."""
         self.paused = not self.paused
         self.redraw()
 
     def action_copy(self) -> None:
-        """Copy the open page's text to the clipboard, and report the number of lines."""
+        """Ask the terminal to copy the open page's text to the clipboard, and report the number of lines. A terminal
+        may ignore the request unnoticed."""
         words = self.page.copied()
         self.copy_to_clipboard(words)
         self.say(f"copied {len(words.splitlines())} lines of {self.page.TITLE}")
 
     def action_help(self) -> None:
-        """Open the help: the keys that work now, and what the current page's drawings mean."""
+        """Open the help: the enabled keys that are meant for the footer or have a tooltip, and what the current page's
+        drawings mean."""
         own: dict[str, str] = {}
         everywhere = {"pages": f"1 to {max(PAGES)}"}
         for active in self.screen.active_bindings.values():

@@ -64,7 +64,7 @@ class Beliefs:
 
 
 def beliefs_of(views: Json) -> Beliefs:
-    """Parse the answer of `GET /v1/cluster/views`. Unknown keys are ignored; a state that is not in the API counts as
+    """Parse the answer of `GET /v1/cluster/views`. Unknown keys are ignored; a state that is not in LOOKS counts as
     "unknown"."""
     members = tuple(
         (str(one.get("id") or ""), str(one.get("name") or one.get("id") or "?"))
@@ -140,8 +140,9 @@ class Summary:
 
 
 def summary(beliefs: Beliefs, found: Differing) -> Summary:
-    """Say whether the reported views agree. If not, say which observers deviate, and the likely fault. Further
-    sentences are about missing views, and about peers that answer although they are considered gone."""
+    """Say whether the reported views agree. If not, say in at most SENTENCES_MOST sentences which observers deviate,
+    and the fault if one is likely. Further sentences are about missing views, and about peers that answer although they
+    are considered gone."""
     reporting = beliefs.reporting
     if not beliefs.members or not reporting:
         return Summary(None, ("no peer has reported its view yet",))
@@ -240,11 +241,11 @@ def _lost(one: Observer, found: Differing) -> int:
 def _dispute(
     subject: Observer, opinions: Mapping[str, Sequence[Observer]], reported: set[frozenset[str]]
 ) -> str:
-    """One sentence on the differing opinions about the peer `subject`, with the likely cause. `opinions` maps a state
-    to the observers that believe `subject` to be in it.
+    """One sentence on the differing opinions about the peer `subject`, with the cause if one is likely. `opinions` maps
+    a state to the observers that believe `subject` to be in it.
 
-    If `subject` and a single observer consider each other gone, their ids are added to `reported` as a pair. If the
-    pair is there already, the result is "", so that it is told only once.
+    If the rarest opinion is that of a single observer, and it and `subject` consider each other gone, their ids are
+    added to `reported` as a pair. If the pair is there already, the result is "", so that it is told only once.
     """
     name = subject.name
     parts = sorted(opinions.items(), key=lambda item: (len(item[1]), -_place(item[0])))

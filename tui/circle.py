@@ -75,7 +75,7 @@ def draw(
 
     `health` has the class of the partitions ("full", "degraded", ...) for each of equal parts of the circle, clockwise
     from the top. `middle` are short lines written in the centre. Without `braille` the band is made of the peers'
-    labels, and `health` is not drawn.
+    labels ('?' where chequered, 'x' where hollow), and `health` is not drawn.
     """
     cells = [[Cell() for _ in range(width)] for _ in range(height)]
     if width < 3 or height < 3:
@@ -89,7 +89,7 @@ def draw(
 
 
 def _draw_dots(cells: Drawing, arcs: Sequence[Arc], health: Sequence[str]) -> None:
-    """Draw the band, the thin circle and the labels with braille dots."""
+    """Draw the band and the thin circle with braille dots, and label each arc that is at least BROAD long."""
     height, width = len(cells), len(cells[0])
     radius, middle_x, middle_y = _geometry(width * 2, height * 4)
     bounds = _bounds(arcs)

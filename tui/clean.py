@@ -35,7 +35,7 @@ class NoControls(LineFilter):
     """Replaces unprintable characters by blanks of the same width (CLEAN-3)."""
 
     def apply(self, segments: list[Segment], background: Color) -> list[Segment]:
-        """Blank control characters in text segments. Rich's own control segments pass unchanged."""
+        """Blank unprintable characters in text segments. Rich's own control segments pass unchanged."""
         if all(segment.control or segment.text.isprintable() for segment in segments):
             return segments
         return [segment if segment.control else _blanked(segment) for segment in segments]

@@ -61,7 +61,8 @@ def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
 
 
 def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
-    """How much is stored of the capacity, as a bar and in words, over the peers whose numbers are known."""
+    """How much is stored of the capacity, in words and, if there is room, as a bar. Only peers whose numbers are known
+    count; a dash if there are none."""
     known = [peer for peer in cluster.peers if peer.used_bytes is not None and peer.capacity_bytes]
     used = sum(peer.used_bytes or 0 for peer in known)
     capacity = sum(peer.capacity_bytes or 0 for peer in known)
@@ -82,7 +83,7 @@ def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
 
 
 def _fullest(cluster: Cluster) -> Text:
-    """The fullest peer, by the used part of its capacity."""
+    """The fullest peer, by the used part of its capacity; a dash if that is known of no peer."""
     parts = [(part, peer) for peer in cluster.peers if (part := peer.used_part) is not None]
     if not parts:
         return Text(DASH)
@@ -113,9 +114,9 @@ def _rate(
     unicode: bool,
     bad: bool = False,
 ) -> Text:
-    """A sparkline of the sum of `rates`, one value a second, with the newest value and the peak of those shown. `rates`
-    are keys of `State.history`, `width` is that of the whole line, and `words` formats a value. With `bad`, values
-    above zero make it red."""
+    """A sparkline of the sum of `rates`, one value a second, with the newest value and the peak of those shown. The
+    sparkline is left out if it has no room. `rates` are keys of `State.history`, `width` is that of the whole line, and
+    `words` formats a value. With `bad`, values above zero make the sparkline red."""
     room = max(0, width - LABEL - NUMBERS)
     values = [_sum(each) for each in zip(*(state.recent(rate, max(room, 1)) for rate in rates), strict=False)]
     newest = values[-1] if values else None

@@ -56,7 +56,7 @@ class Fetching:
 
     async def _fetch(self, client: AsyncClient, info: ObjectInfo) -> None:
         """Ask for the file, download to it and report the result. A download that fails or is cancelled leaves the
-        target unchanged."""
+        target unchanged, unless that is a device or a pipe."""
         chosen = await self._where(info)
         if chosen is None:
             return

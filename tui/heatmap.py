@@ -45,8 +45,8 @@ class Fit:
 
 def fit(partitions: int, width: int, height: int) -> Fit:
     """Lay out all partitions in `width` × `height` units: characters across, and lines or half lines down. A cell gets
-    as few partitions as possible, and is then drawn as large as possible. An empty Fit if there is no room or no
-    partition."""
+    as few partitions as possible, and is then drawn as large as possible while it stays about square. An empty Fit if
+    there is no room or no partition."""
     if partitions <= 0 or width <= 0 or height <= 0:
         return Fit()
     step = 8 if width >= 8 else 1

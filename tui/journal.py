@@ -82,7 +82,7 @@ class Journal:
 
     def add(self, entry: Entry) -> bool:
         """Add the entry unless one with its id is known. Returns whether it was added. Beyond `KEPT` entries the oldest
-        is dropped."""
+        is dropped, which may be this one."""
         if entry.id in self._ids:
             return False
         insort(self._entries, entry)

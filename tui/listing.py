@@ -87,8 +87,8 @@ class Listing:
         return clean_name(name[len(self.prefix) :], unicode=unicode) or ITSELF
 
     def visible(self) -> Sequence[Item]:
-        """The items. The filter is applied here only to buckets, which are all loaded; below a bucket the server applies
-        it."""
+        """The items whose name, after `prefix`, begins with `filter`. The filter is applied here only to buckets, which
+        are all loaded; below a bucket the server applies it."""
         if self.bucket is None and self.filter:
             return [item for item in self.items if item.name.startswith(self.filter)]
         return self.items

@@ -89,7 +89,7 @@ def log_columns(*, dated: bool) -> Sequence[Column[LogRow]]:
 
 
 def detail_words(entry: Entry | None) -> list[tuple[str, str]]:
-    """Everything about one entry, as (words, style)."""
+    """The time, peer, kind, level, code and message of an entry, as (words, style); empty for None."""
     if entry is None:
         return []
     when = entry.at.astimezone().strftime("%Y-%m-%d %H:%M:%S.%f %Z")

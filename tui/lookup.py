@@ -48,7 +48,7 @@ class Lookup:
 
     @property
     def has_further(self) -> bool:
-        """Whether the object has more chunks than those shown."""
+        """Whether the object has more chunks than those shown, before or after them."""
         return self.found is not None and (self.found.next is not None or self._at > 0)
 
     def ask(self, words: str) -> None:
@@ -78,8 +78,8 @@ class Lookup:
         )
 
     async def _answer(self) -> None:
-        """Make the request, set `found` or `problem`, and call `answered`. NotFound also clears `found`; other errors
-        leave the last answer."""
+        """Make the request, set `found` or `problem`, and call `answered`. NotFound also clears `found`; any other
+        AtollError leaves the last answer."""
         client = self._page.top.source.client()
         bucket, _, key = self.asked.partition("/")
         first = self.found is None

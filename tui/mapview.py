@@ -104,7 +104,8 @@ class MapView(Widget, can_focus=True):
     # --- what is shown
 
     def show(self, ranks: bytes, marks: Marks, *, dim: bool) -> None:
-        """Replace the contents. Draws nothing if they are the same as before."""
+        """Replace the contents; `ranks` has each partition's rank (`tui.partitions`). Draws nothing if they are the
+        same as before."""
         if ranks == self._ranks and marks == self._marks and dim == self._dim:
             return
         self._ranks, self._marks, self._dim = ranks, marks, dim
@@ -155,7 +156,7 @@ class MapView(Widget, can_focus=True):
         self.post_message(self.Moved(self))
 
     def go_to_trouble(self) -> bool:
-        """Put the cursor on the next partition that is not full. Returns False if all are full."""
+        """Put the cursor on the next partition that is not full, wrapping around. Returns False if all are full."""
         found = next_trouble(self._ranks, self.cursor or 0)
         if found is not None:
             self.go(found, exact=True)
@@ -202,7 +203,8 @@ class MapView(Widget, can_focus=True):
         )
 
     def _blocks(self, y: int) -> list[tuple[str, Style]]:
-        """Line `y` of the map as half blocks: the upper half is one row of cells, the lower half the next one."""
+        """Line `y` of the map as half blocks: the upper half is one row of cells, the lower half the next one, or the
+        same where cells are zoomed."""
         upper, lower = self._row(2 * y // self.fit.zoom_y), self._row((2 * y + 1) // self.fit.zoom_y)
         at = self.fit.cell_of(self._cursor) if self.has_focus else None
         drawn = []
