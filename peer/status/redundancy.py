@@ -1,9 +1,9 @@
 """Says in one sentence whether every object has all its copies. If not, also how many objects lack one, and for how long.
 
-The sentence never claims more than is known. It says that all copies are there only if no peer is dead, silent or
-behind, no data is being moved, and no repair is due. Numbers of objects are estimates: the living peers report how many
-objects they hold in how many partitions, and objects are spread evenly over partitions. A remaining time is given only
-while data moves.
+The sentence never claims more than is known. It says that all copies are there only if no owner is dead, no peer is
+silent or behind, no data is being moved, and no repair is due. Numbers of objects are estimates: the living peers
+report how many objects they hold in how many partitions, and objects are spread evenly over partitions. A remaining
+time is given only while data moves.
 """
 
 from __future__ import annotations
@@ -48,9 +48,9 @@ class Redundancy:
 
     def to_map(self) -> dict[str, Any]:
         """The field `redundancy` of the overview. `whole`: whether all copies are there. `objects`: the estimated
-        number of all objects. `lacking`: the estimated number that lack a copy, 0 if unknown; for damage, chunks or
-        rows. `left_s`: the seconds until they have it, None if unknown. `message`: all this in a sentence, about the
-        worst cause only."""
+        number of all objects, 0 until a peer has counted its own. `lacking`: the estimated number that lack a copy, 0
+        if unknown; for damage, chunks or rows. `left_s`: the seconds until they have it, None if unknown or `whole`.
+        `message`: all this in a sentence, about the worst cause only."""
         lacking, left_s, message = self._judge()
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
         return {
@@ -80,7 +80,8 @@ class Redundancy:
     # --- reasons why copies are missing, the worst first
 
     def _of_the_dead(self) -> tuple[int, float | None, str] | None:
-        """(objects that lack a copy, seconds left, sentence) for copies whose owners are dead; None if there are none."""
+        """(objects that lack a copy, seconds left, sentence) for copies whose owners are dead; None if there are none.
+        While the ring is being changed, a dead member that only the new ring has does not count."""
         before = self._epoch.previous
         # A member that only the new ring has is still taking over its first partitions: no copy is missing with it.
         dead = self._dead if before is None else self._dead.intersection(before.member_ids)
@@ -111,7 +112,8 @@ class Redundancy:
 
     def _of_those_behind(self) -> tuple[int, float | None, str] | None:
         """(objects that lack a copy, seconds left, sentence) for living members that are behind or silent, or for which
-        hints wait; None if there are none. Each hint counts as one object; without hints the number is 0."""
+        hints wait; None if there are none. Each hint counts as one object, up to the estimated number of all objects;
+        without hints the number is 0."""
         waiting = {target: count for target, count in self._waiting().items() if count}
         if not (self._behind or waiting):
             return None
@@ -178,11 +180,11 @@ class Redundancy:
         return (*epoch.table.owners(partition), *before)
 
     def _objects_in(self, partitions: int) -> int:
-        """The estimated number of objects in this number of partitions."""
+        """The estimated number of objects in this number of partitions; at most that of all objects."""
         return round(self._per_partition * min(partitions, self._partitions))
 
     def _waiting(self) -> dict[str, int]:
-        """Living member -> number of hints that others keep for it."""
+        """Living member -> number of hints that living members keep for it."""
         found: dict[str, int] = {}
         for told in self._told.values():
             for target, count in told.get("hints", {}).items():
@@ -191,7 +193,7 @@ class Redundancy:
         return found
 
     def _workers(self, member: str, names: Collection[str]) -> list[Info]:
-        """Those of a member's workers that have these names."""
+        """The reported status of each of a member's workers that has one of these names."""
         return [one for one in self._told.get(member, {}).get("workers", ()) if one.get("name") in names]
 
     def _left(self, names: Collection[str]) -> float | None:
@@ -201,8 +203,8 @@ class Redundancy:
 
     def _catch_up_s(self, waiting: Mapping[str, int]) -> float | None:
         """Estimated seconds until no member is behind, and all hints in `waiting` (from `_waiting`) are delivered. None
-        if one of these members is blocked (`_stuck`), or is behind and has no estimate, or if there is no such
-        member."""
+        if one of these members is blocked (`_stuck`), or is behind and has no estimate, or if there is no such member.
+        Hints without an estimate count as POLL_S."""
         left = []
         for member in self._behind | set(waiting):
             if self._stuck(member):
@@ -227,7 +229,8 @@ class Redundancy:
         return lacking, left_s, f"{self._subject(lacking)} lack a copy{self._time_left(left_s, members)}."
 
     def _subject(self, lacking: int) -> str:
-        """The number of objects that lack a copy, as the beginning of a sentence."""
+        """The number of objects that lack a copy, as the beginning of a sentence; "Some" in its place if it is 0 or
+        unknown."""
         if not self.objects:
             return "Some objects"
         if not lacking:  # fewer than one by the mean of all partitions
@@ -247,7 +250,8 @@ class Redundancy:
         return "".join(f"; {why}" for why in sorted(stuck))
 
     def _stuck(self, member: str) -> str:
-        """Why a member cannot fetch missing copies; "" if it can."""
+        """Why a member cannot fetch missing copies, by its report: its disk is read-only or full, or a worker in
+        CATCHING_UP or MOVING is paused. Returns "" otherwise."""
         name = self._names([member])
         if read_only(self._infos.get(member, {})):
             return f"the disk of {name} takes no writes"

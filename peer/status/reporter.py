@@ -47,7 +47,7 @@ class Reporter:
     def member(self, view: MemberView) -> None:
         """Write an entry if a member's state in gossip has changed, or if it was restarted. There is no entry when
         gossip first hears of a member that is alive: `epoch` reports joins, and after its start each peer would write
-        an entry for every other one."""
+        an entry for every other one. Once KNOWN_MOST members are known, their states are forgotten."""
         before, boot = self._states.get(view.id, ("", 0))
         if (view.state, view.boot) == (before, boot):
             return
@@ -67,7 +67,7 @@ class Reporter:
         self._journal.note(level, MEMBERSHIP, code, f"{where} {what}", (view.label,))
 
     def epoch(self, epoch: Epoch) -> None:
-        """Write that another epoch is in force, with what has changed."""
+        """Write that another epoch is in force, with the `changes` since the last call, if there was one."""
         before, self._epoch = self._epoch, epoch
         number = f"epoch {epoch.generation}.{epoch.number}"
         what = [] if before is None else changes(before, epoch)
@@ -96,8 +96,8 @@ class Reporter:
     # --- changes in what the peer says of itself
 
     async def watch(self, info: Callable[[], Info]) -> NoReturn:
-        """Run `check` every LOOK_S, until cancelled. Errors are logged. `info()` returns what this peer reports about
-        itself (`about`)."""
+        """Run `check` every LOOK_S, until cancelled. Errors go to `failures.caught`. `info()` returns what this peer
+        reports about itself (`about`)."""
         while True:
             try:
                 self.check(info())
@@ -122,7 +122,8 @@ class Reporter:
         self._evicted(_detail(before, "eviction", "removed"), _detail(info, "eviction", "removed"))
 
     def _worker(self, worker: Info) -> None:
-        """Write when a worker begins to fail, and when it works again."""
+        """Write an entry when a worker begins to fail, and one when it is idle again or has finished an item. `worker`
+        is its reported status."""
         name, state = worker["name"], worker["state"]
         if state == "failing" and name not in self._failing:
             self._failing[name] = worker["done"]
@@ -135,7 +136,7 @@ class Reporter:
 
     def _standstills(self, before: Info, now: Info) -> None:
         """Write an entry about the last standstill of the event loop, if there was one between these two results of
-        `Vitals.info`."""
+        `Vitals.info` and `now` still reports it (`LoopLag.recent`)."""
         if now.get("standstills", 0) > before.get("standstills", 0) and (blocked := now.get("blocked")):
             what = "the process was stopped" if blocked["stopped"] else "the event loop was blocked"
             self.process("standstill", f"{what} for {blocked['lasted_s']:g} s", WARNING)
@@ -143,8 +144,8 @@ class Reporter:
     def _damage(self, what: str, present: int, found: int) -> None:
         """Write an entry if something is damaged, and one when all of it is repaired. `what` is "chunks" or "rows".
         `found` is the number found damaged since the last look, of which some may be repaired already. `present` is the
-        number damaged now. More damage is an entry only when the number has doubled, so that a failing disk does not
-        fill the journal."""
+        number damaged now. More damage is an entry only when `present` is at least twice the number in the last entry,
+        so that a failing disk does not fill the journal."""
         noted, count = self._bad.get(what, 0), max(present, found)
         one, many = UNITS[what]
         if (count and not noted) or (noted and present >= 2 * noted):
@@ -168,7 +169,8 @@ class Reporter:
             self._journal.note(INFO, DAMAGE, "chunks_found", "no chunk is missing any more")
 
     def _certificate(self, before: Info, now: Info) -> None:
-        """Write when there is a new TLS certificate, and when one cannot be used."""
+        """Write an entry if the TLS certificate was replaced, and one if there is a new reason why one cannot be used.
+        `before` and `now` are results of `Certificates.info`, or empty without one."""
         if before and now and before["fingerprint"] != now["fingerprint"]:
             self.process(
                 "certificate_changed", f"a new TLS certificate is in use, valid until {now['not_after']}"

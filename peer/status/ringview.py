@@ -43,8 +43,9 @@ class RingView:
     def _pending(self, snapshot: Snapshot) -> bytearray:
         """A bitmap of the partitions whose registers a new owner has still to merge, or whose chunks it has still to fetch.
 
-        A new owner that is dead or silent, or whose version is too old, does not report its partitions. Until it is
-        done, all partitions that it gains count.
+        In a joint epoch, all partitions that a new owner gains count if it is dead or silent, or has not reported in
+        this epoch. They also count while it merges, if its version is too old to report partitions. In a final epoch
+        each member's last report counts, however old it is.
         """
         epoch = snapshot.epoch
         found = 0

@@ -47,7 +47,7 @@ class Running:
     keys: BucketKeys | None = None
     """The keys of encrypted buckets."""
     notifications: Callable[[], dict[str, dict[str, Any]]] = dict
-    """Returns, for each target of notifications, the events that wait here and since when the target refuses them."""
+    """Returns, by target of notifications, how many events wait here and since when the target refuses them."""
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted anew."""
     started_s: float = field(default_factory=time.monotonic)

@@ -127,8 +127,8 @@ class Vitals:
         return "; ".join(f"{one.place}: {one.read_only}" if one.place else one.read_only for one in monitors)
 
     def _slow(self) -> dict[str, Any] | None:
-        """The slowest operation of the slowest disk, and the seconds since that disk stopped answering, if it did; None
-        if no disk is slow."""
+        """The slowest recent operation of the slowest disk, and for how long that disk has hung (`DiskMonitor.silent`),
+        if it does; None if no disk is slow."""
         slow = [(*disk.slow, disk.monitor) for disk in self._disks if disk.slow is not None]
         if not slow:
             return None
@@ -141,7 +141,8 @@ class Vitals:
     def info(self) -> dict[str, Any]:
         """The condition in detail, for `about`: the slowest operation of a `slow` disk, why a disk is `read_only` (""
         if none is), a recent standstill of the event loop (`blocked`), the number of all `standstills` and the
-        `longest_standstill_s`, and the time that a sync takes on the slowest disk (`sync_s`)."""
+        `longest_standstill_s`, and the median time of recent syncs on the slowest disk (`sync_s`; None before the
+        first)."""
         synced = [took_s for disk in self._disks if (took_s := disk.monitor.sync_s()) is not None]
         return {
             "slow": self._slow(),

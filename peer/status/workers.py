@@ -36,7 +36,8 @@ class WorkersView:
         replica.serve(messages.Workers, self._on_command, votes=False)
 
     async def listed(self) -> dict[str, Any]:
-        """{"workers": the workers of all members, "failed": the members that did not answer}."""
+        """{"workers": the workers of the members that answered, "failed": the other members}. Only living members are
+        asked, and their answers may be a second old."""
         return self.listed_of(await self._peers.infos())
 
     def listed_of(self, infos: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
@@ -57,8 +58,9 @@ class WorkersView:
         """Send a command (VERBS) for one worker, or for ALL, to one node, or to all members if `node` is None. `value`
         is for `throttle`: items a second, 0 for no limit.
 
-        Returns `workers`, those concerned in their new state, and `failed`, the members that did not answer or could
-        not execute it. Raises NotFound for an unknown verb, worker or node.
+        Returns `workers`, those concerned in their new state, and `failed`, the members that did not answer within
+        COMMAND_S or could not execute it. Raises NotFound for an unknown verb, worker or node, and Unavailable if
+        `node` is this peer and it has left the ring.
         """
         if verb not in VERBS:
             raise NotFound(
@@ -96,11 +98,12 @@ class WorkersView:
         ]
 
     def _on_command(self, message: messages.Workers, reply: Reply) -> None:
-        """(WORKERS, 0, verb, [worker], value) -> OK, [the new status of each]."""
+        """(WORKERS, 0, verb, [worker], value) -> OK, [the new status of each]; or FAILED (`_execute`)."""
         answer_later(self._replica.env, partial(self._execute, message), reply, "a command to workers")
 
     async def _execute(self, message: messages.Workers, reply: Reply) -> None:
-        """Execute a command, and reply with the new status of the workers, or with FAILED and the error."""
+        """Execute a command, and reply with the new status of the workers, or with FAILED and an AtollError's code and
+        text. An unknown verb counts as `start`."""
         verb, names = message.verb, list(message.workers)
         try:
             if verb == "pause":
