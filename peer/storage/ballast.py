@@ -63,15 +63,15 @@ class Ballast:
         show free space that this peer cannot use."""
 
     def measure(self) -> int:
-        """Return the free bytes, without the ballast's, and update `roomy`. For `roomy` the ballast counts as free.
-        Raises OSError."""
+        """Return the free bytes, without the ballast's, and update `roomy`. `roomy` needs twice `size` free, counting
+        the ballast, and stays False from `release` until the file is created again. Raises OSError."""
         space = os.statvfs(self._path.parent)
         free = space.f_bavail * space.f_frsize
         self.roomy = free + (self.size if self.held else 0) >= 2 * self.size and not self._refused
         return free
 
     def take(self) -> bool:
-        """Preallocate the file if it is missing and as much space stays free beside it. Return whether it exists now.
+        """Unless the ballast is `held`, preallocate its file if as much space stays free beside it. Return `held`.
 
         Called at the start and every few seconds, so that the ballast returns once there is room for it. Raises
         OSError, but not for a full disk.
@@ -97,8 +97,9 @@ class Ballast:
         return True
 
     def release(self) -> bool:
-        """Remove the file, because a write found no room. Return True if that freed space. From the next `measure` on,
-        `roomy` is False until `take` has created the file again, even if there was no file to remove."""
+        """Remove the file, because a write found no room. Return True if that freed space. A failed removal is logged
+        and returns False. From the next `measure` on, `roomy` is False until `take` has created the file again, even if
+        there was no file to remove. Raises OSError, as `measure`."""
         self._refused = True
         with self._lock:
             if not self.held:

@@ -4,7 +4,8 @@ An append costs a handful of Python calls: it makes the header, calls pwrite onc
 waits for an fdatasync, which covers all writes to the segment that returned before it. A read pins the extent, and
 checks header and hash before it returns. One housekeeping thread creates, seals, punches and removes segments.
 
-All methods block, and release the interpreter while they wait for the disk: the event loop calls them from threads.
+Appends and reads block, and release the interpreter while they wait for the disk: the event loop calls them from
+threads, except for `read_cached`.
 """
 
 from __future__ import annotations
@@ -83,8 +84,9 @@ class ChunkFiles:
     ) -> None:
         """`monitor` records how long writes and syncs take, and whether the disk is read-only.
 
-        `fatal` is called with the reason when a seal, a removal or an append's sync fails, and must end the process. It
-        is not called for a failed creation or punch, nor for a read-only disk.
+        `fatal` is called with the reason when a seal, a removal or an append's sync fails, or housekeeping has an
+        unexpected error. It must end the process. It is not called for a failed creation or punch, nor for a seal or
+        removal on a read-only disk.
         """
         self._options = options or ChunkOptions()
         self._fatal = fatal
@@ -153,7 +155,8 @@ class ChunkFiles:
         return OpenReport(len(found), count, lost)
 
     def close(self) -> None:
-        """End the housekeeping thread and close the files. No call may be under way. Idempotent."""
+        """End the housekeeping thread and close the files. Extents that still wait to be punched stay on disk. No call
+        may be under way. Idempotent."""
         with self._lock:
             self._closing = True
             self._work.notify_all()
@@ -171,8 +174,9 @@ class ChunkFiles:
         Overwrites the buffer's header and padding. `name` must be the payload's BLAKE3; it is not checked here. Then
         the caller must commit a row and call `named`, or call `abandon`.
 
-        Raises Full if there is no room above the floor or within the capacity. Raises ReadOnly if the disk takes no
-        writes, and Unavailable if the write failed otherwise or the store is closing. Nothing is stored then.
+        Raises Full if there is no room above the floor or within the capacity, or if a new segment cannot be created.
+        Raises ReadOnly if the disk takes no writes, and Unavailable if the write failed otherwise or the store is
+        closing. Nothing is stored then. A failed sync ends the process (`fatal`).
         """
         extent, fd = self._write(buffer, length, name)
         with self._lock:
@@ -222,8 +226,9 @@ class ChunkFiles:
         return extent, fd
 
     def _allocate(self, length: int) -> Extent:
-        """Reserve an extent for a payload of `length` bytes, and wait for a new segment if one is needed. Raises Full
-        or ReadOnly, and at shutdown Unavailable."""
+        """Reserve an extent for a payload of `length` bytes, and wait for a new segment if one is needed. Raises
+        ReadOnly; Full if there is no room, or creating the segment failed otherwise; Unavailable at shutdown; OSError
+        if the free space cannot be measured."""
         machine = self._machine
         with self._lock:
             now = time.monotonic()
@@ -265,7 +270,7 @@ class ChunkFiles:
 
     def _sync(self, extent: Extent, fd: int) -> None:
         """Block until a sync, by this thread or another, covers the written extent (SEG-3). Counts the append in
-        `stats`."""
+        `stats`. A failed sync ends the process (`fatal`)."""
         machine = self._machine
         with self._lock:
             while True:
@@ -312,7 +317,8 @@ class ChunkFiles:
             self._work.notify_all()
 
     def unnamed(self, extent: Extent) -> None:
-        """The row no longer names the extent, durably. Its bytes are punched once no reader needs them."""
+        """The row no longer names the extent, durably. Its bytes are punched once its segment is sealed and no reader
+        needs them. The seal may come up to `erase_after_s` later."""
         with self._lock:
             self._machine.unnamed(extent)
             if not self._batching or self._machine.punch_due:
@@ -332,7 +338,8 @@ class ChunkFiles:
 
     def stray(self, extent: Extent) -> bool:
         """Report an extent that scrub found and no row names. Return True if it is now queued to be punched. Return
-        False, and change nothing, if that is not allowed yet (SEG-10), or if it is being read or is queued already."""
+        False, and change nothing, if that is not allowed yet (SEG-10), or if it is being read, is queued already, or
+        lies in no known segment."""
         with self._lock:
             accepted = self._machine.stray(extent)
             self._work.notify_all()
@@ -343,11 +350,11 @@ class ChunkFiles:
     def read(self, extent: Extent, name: bytes, buffer: Buffer, *, direct: bool = False) -> int:
         """Read the record into `buffer` and check its header and BLAKE3. Returns the payload's length.
 
-        Raises NotFound if the extent waits to be punched or its segment is gone: read the row again, which may name
-        another. Raises Corrupt if the bytes are not the named chunk, which includes a punched extent: read the row
-        again before you quarantine anything. A read error of the disk is Corrupt, too; a lack of descriptors or memory
-        is Unavailable. `direct` bypasses the page cache where O_DIRECT works, for scrub, which must check what is on
-        the disk and leave the cache to clients.
+        Raises NotFound if the extent waits to be punched or lies in no known segment: read the row again, which may
+        name another. Raises Corrupt if the bytes are not the named chunk, which includes a punched extent: read the row
+        again before you quarantine anything. A read error of the disk or a missing file is Corrupt, too; a lack of
+        descriptors or memory is Unavailable. `direct` bypasses the page cache where O_DIRECT works, for scrub, which
+        must check what is on the disk and leave the cache to clients.
         """
         length = self._read(extent, name, buffer, direct, cached=False)
         assert length is not None, "only a cached read may have to wait"
@@ -355,7 +362,8 @@ class ChunkFiles:
 
     def read_cached(self, extent: Extent, name: bytes, buffer: Buffer) -> int | None:
         """Read and verify a record from the page cache alone, and return the payload's length. Return None if part of
-        the record is not there, or the system call fails; then use `read`. Raises NotFound and Corrupt, as `read`."""
+        the record is not there, or the system call fails; then use `read`. Opening the segment's file may still wait
+        for the disk. Raises NotFound and Corrupt, as `read`."""
         return self._read(extent, name, buffer, direct=False, cached=True)
 
     def _read(self, extent: Extent, name: bytes, buffer: Buffer, direct: bool, cached: bool) -> int | None:
@@ -414,8 +422,8 @@ class ChunkFiles:
             return sorted(s.id for s in self._machine.all.values() if s.earlier)
 
     def waste(self) -> dict[int, int]:
-        """Map segment ids to the allocated bytes that no row names and that do not wait to be punched. Only for
-        segments of earlier starts that are adopted and have no punch under way."""
+        """Map segment ids to an estimate of the allocated bytes that no row names and that do not wait to be punched.
+        Only for segments of earlier starts that are adopted and have no punch under way. Raises OSError."""
         with self._lock:
             known = {
                 s.id: s.live_bytes + s.dying_bytes
@@ -435,7 +443,7 @@ class ChunkFiles:
 
     @property
     def stats(self) -> dict[str, int | bool]:
-        """Counters since the start; segments, live and dying bytes, free space and the floor now."""
+        """Counters since the start, and the fields of `SegmentsStats`. `dying_bytes` includes failed punches."""
         with self._lock:
             stats = {**self._counts, **asdict(self._machine.stats)}
             for _, punch in self._failed_punches:
@@ -444,10 +452,10 @@ class ChunkFiles:
 
     @property
     def full(self) -> str | None:
-        """Return why this peer counts as full, or None. It is full if a new chunk or the next segment would find no
-        room, and for `full_for_s` after it refused a chunk, unless space became free. Gossip reports to other peers
-        that this one is full. This measures the file system's free space; a file system that does not report it counts
-        as full.
+        """Return why this peer counts as full, or None. It is full if `Limits.least` more bytes would not fit above the
+        floor or within the capacity. It is also full for `full_for_s` after `_allocate` raised Full, unless that many
+        bytes have become free since. Gossip reports to other peers that this one is full. This measures the file
+        system's free space; a file system that does not report it counts as full.
         """
         try:
             free_bytes = self._files.free_bytes()
@@ -467,7 +475,7 @@ class ChunkFiles:
     # --- housekeeping ---
 
     def _housekeep(self) -> None:
-        """The housekeeping thread: execute operations until the store is closed."""
+        """The housekeeping thread: execute operations until the store is closed. An error ends the process (`fatal`)."""
         try:
             while True:
                 with self._lock:
@@ -497,8 +505,8 @@ class ChunkFiles:
             self._batching = False
 
     def _seal_if_due(self) -> float | None:
-        """Seal the open segment if extents have waited there for `erase_after_s` to be punched. Return the seconds that
-        are left until then; None if there is nothing to wait for."""
+        """Have the open segment sealed if extents have waited there for `erase_after_s` to be punched. Return the
+        seconds that are left until then; None if there is nothing to wait for."""
         if not self._machine.open_has_dying:
             self._dying_since_s = None
             return None
@@ -525,8 +533,9 @@ class ChunkFiles:
         return None
 
     def _execute(self, operation: Operation) -> None:
-        """Execute the operation, and report its end to the state machine. While the disk is read-only, retry until it
-        takes writes or the store is closed. An OSError from `_do` ends the process (`fatal`)."""
+        """Execute the operation, and report its end to the state machine. While the disk is read-only, retry any
+        operation but a creation until the disk takes writes or the store is closed. An OSError from `_do` ends the
+        process (`fatal`)."""
         while True:
             try:
                 ended = self._do(operation)

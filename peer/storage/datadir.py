@@ -88,8 +88,8 @@ class DataDir:
 
     @staticmethod
     def open(path: Path) -> DataDir:
-        """Create the directory if it is missing, lock and check it, write `peer.pid`. Also raises the process's limit
-        of open files, and removes the ballast if the start needs its space.
+        """Create the directory if it is missing, lock and check it, set its mode to 0700, write `peer.pid`. Also raises
+        the process's limit of open files, and removes the ballast if the start needs its space.
 
         Raises StartupError, with the remedy, for a directory that a live peer uses, that holds only foreign files, is
         on a network file system or is not writable, and if too few open files are allowed. Little free space is an
@@ -135,7 +135,7 @@ class DataDir:
     def examine(path: Path) -> list[Concern]:
         """Return what `open` would warn of. The directory may be missing, or in use: this changes nothing on disk and
         takes no lock, but may raise the process's limit of open files. Raises StartupError if the other checks of
-        `open` fail."""
+        `open` fail. For a missing directory only the disk is checked."""
         path = path.absolute()
         try:
             if path.exists():
@@ -151,7 +151,8 @@ class DataDir:
 
     @staticmethod
     def refuse_used(path: Path) -> None:
-        """Raise StartupError if a live peer uses the directory. Changes nothing."""
+        """Raise StartupError if a live peer uses the directory, and OSError if it exists but cannot be opened. Takes
+        its lock for a moment, and changes nothing."""
         if path.is_dir():
             os.close(_lock(path))
 
@@ -159,7 +160,7 @@ class DataDir:
     @contextmanager
     def locked(path: Path) -> Iterator[None]:
         """Hold the lock of a directory, so that no peer starts there. Changes nothing. Raises StartupError if a live
-        peer uses it."""
+        peer uses it, and OSError if it is missing or cannot be opened."""
         fd = _lock(path)
         try:
             yield
@@ -193,15 +194,16 @@ class DataDir:
         return read_json(self.path / name)
 
     def write_cluster_key(self, key: bytes) -> None:
-        """Keep the cluster's 32-byte key in DIR/cluster.key, as hex digits."""
+        """Keep the cluster's 32-byte key in DIR/cluster.key, as hex digits, durably. Raises OSError, as `write_file`."""
         write_file(self.path / KEY_FILE, key.hex().encode() + b"\n")
 
     def cluster_key(self) -> bytes | None:
-        """The key in DIR/cluster.key, None if there is none. Raises StartupError if the file holds no key."""
+        """The key in DIR/cluster.key, None if there is no such file. Raises StartupError if it is unreadable or holds
+        no key."""
         return read_cluster_key(self.path / KEY_FILE)
 
     def close(self) -> None:
-        """Remove `peer.pid` and release the lock. Idempotent."""
+        """Remove `peer.pid` and release the lock. A failed removal is only logged. Idempotent."""
         if self._lock is None:
             return
         try:
@@ -241,8 +243,9 @@ def read_cluster_key(path: Path) -> bytes | None:
 
 
 def _lock(path: Path) -> int:
-    """Lock the directory and return the descriptor that holds the lock. Raises StartupError if a live peer has it. The
-    lock is on the directory itself, so no lock file stays behind, and the kernel releases it when the process dies."""
+    """Lock the directory and return the descriptor that holds the lock. Raises StartupError if the lock is held, as by
+    a live peer, and OSError if the directory cannot be opened. The lock is on the directory itself, so no lock file
+    stays behind, and the kernel releases it when the process dies."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -313,8 +316,9 @@ def _check_disk(path: Path, new: bool, concerns: list[Concern]) -> None:
 
 
 def _check_space(path: Path, new: bool, concerns: list[Concern]) -> None:
-    """Check free space and inodes. Too few are an error for a new peer, but only a warning for a member of a ring: it
-    must start on a full disk, too, to serve and to delete."""
+    """Check free space and inodes. Less than MIN_FREE_BYTES or MIN_FREE_INODES is a StartupError for a `new` peer, but
+    only a warning in `concerns` for a member of a ring: it must start on a full disk, too, to serve and to delete. More
+    space that is still below the floor is a warning for both."""
     space = os.statvfs(path)
     free, floor = space.f_bavail * space.f_frsize, floor_bytes(space.f_blocks * space.f_frsize)
     problems: list[str] = []
@@ -331,7 +335,8 @@ def _check_space(path: Path, new: bool, concerns: list[Concern]) -> None:
 
 
 def _check_open_files() -> None:
-    """Raise this process's limit of open files as far as needed and allowed. Raises StartupError if that is not enough."""
+    """Raise this process's limit of open files to WANTED_OPEN_FILES, as far as allowed. Raises StartupError if it stays
+    below MIN_OPEN_FILES."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = WANTED_OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, WANTED_OPEN_FILES)
     if soft != resource.RLIM_INFINITY and soft < wanted:

@@ -5,9 +5,9 @@ once slow operations, including those still running, cover RISE_S of the last WI
 counts as slow until the window holds no slow operation. A slow disk gets fewer writes, so a small file is written as a
 test now and then (`try_out`): only writes can show that the disk is fast again.
 
-**Read-only.** The kernel refused a write before it changed anything (EROFS, and EPERM for files made immutable). The disk
-has not failed: what was synced is durable, and reads work. The state ends with the next write that succeeds. A failed
-*sync* is different: it ends the process (`durable`).
+**Read-only.** The kernel refused a write before it changed anything (EROFS, EACCES, and EPERM for files made
+immutable). The disk has not failed: what was synced is durable, and reads work. The state ends with the next write that
+succeeds. A failed *sync* is different: it ends the process (`durable`).
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ class DiskMonitor:
         return what, ended_s - begun_s
 
     def sync_s(self) -> float | None:
-        """The median duration of the last syncs; None before the first."""
+        """The median duration of the last RECENT syncs, commits included; None before the first."""
         with self._lock:
             return median_low(self._synced) if self._synced else None
 
@@ -151,8 +151,8 @@ class DiskMonitor:
 
     def refusal(self, *files: Path) -> OSError | None:
         """Return the error with which the kernel refuses writes to these files of a database, or to a new file beside
-        them; None if it takes them. It finds out why a write of SQLite failed, because SQLite does not report that.
-        Writes and removes a test file; does not set `read_only`."""
+        them; None if it takes them. The error may also be a lack of room. This finds out why a write of SQLite
+        failed, because SQLite does not report that. Writes and removes a test file; does not set `read_only`."""
         try:
             for path in files:
                 _check_writable(path)
@@ -165,7 +165,7 @@ class DiskMonitor:
         """Write and sync a small file, which updates `slow` and `read_only`. Blocks for as long as the disk takes.
 
         `path` is the database, or the directory of segments. Write access to the database, or to the open segments, is
-        checked, too. `fatal` is called with the reason if the sync fails.
+        checked, too. `fatal` is called with the reason if the sync fails. A failed write raises no error.
         """
         probe = path / PROBE if path.is_dir() else path.with_name(PROBE)
         try:
@@ -192,7 +192,7 @@ class DiskMonitor:
 
 
 def _check_writable(path: Path) -> None:
-    """Raise OSError if the kernel would refuse to write to this file of a database.
+    """Raise OSError if this file of a database is missing, or the kernel would refuse to write to it.
 
     The file is not opened: closing any descriptor of a file drops all locks that the process holds on it, SQLite's too.
     Another process that opened the database would then believe to be its only user, and remove the log when it closes.

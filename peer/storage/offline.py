@@ -1,4 +1,5 @@
-"""A stopped peer's database and segments, read-only: nothing is sealed, cut, checkpointed or written.
+"""A stopped peer's database and segments, read-only: nothing is sealed, cut or checkpointed. SQLite may still create
+its `-wal` and `-shm` files, and write to the latter.
 
 Damage is reported to `problem` and skipped, so that the rest is still found.
 """
@@ -31,12 +32,13 @@ Problem = Callable[[str], None]
 class OfflineRows:
     """The committed rows of a database whose peer does not run, its log included.
 
-    On a read-only file system SQLite cannot read the log in place. Then a temporary copy is read, which `close` removes.
+    If SQLite cannot read the database in place, as on a read-only file system, a temporary copy is read, which `close`
+    removes.
     """
 
     def __init__(self, path: Path, problem: Problem = lambda text: None) -> None:
         """`problem` is called with a message when a later read fails. Raises NotFound if there is no file, Corrupt if
-        it is not a readable database."""
+        it is not a readable database, OSError if the temporary copy cannot be made."""
         if not path.exists():
             raise NotFound(f"there is no metadata database {path}")
         self._path = path
@@ -88,7 +90,8 @@ class OfflineRows:
         return rows[0][0] if rows else None
 
     def scan(self, table: str, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """All rows with start <= key < end, in key order; ends early where the database is damaged."""
+        """The rows with start <= key < end, in key order. Damage is reported to `problem` and ends the scan: the rows
+        after it are left out, and up to PAGE_ROWS before it."""
         while True:
             try:
                 page = self._connection.execute(SCAN[table], (start, end, PAGE_ROWS)).fetchall()

@@ -56,7 +56,8 @@ class Extent:
 
     @staticmethod
     def decode(data: bytes) -> Extent:
-        """Decode what `encode` returned. Raises ValueError for anything else."""
+        """Decode what `encode` returned. Raises ValueError for a wrong length, or an offset that is no multiple of
+        4 KiB."""
         if len(data) != EXTENT_BYTES:
             raise ValueError(f"an extent has {EXTENT_BYTES} bytes, not {len(data)}")
         segment, offset, length = _EXTENT.unpack(data)
@@ -98,5 +99,5 @@ def lay_out(record: memoryview, name: bytes, length: int) -> memoryview:
 
 
 def payload_name(payload: memoryview) -> bytes:
-    """Return the BLAKE3 hash that names a chunk. Releases the interpreter lock while it runs."""
+    """Return the BLAKE3 hash that names a chunk. Releases the interpreter lock unless the payload is small."""
     return blake3(payload).digest()

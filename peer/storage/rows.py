@@ -86,11 +86,12 @@ class Rows(Protocol):
         ...
 
     def get(self, table: str, key: Key) -> bytes | None:
-        """The committed value, or None. Raises `Corrupt` if the store cannot read it."""
+        """The committed value, or None. Raises `Corrupt` for damage or a read error of the disk, and `Unavailable` if
+        the store cannot read now or is closed."""
         ...
 
     def scan(self, table: str, start: Key, end: Key, limit: int) -> list[tuple[Key, bytes]]:
-        """At most `limit` rows with start <= key < end in key order, from one snapshot. Raises `Corrupt`."""
+        """At most `limit` rows with start <= key < end in key order, from one snapshot. Raises as `get`."""
         ...
 
     def heads(
@@ -100,7 +101,7 @@ class Rows(Protocol):
         ...
 
     def last(self, table: str) -> Key | None:
-        """The greatest committed key of the table, or None when it is empty. Raises `Corrupt`."""
+        """The greatest committed key of the table, or None when it is empty. Raises as `get`."""
         ...
 
     def commit(self, writes: Sequence[Write], done: Done, least_format: int = 0) -> None:
@@ -110,10 +111,11 @@ class Rows(Protocol):
         `done` is called on the loop thread, never from within this call: with None once the batch is durable, with
         `Full` if the disk had no room, with `ReadOnly` if it takes no writes, with `Unavailable` if too much is queued.
         After an error nothing has changed. If a batch writes a key several times, the last write counts. A well-formed
-        batch raises only after `close`, or after a failure that ended all commits.
+        batch raises only after `close`, or after a failure that ended all commits. Batches that wait during such a
+        failure get no call of `done`.
         """
         ...
 
     def close(self) -> None:
-        """Commit what is queued, call its callbacks, release everything. Later commits raise."""
+        """Commit or fail what is queued, call its callbacks, release everything. Later commits raise."""
         ...

@@ -45,8 +45,8 @@ class SegmentDir:
         """Create the directory if it is missing, and check that its file system can preallocate files and punch holes.
         Clear `direct` if it does not support O_DIRECT.
 
-        Raises StartupError when it cannot do what segments need. A full file system passes unchecked: a peer must start
-        there, to serve and to delete.
+        Raises StartupError when it cannot do what segments need. A full file system passes unchecked if an empty file
+        can be created: a peer must start there, to serve and to delete.
         """
         self.path.mkdir(mode=0o700, exist_ok=True)
         probe = self.path / "probe.tmp"
@@ -84,8 +84,8 @@ class SegmentDir:
             os.close(fd)
 
     def recover(self) -> list[tuple[int, int]]:
-        """Seal the segments that an earlier start left open, cut off after the last byte written. Return (id, size) of
-        all segments."""
+        """Seal the segments that an earlier start left open, and those whose size is no multiple of 4 KiB. Each is cut
+        off at the end of its last page with data. Return (id, size) of all segments."""
         found: list[tuple[int, int]] = []
         for path in sorted(self.path.iterdir()):
             if path.suffix not in (".open", ".seg") or not path.stem.isdigit():
@@ -162,7 +162,8 @@ class SegmentDir:
             os.close(fd)
 
     def remove(self, segment: int) -> bool:
-        """Remove the file. Return False, and keep it, if it still holds data. A missing file counts as removed."""
+        """Remove a sealed segment's file, not durably. Return False, and keep it, if it still holds data. A missing
+        file counts as removed."""
         with suppress(FileNotFoundError):
             with self.readable(segment) as fd:
                 if data_end(fd):
@@ -187,7 +188,8 @@ class SegmentDir:
     @contextmanager
     def readable(self, segment: int, direct: bool = False) -> Iterator[int]:
         """Lend a descriptor for reading. With `direct` it is a new one with O_DIRECT, if the file system takes that.
-        Otherwise it is shared, from a cache that keeps up to `open_files` descriptors open."""
+        Otherwise it is shared, from a cache that keeps up to `open_files` descriptors open, and more while they are in
+        use."""
         if direct and self.direct:
             fd = self._open(segment, os.O_RDONLY | os.O_DIRECT)
             try:
@@ -214,7 +216,7 @@ class SegmentDir:
             return descriptor
 
     def _return(self, segment: int, descriptor: _Descriptor) -> None:
-        """End one use of a shared descriptor. Close the descriptors used longest ago if too many are open."""
+        """End one use of a shared descriptor. Close the idle ones used longest ago if more than `open_files` are open."""
         with self._lock:
             descriptor.users -= 1
             if self._readable.get(segment) is not descriptor:  # removed meanwhile
@@ -272,8 +274,8 @@ class SegmentDir:
 def records_in(
     fd: int, segment: int, buffer: Buffer, unreadable: Callable[[int, OSError], None] | None = None
 ) -> Iterator[tuple[bytes, Extent]]:
-    """Yield (chunk name, extent) of every intact record in a segment's file. Records are found by their headers, without
-    rows; damaged bytes are skipped. `buffer` is used to read them.
+    """Yield (chunk name, extent) of every intact record in a segment's file. Records are found by their headers,
+    without rows; damaged bytes are skipped. A record that does not fit in `buffer` is skipped, too.
 
     `unreadable(offset, error)` is called where the disk fails, and the rest is still read. Without it, OSError is raised.
     """
@@ -296,8 +298,8 @@ def records_in(
 
 
 def _record_at(fd: int, segment: int, offset: int, size: int, buffer: Buffer) -> tuple[bytes, Extent] | None:
-    """Return the name and extent of the record that starts at this offset; None if there is no intact one. `size` is that
-    of the file, where the padding of the last record may be missing."""
+    """Return the name and extent of the record that starts at this offset; None if there is no intact one that fits in
+    `buffer`. `size` is that of the file, where the padding of the last record may be missing."""
     record = buffer.record
     if os.preadv(fd, [record[:PAGE_BYTES]], offset) < HEADER_BYTES:
         return None

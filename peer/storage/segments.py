@@ -102,7 +102,7 @@ Operation = Create | Seal | Punch | Remove
 
 @dataclass(frozen=True, slots=True)
 class SegmentsStats:
-    """Counts of this moment; bytes are of whole records."""
+    """Counts of this moment; live and dying bytes are of whole records. The free space is as of the last `space`."""
 
     segments: int
     live_count: int
@@ -368,7 +368,8 @@ class Segments:
 
     def stray(self, extent: Extent) -> bool:
         """Report an extent that scrub found and no row names. Return True if it is now queued to be punched. Return
-        False, and change nothing, if that is not allowed yet (SEG-10), or if it is pinned or is queued already."""
+        False, and change nothing, if that is not allowed yet (SEG-10), or if it is pinned, is queued already, or lies
+        in no known segment."""
         home = self.all.get(extent.segment)
         if home is None or not (home.earlier and home.adopted) or home.phase is not Phase.SEALED:
             return False  # SEG-10
@@ -382,8 +383,8 @@ class Segments:
 
     def operations(self, *, flush: bool = False) -> list[Operation]:
         """Return the operations that may run now, each only once. Punches are returned only when `punch_due` or with
-        `flush`. The caller must execute each one and report its end. Also seals the open segment early if most of it is
-        dying."""
+        `flush`. The caller must execute each one and report its end. May also seal the open segment early
+        (`_seal_if_mostly_dying`)."""
         self._seal_if_mostly_dying()
         ready: list[Operation] = [self._ready.popleft() for _ in range(len(self._ready))]
         if flush or self.punch_due:
@@ -398,7 +399,7 @@ class Segments:
 
     @property
     def punch_due(self) -> bool:
-        """True when enough extents wait to be punched (`Limits`)."""
+        """True when `punch_count` extents or `punch_bytes` bytes (`Limits`) wait to be punched in sealed segments."""
         homes = self._punchable()
         count = sum(len(home.dying) for home in homes)
         dying = sum(home.dying_bytes for home in homes)
@@ -458,7 +459,7 @@ class Segments:
 
     @property
     def has_urgent(self) -> bool:
-        """True when a segment waits to be created or sealed: `operations` should be asked for soon."""
+        """True when a `Create` or a `Seal` is queued: `operations` should be asked for soon."""
         return bool(self._ready)
 
     @property

@@ -70,14 +70,16 @@ class SqliteRows:
         damaged: Callable[[str], object] = lambda reason: None,
         monitor: DiskMonitor | None = None,
     ) -> None:
-        """Open or create the database at `path`, on the loop's thread. Blocks for milliseconds: no scan.
+        """Open or create the database at `path`, on the loop's thread. Blocks, but scans no table. After a crash SQLite
+        reads the whole log.
 
-        `space` is measured after every commit, and gives up the ballast when a commit finds no room. `monitor` records
-        how long commits take, and whether the disk is read-only. `fatal` is called with the reason after an I/O error
-        of a commit or checkpoint, and must end the process. `damaged` is called with the reason, on any thread and
-        perhaps often, when SQLite finds the file's structure damaged; the `done` of a commit that finds this is never
-        called. Raises `Corrupt` when the file is not a database of a peer, `Full` when there is no room to open it,
-        `StartupError` when it cannot be opened, or has another format.
+        `space` is measured after every commit unless the disk is read-only, and gives up the ballast when a commit
+        finds no room. `monitor` records how long commits take, and whether the disk is read-only. `fatal` is called
+        with the reason when a commit or checkpoint fails, unless the disk is full or read-only or the file is damaged.
+        It must end the process. `damaged` is called with the reason, on any thread and perhaps often, when SQLite finds
+        the file's structure damaged; the `done` of a commit that finds this is never called. Raises `Corrupt` when the
+        file is not a database of a peer, `Full` when there is no room to open it, `StartupError` when it cannot be
+        opened, or has another format.
         """
         self._path = path
         self._loop = loop
@@ -121,7 +123,8 @@ class SqliteRows:
 
     @property
     def sequence(self) -> int:
-        """The number of the newest durable transaction; 0 in a new store. It survives a restart (ROW-6)."""
+        """The number of the newest durable transaction whose result has reached the loop; 0 in a new store. It survives
+        a restart (ROW-6)."""
         return self._sequence
 
     @property
@@ -171,7 +174,9 @@ class SqliteRows:
 
     def commit(self, writes: Sequence[Write], done: Done, least_format: int = 0) -> None:
         """Queue an atomic batch, which also raises the database's format to at least `least_format`. `done` is called
-        later: with None once the batch is durable, or with Full, ReadOnly or Unavailable."""
+        later: with None once the batch is durable, or with Full, ReadOnly or Unavailable. It is never called if the
+        store becomes `dead` before that. Raises Unavailable if the store is closing or `dead`, and TypeError for a key
+        of the wrong type."""
         size = _size(writes)
         with self._lock:
             if self.saturated and not self._closing:  # no need to wake the writer: it has work
@@ -188,7 +193,8 @@ class SqliteRows:
             self._work.notify()
 
     def close(self) -> None:
-        """Block until the queued batches are finished, then close the database. A second call does nothing."""
+        """Block until the queued batches are finished or the store is `dead`, then close the database. On the loop's
+        thread, this also calls their `done`. A second call does nothing."""
         with self._lock:
             if self._closing:
                 return
@@ -284,8 +290,8 @@ class SqliteRows:
         return group
 
     def _commit(self, group: list[_Batch]) -> None:
-        """Commit the group. If the disk is full, release the ballast, then shorten the log, and retry after each. Then
-        have the batches' `done` called with the result, unless the store is `dead`."""
+        """Commit the group. If the disk is full, release the ballast, then shorten the log, and retry after each step
+        that worked. Then have the batches' `done` called with the result, unless the store is `dead`."""
         idle = self._checkpointer.idle
         error = self._attempt(group)
         if isinstance(error, Full) and self._space.release():
@@ -305,7 +311,8 @@ class SqliteRows:
         self._ended(group, error)
 
     def _ended(self, group: list[_Batch], error: AtollError | None) -> None:
-        """Have `done` called for the group's batches on the loop. After a failure nothing commits before that (ROW-5)."""
+        """Have `done` called for the group's batches on the loop. After a failure nothing commits before that (ROW-5).
+        If the loop is closed, only log a warning."""
         self._stalled = error is not None
         self._completed.append((group, self._writer.sequence, error))
         try:
@@ -354,8 +361,8 @@ class SqliteRows:
         return None
 
     def _restart_log(self) -> bool:
-        """Copy all of the log into the database, so that the next commit reuses the log's file from the beginning.
-        Return whether that worked."""
+        """If there is room, copy all of the log into the database, so that the next commit reuses the log's file from
+        the beginning. Return whether all of the log is copied now."""
         if self._writer.wal_bytes and self._can_copy_log(self._space.measure()):
             self._finish()
         return self._writer.wal_bytes == 0
@@ -367,8 +374,8 @@ class SqliteRows:
         return growth == 0 or growth + COPY_MARGIN_BYTES <= free_bytes
 
     def _finish(self) -> None:
-        """Wait for the running checkpoint, then copy the rest of the log into the database. If all of it is copied
-        then, the next commit restarts the log."""
+        """Wait for the running checkpoint, then copy the rest of the log into the database, as far as readers allow. If
+        all of it is copied then, the next commit restarts the log. Errors of SQLite go to `_checkpoint_failed`."""
         self._checkpointer.wait_idle()
         try:
             self._writer.finish_checkpoint()
@@ -380,10 +387,12 @@ class SqliteRows:
 
     def _bound_log(self) -> None:
         """Keep the log short. Start a checkpoint when the log is long, copy the rest after a checkpoint, and wait for
-        the checkpoint when the log is too long.
+        the checkpoint when the log is too long. Do nothing while the disk is read-only, or has no room for the copy of
+        a long log.
 
         The less space is free, the shorter the log must be: once all of it is copied, deletions on a full disk fit into
-        its file. It may take at most half of the free space, so that the database has room for the copy.
+        its file. The log may take half of the free space, so that the database has room for the copy. It may always
+        take twice `wal_least_bytes`.
         """
         copied, self._copied = self._copied, False
         if self._monitor.read_only:
@@ -406,7 +415,7 @@ class SqliteRows:
     # --- on the checkpointer's thread ---
 
     def _sync_copied(self) -> None:
-        """Sync what the checkpoint copied. An error ends the process."""
+        """Sync what the checkpoint copied, unless `synchronous` is OFF. An error ends the process."""
         if self._options.synchronous == "OFF":
             return
         try:
@@ -447,8 +456,8 @@ class SqliteRows:
 class Checkpointer:
     """A thread that copies the log into the database, and syncs the database, while the writer continues to commit.
 
-    One checkpoint copies what was in the log when it began. Then it calls `ended`, which wakes the writer. The writer
-    starts another, shorter checkpoint or copies the rest itself.
+    One checkpoint copies what was in the log when it began, as far as readers allow. Then it calls `ended`, which wakes
+    the writer. The writer starts another, shorter checkpoint or copies the rest itself.
     """
 
     def __init__(
@@ -498,7 +507,7 @@ class Checkpointer:
         self._db.close()
 
     def _run(self) -> None:
-        """The thread: run one checkpoint after each `start`."""
+        """The thread: run one checkpoint after each `start` that finds it idle, until `close`."""
         while True:
             with self._wake:
                 while not (self._wanted or self._closing):
