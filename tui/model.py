@@ -78,7 +78,7 @@ class Peer:
 
     @property
     def used_part(self) -> float | None:
-        """The used part of its capacity, 0 to 1; None if that is unknown."""
+        """Used bytes divided by capacity, which may exceed 1; None if either is unknown or the capacity is 0."""
         if self.used_bytes is None or not self.capacity_bytes:
             return None
         return self.used_bytes / self.capacity_bytes
@@ -98,7 +98,7 @@ class Reason:
 
     @property
     def words(self) -> str:
-        """The message with its code in brackets."""
+        """The message with its code in brackets; either alone if the other is empty, or "no reason given"."""
         if self.message and self.code:
             return f"{self.message} ({self.code})"
         return self.message or self.code or "no reason given"

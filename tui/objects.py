@@ -269,7 +269,8 @@ class Objects(Page):
             self._go(Listing(self.place.bucket, item.name))
 
     def on_rows_moved(self) -> None:
-        """Request the next page if it is needed. Open details switch to the object under the cursor."""
+        """Request the next page if it is needed. Open details switch to the object under the cursor; on a prefix they
+        keep their object."""
         self._more()
         item = self.table.current
         if self._details is not None and item is not None and item.object is not None:
@@ -350,7 +351,8 @@ class Objects(Page):
             yield SystemCommand("Delete", "the object under the cursor (D)", self.action_delete)
 
     def action_download(self) -> None:
-        """Ask where to save the selected object, and download it in the background; warn if none is selected."""
+        """Ask where to save the selected object, and download it in the background; only warn if none is selected or a
+        download is running."""
         info, client = self.chosen, self.client
         if info is None or client is None:
             self.top.say("no object is selected; for whole prefixes use atoll get -r", "warning")
@@ -362,7 +364,8 @@ class Objects(Page):
         self._fetching.cancel()
 
     def action_delete(self) -> None:
-        """Delete the selected object after a confirmation; warn if none is selected."""
+        """Delete the selected object after a confirmation; warn if none is selected. Does nothing while another
+        deletion awaits its confirmation."""
         info, client = self.chosen, self.client
         if info is None or client is None:
             self.top.say("no object is selected; for whole prefixes use atoll rm -r", "warning")
@@ -372,7 +375,8 @@ class Objects(Page):
 
     async def _confirmed(self, client: AsyncClient, info: ObjectInfo, name: str) -> bool:
         """Ask the user whether to delete the object that is shown as `name`. The question says what becomes of the
-        object, for which the bucket's versioning is read first."""
+        object, for which the bucket's versioning is read first. If that fails or takes over VERSIONING_S, it says that
+        this is not known."""
         try:
             async with asyncio.timeout(VERSIONING_S):
                 versioning = (await client.bucket(info.bucket)).versioning

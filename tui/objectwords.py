@@ -48,7 +48,7 @@ def deletion_words(size: int, versioning: str) -> str:
 
 
 def owner_lines(lookup: Mapping[str, Any], *, unicode: bool) -> list[Line]:
-    """The object's partition and owners, and whether each owner holds a copy."""
+    """The object's partition and owners, and whether each owner holds a copy, where that is reported."""
     partition = lookup.get("partition")
     lines = [(f"{'partition':<{LABEL}} {partition if isinstance(partition, int) else DASH}", "")]
     owners = lookup.get("owners")

@@ -89,8 +89,9 @@ class Overview(ActsOnPeers):
             self.query_one(Newest).show(state.journal)
 
     def _peers(self, state: State) -> None:
-        """Fill the table of peers, and share the page's height between it and the ring. The table gets at most half, or
-        FEW rows if that is more. If not all peers fit that, those in trouble come first."""
+        """Fill the table of peers, and share the page's height between it and the ring. The table's share is at most
+        half, or FEW rows if that is more. If not all peers fit that share, those in trouble come first. In a wide
+        terminal the table also gets the rows that the facts leave."""
         peers = state.cluster.peers if state.cluster is not None else ()
         body, rows = self.query_one("#body"), self.query_one("#overview-peers", Rows)
         height, wide = body.size.height, self.screen.has_class("-wide")

@@ -15,7 +15,7 @@ from tui.troubles import TellsTroubles
 
 class Page(Container, TellsTroubles):
     """One of the pages behind the keys 1 to 7. `show` is called when the page is opened, and once a second while it is
-    open."""
+    open and the view is not paused."""
 
     TITLE: ClassVar[str] = "?"
     PROMPT: ClassVar[str] = "filter"
@@ -53,7 +53,7 @@ class Page(Container, TellsTroubles):
         """The user pressed Enter in the line of the filter."""
 
     def take_focus(self) -> None:
-        """The page was opened: focus the widget that its keys apply to."""
+        """The page was opened: focus the widget that its keys apply to, by default the first that can take the focus."""
         for widget in self.query("*"):
             if widget.focusable:
                 widget.focus()

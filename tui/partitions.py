@@ -72,8 +72,8 @@ class Table:
         return max(0, self.partitions - 1).bit_length()
 
     def owners(self, partition: int, *, before: bool = False) -> list[tuple[str, str]]:
-        """(id, name) of the partition's owners in order of preference; [] if they are not known. With `before`, the
-        owners before the current change; [] if there is no change."""
+        """(id, name) of the partition's owners in order of preference; [] if they are not known. Invalid entries of its
+        row are left out. With `before`, the owners before the current change; [] if there is no change."""
         table = self.before if before else self.now
         if table is None or not 0 <= partition < len(table.rows):
             return []
@@ -223,7 +223,7 @@ def _ranks(owners: Owners, standing: Standing) -> bytearray:
 
 
 def _count(owners: Owners, members: Collection[str]) -> bytearray:
-    """For each partition, how many of these members own it."""
+    """For each partition, how many of these members own it; 0 if its row is invalid."""
     counts = bytearray(len(owners.rows))
     for member in members:
         for partition in owners.held.get(member, ()):

@@ -54,7 +54,7 @@ def page_of(
     fields: Json, workers: Iterable[Json], entries: Sequence[Entry], load: Json, width: int
 ) -> list[Text]:
     """The whole page. `fields`: the peer's fields; `load`: the peer's part of the event `requests`. `entries`: its part
-    of the journal, of which the last ENTRIES are shown."""
+    of the journal, of which the last ENTRIES are shown. Of a group of counters the first NESTED_MOST are shown."""
     facts = [(label, _words(name, fields[name])) for name, label in FACTS.items() if name in fields]
     lines = _columns(facts, width, LABEL)
     lines += _section("Clients, a second", _load(load), width)
@@ -118,7 +118,7 @@ def _title(name: str) -> str:
 
 
 def _load(load: Json) -> list[Fact]:
-    """The peer's requests, errors and bytes a second, then its requests a second by kind."""
+    """The peer's requests, errors and bytes a second, then its requests a second by kind, without the kinds at 0."""
     named = {"all": "requests", "errors": "errors", "bytes_in": "bytes in", "bytes_out": "bytes out"}
     facts = [(label, _words(name, load[name])) for name, label in named.items() if name in load]
     kinds = load.get("per_second")

@@ -89,7 +89,7 @@ def _whole(peer: Peer) -> str:
 
 
 def _skew(peer: Peer) -> str:
-    """How far the peer's clock is ahead; negative if it is behind."""
+    """How far the peer's clock is ahead of most peers'; negative if it is behind."""
     skew_s = peer.clock_skew_s
     if skew_s is None:
         return DASH
@@ -254,7 +254,7 @@ class Peers(ActsOnPeers):
     # --- orders
 
     def action_sort(self) -> None:
-        """Sort by the next column of `SORTS`."""
+        """Sort by the next column of `SORTS`, wrapping around, and undo any reversal of the order."""
         by = list(SORTS)
         self._sorted(by[(by.index(self._by) + 1) % len(by)], backwards=False)
 

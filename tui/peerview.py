@@ -86,7 +86,7 @@ class PeerView(Container, TellsTroubles):
             self.query_one("#peer-facts", Static).update(text, layout=not as_many)
 
     def copied(self) -> str:
-        """The text last shown, for the clipboard."""
+        """The text last shown below the title, for the clipboard."""
         return self._shown
 
     def _title(self, peer: Peer | None, now: float) -> Text:
@@ -117,8 +117,8 @@ class PeerView(Container, TellsTroubles):
         self.run_worker(self._answer(self._peer_id), group="peer", exclusive=True, exit_on_error=False)
 
     async def _answer(self, peer_id: str) -> None:
-        """Request the peer's data, keep it or the error, and draw the page. The result is dropped if another peer was
-        opened in the meantime."""
+        """Request the peer's data, keep it or the AtollError, and draw the page. The result is dropped if another peer
+        was opened in the meantime."""
         client = self._top.source.client()
         assert client is not None
         try:

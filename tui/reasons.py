@@ -44,8 +44,9 @@ class Reasons(Static):
 
 
 def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -> list[Line]:
-    """The state of redundancy, reasons, warnings and remedies. If no peer answers: each endpoint that was tried, and
-    why it failed. If no more events will come: only the reason for that.
+    """The state of redundancy, the first SHOWN reasons and warnings, and the first HINTS remedies. If no peer answers:
+    the first SHOWN endpoints that were tried, and why they failed. If no more events will come: only the reason for
+    that.
 
     If they need more than `room` rows, each reason is cut to one row and only one remedy is shown. The result may still
     exceed `room`.

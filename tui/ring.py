@@ -141,7 +141,8 @@ class Ring(Page):
         return Marks() if found is None else Marks(spots=found.spots)
 
     def _legend(self, state: State, view: MapView) -> Text:
-        """The number of partitions in each class, the selected peer, and a note if the ring is outdated."""
+        """The number of partitions in each class, the selected peer, and a note if the ring's epoch is not the
+        cluster's."""
         if self._table is None or not self._ranks:
             return Text("the ring is not known yet")
         counts, fewer = agreed(counts_of(self._ranks), state.cluster)
@@ -249,12 +250,14 @@ class Ring(Page):
         self.top.redraw_page()
 
     def action_trouble(self) -> None:
-        """Put the cursor on the next partition that is not full, or say that all are."""
+        """Put the cursor on the next partition that is not full, or say that all are. Does nothing until the ring is
+        known."""
         if self._ranks and not self.query_one(MapView).go_to_trouble():
             self.top.say("every partition has all its live replicas")
 
     def action_digits(self) -> None:
-        """Switch the map between coloured blocks and the numbers of live replicas."""
+        """Switch the map between coloured blocks and the numbers of live replicas. It has no visible effect where
+        blocks are not possible (`MapView.blocks`)."""
         view = self.query_one(MapView)
         view.digits = not view.digits
         view.relay()

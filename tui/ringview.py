@@ -65,7 +65,7 @@ class RingView(Widget):
 
 def health_around(ranks: bytes, slots: int) -> list[str]:
     """The class of the partitions in each of `slots` equal parts of the ring, clockwise. A part is as bad as its worst
-    partition."""
+    partition. Without ranks all are "unknown"."""
     if not ranks:
         return ["unknown"] * slots
     starts = [slot * len(ranks) // slots for slot in range(slots + 1)]

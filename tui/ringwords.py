@@ -62,7 +62,8 @@ class Progress:
 
 
 def progress(found: Progress, *, unicode: bool) -> Text:
-    """How far the change is, as a bar and in numbers."""
+    """How far the change is, as a bar and in numbers. If `pending` is None, a sentence says instead that this is not
+    reported."""
     if found.pending is None:
         return Text(
             f"owners of {found.total:,} partitions change; the peer that answers does not report the progress",
@@ -93,9 +94,9 @@ class Under:
 def about(
     table: Table, under: Under, pending: Collection[int], peers: Mapping[str, Peer], *, unicode: bool
 ) -> Text:
-    """A description of the partition under the cursor: its number and state, its owners with their states, in a change
-    also the former owners, and its range of hashes. `pending`: the partitions that a new owner has still to fetch.
-    `peers`: by id."""
+    """A description of the partition under the cursor: its number and state, its owners with their states, also the
+    former owners if they are changing, and its range of hashes. `pending`: the partitions that a new owner has still to
+    fetch. `peers`: by id."""
     partition, rank = under.partition, under.rank
     text = Text(f"partition {partition:,}  ", style="bold")
     text.append(_state(rank, table), style=colour_of(rank))
@@ -121,7 +122,7 @@ def about(
 
 
 def _state(rank: int, table: Table) -> str:
-    """How many replicas of the partition live, and its class."""
+    """How many replicas of the partition live, and its class; for UNKNOWN only that its owners are not known."""
     if class_of(rank) == UNKNOWN:
         return "its owners are not known"
     width = max(table.now.width, live_of(rank))

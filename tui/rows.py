@@ -148,7 +148,8 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         return False
 
     def plain(self) -> str:
-        """The heading and all rows as lines, with all columns, separated by tabs. `c` copies this."""
+        """The heading and all rows as lines, with all columns, separated by tabs. Unlike on the screen, the cells do
+        not pass through `clean`. `c` copies this."""
         lines = ["\t".join(column.title for column in self._columns)]
         lines += ["\t".join(column.cell(row)[0] for column in self._columns) for row in self._rows]
         return "\n".join(lines)

@@ -60,7 +60,7 @@ class Transfer:
         self.moved += moved
 
     def words(self, now_s: float) -> str:
-        """Bytes so far, rate and time left, followed by `what`, the object's name."""
+        """Bytes so far, rate and, if it can be estimated, time left, followed by `what`, the object's name."""
         took_s = max(now_s - self.began_s, 0.0)
         rate = self.moved / took_s if took_s else 0.0
         so_far = size_words(self.moved)

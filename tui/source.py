@@ -55,8 +55,8 @@ class Live:
         self._client: AsyncClient | None = None
 
     async def events(self) -> AsyncIterator[Event]:
-        """Wait until the keys exist, then yield the cluster's events. Raises Denied when the credentials are
-        refused."""
+        """Wait until the keys exist, then yield the cluster's events. Raises Denied when the credentials are refused,
+        and Invalid when the request is."""
         while (client := self.client()) is None:  # noqa: ASYNC110 (a file that another process writes)
             await asyncio.sleep(WAIT_S)
         async with aclosing(client.events()) as events:  # type: ignore[type-var]
@@ -111,7 +111,7 @@ class Recorded:
 
 def recorded(path: Path) -> Iterator[tuple[float, Event]]:
     """The events with their times, in seconds since the recording began. Raises ValueError with the number of the first
-    invalid line."""
+    invalid line (without a number if the file is not UTF-8), and OSError if the file cannot be read."""
     from peer.client import Event
 
     with path.open(encoding="utf-8") as lines:

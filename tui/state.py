@@ -67,8 +67,8 @@ class State:
         return None if self.reported_at is None else max(0.0, now - self.reported_at)
 
     def recent(self, rate: str, count: int) -> list[float | None]:
-        """The last `count` values of `rate`, one of RATES, oldest first. There is one a second; None stands for a value
-        that was not reported."""
+        """At most the last `count` values of `rate`, one of RATES, oldest first. Each event `requests` adds one: one a
+        second, and none during an outage. None stands for a value that was not reported."""
         values = self.history[rate]
         return list(islice(values, max(0, len(values) - count), None))
 
@@ -124,8 +124,8 @@ class State:
         self.endpoint, self.answering, self.outage = url, "", None
 
     def _unreachable(self, data: Json, now: float) -> None:
-        """No peer answers: set `outage` with the latest failures. The first such event begins the outage, and is
-        written to the journal."""
+        """No peer answers: set `outage` with the first FAILURES_MOST failures of this event. The first such event
+        begins the outage, and is written to the journal."""
         failures = tuple((str(url), str(why)) for url, why in as_list(data.get("failures")))
         if self.outage is None:
             self.say("no peer answers; still trying", "error")

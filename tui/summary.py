@@ -34,8 +34,8 @@ class Summary:
 
 
 def summary_of(document: Json) -> Summary:
-    """Parse the cluster's state in words from the answer of `GET /v1/cluster`. If the peer reports no remedies, as an
-    older one does, they are looked up by health code."""
+    """Parse the cluster's state in words from the answer of `GET /v1/cluster`. If the field `remedies` is missing, as
+    with an older peer, the remedies are looked up by health code."""
     summary = as_mapping(document.get("summary"))
     answers = [
         Answer(*(as_line(one.get(key)) for key in ("question", "answer", "because", "look")))
@@ -51,7 +51,8 @@ def summary_of(document: Json) -> Summary:
 
 
 def _looked_up(document: Json) -> dict[str, str]:
-    """The remedies for the health codes in `reasons` and `warnings`, for a peer that reports none."""
+    """The remedies for the health codes in `reasons` and `warnings`, for a peer that reports none. Codes that are not
+    in REMEDIES are left out."""
     peers: dict[str, list[str]] = {}
     for key in ("reasons", "warnings"):
         for one in map(as_mapping, as_list(document.get(key))):

@@ -95,7 +95,7 @@ class Views(Page):
 
     def _pair(self, one: Observer, member: str) -> Text:
         """What the observer believes of the other peer and when it last heard from it; the reverse; and what the others
-        believe."""
+        believe. Only a short note if the two are the same peer, or the observer's view is unknown."""
         known = dict(self._beliefs.members)
         name = clean(known.get(member, "?"), unicode=self.unicode)
         mine = clean(one.name, unicode=self.unicode)
