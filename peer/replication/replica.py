@@ -147,19 +147,19 @@ class Replica:
     # --- life
 
     async def begin(self) -> None:
-        """Record this start durably. Call it before any message is sent."""
+        """Record this start durably. Call it before any message is sent. Raises AtollError if the commit fails."""
         await self.identity.begin()
 
     async def confirm(self) -> None:
-        """Return once this peer may vote, and start its regular reports to the voters (`Identity.report`). Raises
-        Amnesia if its disk is an old copy."""
+        """Return once this peer may vote, and start its regular reports to the voters (`Identity.report`). Waits
+        without a deadline for a majority of them. Raises Amnesia if its disk is an old copy."""
         assert self.epochs.current is not None, "found or join first"
         await self.identity.confirm(lambda: self.epoch)
         self.env.spawn(self.identity.report(lambda: list(self.epoch.voters())), "boot reports")
 
     def serve(self, kind: type[M], handler: Handler[M], *, votes: bool = True) -> None:
-        """Set the `handler` for messages of this kind. With `votes`, it gets a message only if the sender is in this
-        peer's epoch and this peer's identity is confirmed (MSG-1, MSG-2).
+        """Set the `handler` for messages of this kind. With `votes`, it gets only messages with the tag of this peer's
+        epoch, and only once this peer's identity is confirmed (MSG-1, MSG-2).
 
         Chunks, healing and the views of the cluster use the replica and also answer messages. Each sets its handlers
         when it is created, before the first message can arrive.
@@ -193,12 +193,13 @@ class Replica:
         return self._owners[(row_key[1] << 8) | row_key[2]]
 
     def owners_of(self, partition: int) -> Owners:
-        """The owners of a partition's rows; two sets in a joint epoch that changes them."""
+        """The owners of a partition's rows; two sets in a joint epoch that changes them. Call it only after this peer
+        has joined."""
         return self._owners[partition]
 
     def former_owners(self, partition: int) -> list[str]:
         """Members of the ring that owned a partition earlier and do not own it now, the latest first. They may still
-        hold chunks of it."""
+        hold chunks of it. Only the last `earlier.KEPT` partition tables are remembered."""
         epoch = self.epoch
         before = () if epoch.previous is None else epoch.previous.owners(partition)
         known = {member.id for member in epoch.everybody}.difference(epoch.table.owners(partition))
@@ -258,8 +259,8 @@ class Replica:
         return known
 
     async def catch_up(self, tag: int) -> None:
-        """Try to fetch and install the epoch `tag` or a newer one, if this peer's own is older. A failure raises no
-        error (`Epochs.catch_up`)."""
+        """Try to fetch and install the epoch `tag` or a newer one, if this peer's own is older. It is no error if none
+        is found or stored (`Epochs.catch_up`). Raises ValueError if a member sends a malformed epoch."""
         await self.epochs.catch_up(tag)
 
     async def lift_fence(self) -> None:
@@ -311,7 +312,8 @@ class Replica:
             self._net.call(member, message, deadline_s, done)
 
     def handle(self, sender: str, message: Message, reply: Reply) -> None:
-        """Answer one message. `reply` is called once, at once or later. Never raises.
+        """Answer one message. `reply` is called at once or later; a second time only if a handler raises after it has
+        answered. Never raises.
 
         If a handler raises an AtollError, that is the answer. Any other exception is a fault of this software: it is
         logged, and the answer says that this peer failed.
@@ -329,8 +331,8 @@ class Replica:
 
     def _handle(self, sender: str, message: Any, reply: Reply) -> None:
         """Pass a message to its handler, after these checks: the sender's epoch, this peer's confirmed identity, and
-        for a request about a row also fence and ownership (MSG-1 to MSG-3). Kinds served with `votes=False` are not
-        checked. Raises what the handler raises."""
+        for a request about a row also fence and ownership (MSG-1 to MSG-4). Kinds served with `votes=False` are not
+        checked. A kind without a handler is answered with FAILED. Raises what the handler raises."""
         kind = type(message)
         handler = self._row_handlers.get(kind)
         if handler is not None:
@@ -385,7 +387,7 @@ class Replica:
         return None
 
     async def _learn_then(self, sender: str, message: Message, reply: Reply) -> None:
-        """Fetch the sender's newer epoch, then handle its message. Answer STALE if the two epochs still differ."""
+        """Try to fetch the sender's newer epoch, then handle its message. Answer STALE if the two epochs still differ."""
         try:
             await self.epochs.catch_up(message.tag, sender)
         except (AtollError, ValueError):
@@ -406,8 +408,8 @@ class Replica:
         return not acceptor.idle or acceptor.floors.any or bool(self._rows.scan("rows", b"", b"\xff" * 8, 1))
 
     def _epoch_installed(self, epoch: Epoch) -> None:
-        """Called when a new epoch is durable: use it, report this peer's start to new voters (ID-6), and call
-        `Listeners.epoch`."""
+        """Called when a new epoch is durable: use it, report this peer's start to new voters if its identity is
+        confirmed (ID-6), and call `Listeners.epoch`."""
         self._use(epoch)
         if self.identity.confirmed and len(epoch.members) > 1:  # the only member of a ring confirms itself
             self.env.spawn(self.identity.report_start(list(epoch.voters())), "boot report")

@@ -95,7 +95,7 @@ class Lateness:
 
     def late(self, member: str) -> None:
         """Avoid this member, because a request waited for it without an answer. Does nothing if it is being avoided and
-        is not on trial."""
+        is not on trial, or if it is new and MEMBERS_MOST others are remembered."""
         now = self._env.now()
         known = self._late.get(member)
         if known is None:
@@ -154,7 +154,8 @@ class Watchdog:
     """Gives up an operation when too few of its owners make progress. Call `end` when the operation has ended.
 
     `give_up()` is called once: when fewer than `needed()` of the owners that are `pending()` have been heard within
-    SILENT_S. `needed()` returns 0 while the operation is not waiting for owners.
+    SILENT_S. All count as heard when the watchdog is created. `needed()` returns 0 while the operation is not waiting
+    for owners.
     """
 
     def __init__(

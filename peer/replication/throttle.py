@@ -63,7 +63,8 @@ class Throttle:
         self._free_at_s = 0.0
 
     async def spend(self, size: int) -> None:
-        """Charge `size` bytes to the limit that all workers share, and wait until they may be moved."""
+        """Charge `size` bytes to the limit that all workers share, and wait until they may be moved. A wait of up to
+        WAIT_S is left to a later call."""
         now = self._env.now()
         self._free_at_s = max(self._free_at_s, now) + size / self.bytes_per_s
         if self._free_at_s - now > WAIT_S:
@@ -91,8 +92,8 @@ class Throttle:
         self, items: Iterable[T], act: Callable[[T], Awaitable[None]], most: int, *, rests: bool = True
     ) -> None:
         """Call `act` for every item, for up to `most` items at once, or half as many while the peer is busy. With
-        `rests`, pause after each item (`give_way`). After an AtollError no further item is begun, and the error is
-        raised once the running ones have ended."""
+        `rests`, pause after each item while the peer is busy (`give_way`). After an AtollError no further item is
+        begun, and the first error is raised once the running ones have ended."""
         waiting = deque(items)
         failed: list[AtollError] = []
 

@@ -113,7 +113,8 @@ class Worker(ABC):
         """Do one short piece of work (WORK-1). Return True if there is more to do at once."""
 
     def start(self) -> None:
-        """Begin now what would begin by itself later. Called at an operator's request."""
+        """Begin now what would begin by itself later. Called at an operator's request. By default it only wakes the
+        worker."""
         self.wake()
 
     def queue(self) -> int:
@@ -206,8 +207,8 @@ Job = Callable[[], Awaitable[None]]
 
 
 class PassWorker(Worker):
-    """A worker that examines everything in passes. The next pass begins `pass_every_s` after the end of the last one, or
-    PASS_AGAIN_S if something failed."""
+    """A worker that examines everything in passes. The next pass begins `pass_every_s` after the end of the last one,
+    or at most PASS_AGAIN_S after it if something failed."""
 
     def __init__(self, env: Env, pass_every_s: float) -> None:
         super().__init__(env)
@@ -315,7 +316,7 @@ class Workers:
                 self._all[name].per_second = per_second or None
 
     def start(self, names: list[str]) -> None:
-        """Have these workers begin now. A paused worker stays paused."""
+        """Have these workers begin now. A paused worker stays paused. Unknown names are ignored."""
         for name in names:
             if name in self._all:
                 self._all[name].start()
@@ -336,7 +337,8 @@ class Workers:
         await durable(self._env, partial(self._rows.commit, [write]))
 
     async def _run(self, worker: Worker) -> None:
-        """The task of one worker: take steps, with pauses, for ever."""
+        """The task of one worker: take steps, with pauses, for ever. An exception of a step is logged, and the step is
+        retried (WORK-2)."""
         backoff_s = BACKOFF_S
         while True:
             if worker.name in self._paused:

@@ -78,7 +78,8 @@ class Sums:
 
     def fold(self, key: bytes, old: Weight | None, new: Weight | None) -> None:
         """Update the sums after a commit that replaced a row of weight `old` by one of weight `new`; None stands for no
-        weight. If either is UNKNOWN, the partition is counted anew."""
+        weight. If either is UNKNOWN, the partition is counted anew. Otherwise a row that `build` has not reached
+        changes nothing (SUM-2)."""
         if old is UNKNOWN or new is UNKNOWN:
             return self.drop(partition_in(key))
         if old is new:
@@ -93,8 +94,8 @@ class Sums:
         return None
 
     def drop(self, partition: int) -> None:
-        """Drop the sums of a partition and put it into `todo` to be counted anew, because its rows changed without
-        `fold` or one cannot be read."""
+        """Drop the sums of a partition, because its rows changed without `fold` or one cannot be read. If it is among
+        the partitions to count, put it into `todo`."""
         known = self._known.pop(partition, None)
         if known is not None:
             for label, (size, count) in known.held.items():
@@ -103,7 +104,7 @@ class Sums:
             self.todo[partition] = None
 
     def build(self, partition: int, limit: int = SLICE_ROWS) -> int:
-        """Count the next `limit` rows of a partition and return how many were read. After the last one, remove the
+        """Count the next `limit` rows of a partition and return how many were read. If fewer were left, remove the
         partition from `todo`."""
         known = self._known.get(partition)
         if known is None:
@@ -126,7 +127,7 @@ class Sums:
 
     def all(self, counts: Callable[[Owners], bool], label_bytes: int) -> tuple[int, int]:
         """(size, count) summed over all labels of the length `label_bytes`, and over the partitions for whose owners
-        `counts` returns True."""
+        `counts` returns True. Partitions in `todo` add only what is counted so far."""
         groups = [totals for owners, totals in self._groups.items() if counts(owners)]
         return _total(
             total for totals in groups for label, total in totals.items() if len(label) == label_bytes
