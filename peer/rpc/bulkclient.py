@@ -124,7 +124,7 @@ class Transfer:
         self._job = job
 
     def cancel(self) -> None:
-        """Make the transfer fail, unless it has ended."""
+        """Make the transfer fail, unless its thread has completed it already."""
         self._client.cancel(self._job)
 
 
@@ -171,7 +171,8 @@ class BulkClient:
     ) -> Transfer:
         """Send header and payload. `done` gets (reply header, bytes received into `into`) or an AtollError. The
         transfer fails after `silence_s` without a byte, after LONGEST_S in all (BULK-4), or when the returned Transfer
-        is cancelled.
+        is cancelled. It fails without being tried during the back-off after a failed dial, if too many transfers wait
+        (BULK-2), and after `close`.
 
         After Unavailable the peer may or may not have acted on the transfer. Do not change `payload` or `into` before
         `done` is called (BULK-1).
@@ -194,7 +195,7 @@ class BulkClient:
         return Transfer(self, job)
 
     def cancel(self, job: Job) -> None:
-        """Fail a transfer that waits or runs. One that has ended is left alone."""
+        """Fail a transfer that waits or runs. One that its thread has completed already keeps its result."""
         if job in self._waiting:
             self._fail_waiting([job], Unavailable("the transfer was given up"))
         elif job in self._running and not job.expired:
@@ -304,8 +305,8 @@ class BulkClient:
         self._ticker = self._loop.call_later(delay_s, self._tick)
 
     def _tick(self) -> None:
-        """Check progress, fail the transfers whose deadline has passed, close connections idle for IDLE_S, and free
-        unused buffers. Schedules itself again while transfers or connections remain."""
+        """Check progress (every PROGRESS_S), fail the transfers whose deadline has passed, close connections idle for
+        IDLE_S, and free unused buffers. Schedules itself again while transfers or connections remain."""
         self._ticker = None
         now = self._loop.time()
         if now - self._checked >= PROGRESS_S:
@@ -387,7 +388,7 @@ class BulkClient:
     # -- in the worker threads
 
     def _work_on(self) -> None:
-        """A worker thread: run transfers until it takes None from the queue."""
+        """A worker thread: run transfers until it takes None from the queue, or finds the event loop closed."""
         while (item := self._work.get()) is not None:
             job, address = item
             CURRENT.set(job.request_id)  # only for this thread, until the next job

@@ -41,7 +41,8 @@ _MOVED: Final = struct.Struct("=120x2Q")
 
 
 def limit_io(sock: socket.socket, timeout_s: float) -> None:
-    """Set a timeout for every blocking call on the socket. A call that exceeds it raises BlockingIOError."""
+    """Set a timeout for every blocking call on the socket. A call that exceeds it raises BlockingIOError, or returns
+    early if it has moved some bytes."""
     timeval = _TIMEVAL.pack(int(timeout_s), int(timeout_s % 1 * 1e6) + 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, timeval)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, timeval)

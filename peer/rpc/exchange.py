@@ -80,7 +80,7 @@ class Exchange:
         task.add_done_callback(self._serving.discard)
 
     async def _serve(self, sock: socket.socket, session: Session) -> None:
-        """Answer one exchange, and close the connection. Errors are logged."""
+        """Answer one exchange within SERVE_TIMEOUT_S, and close the connection. Errors are logged."""
         with sock:
             try:
                 async with asyncio.timeout(SERVE_TIMEOUT_S):
@@ -111,8 +111,8 @@ async def _write(sock: socket.socket, session: Session, payload: bytes) -> None:
 
 
 async def _read(sock: socket.socket, session: Session) -> bytes:
-    """Receive and decrypt one message. Raises ProtocolError if its length is out of bounds or it does not
-    authenticate."""
+    """Receive and decrypt one message. Raises ProtocolError if its length is out of bounds or it does not authenticate,
+    EOFError if the connection ends first."""
     size: int = frames.LENGTH.unpack(await receive_exactly(sock, frames.LENGTH_BYTES))[0]
     if not TAG_BYTES <= size <= MAX_EXCHANGE_BYTES + TAG_BYTES:
         raise ProtocolError(f"an exchange claims {size} bytes; the limit is {MAX_EXCHANGE_BYTES}")

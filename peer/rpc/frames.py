@@ -47,7 +47,7 @@ def pack(value: object) -> bytes:
 
 def unpack(data: Bytes) -> Any:
     """Unpack the one msgpack value that `data` holds; tuples arrive as lists. Raises ProtocolError for anything else,
-    also for bytes after the value."""
+    also for bytes after the value, and for an array or map of more than MAX_ITEMS elements."""
     try:
         return msgpack.unpackb(
             data,
@@ -63,7 +63,7 @@ def unpack(data: Bytes) -> Any:
 
 
 def join(messages: list[bytes]) -> bytes:
-    """Join packed messages to the plain text of one frame, a msgpack array."""
+    """Join fewer than MAX_ITEMS packed messages to the plain text of one frame, a msgpack array."""
     n = len(messages)
     head = bytes((0x90 | n,)) if n < 16 else b"\xdc" + n.to_bytes(2, "big")
     return head + b"".join(messages)
@@ -156,8 +156,8 @@ def describe(error: AtollError) -> tuple[str, str, str]:
 
 
 def restore(told: object) -> AtollError:
-    """Make the error that another peer sent with `describe`. An unknown class becomes Unavailable. Raises ProtocolError
-    if the description is malformed."""
+    """Make the error that another peer sent with `describe`. StartupError, or a class that is not in `peer.errors`,
+    becomes Unavailable. Raises ProtocolError if the description is malformed."""
     if type(told) is not list or len(told) != 3 or not all(type(part) is str for part in told):
         raise ProtocolError("a failure report is malformed")
     name, code, text = told
@@ -166,6 +166,6 @@ def restore(told: object) -> AtollError:
 
 
 def again(error: AtollError) -> AtollError:
-    """A copy of the error, to report one failure to many callers. One shared exception would collect all their
-    tracebacks."""
+    """A new error of the same class, text and code, to report one failure to many callers. One shared exception would
+    collect all their tracebacks."""
     return type(error)(str(error), code=error.code)

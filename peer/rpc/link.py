@@ -131,7 +131,8 @@ class Link(asyncio.Protocol):
         self._loop.call_soon(finish, done, error, request_id)
 
     def expire(self, now: float) -> None:
-        """Fail the calls whose deadline has passed. `now` is loop time. Close a retired link if that leaves it idle."""
+        """Fail the calls whose deadline has passed. `now` is loop time. Their requests still count as open until the
+        replies come (LINK-4)."""
         late = [i for i, (deadline, _, _) in self.pending.items() if deadline <= now]
         for call_id in late:
             _, done, request_id = self.pending.pop(call_id)
@@ -230,7 +231,8 @@ class Link(asyncio.Protocol):
 
     def _answered(self, call_id: int, result: list[Any] | AtollError) -> None:
         """Pass a reply, or an error, to the call that waits for it. It is dropped if the call has timed out already.
-        Close a retired link that is now idle. Raises ProtocolError for an id that was never sent."""
+        Close the link if both sides have retired it and it is now idle. Raises ProtocolError for an id that was never
+        sent."""
         if not 0 <= call_id < self._next_id:
             raise ProtocolError("a reply to a request never sent")
         self._unanswered -= 1
@@ -263,7 +265,8 @@ class Link(asyncio.Protocol):
 
     def _reply(self, call_id: int, body: Message | AtollError) -> None:
         """Answer a request (LINK-3). Does nothing if the connection is closed or the request has been answered. A reply
-        that cannot be packed is sent as ProtocolError. Closes a retired link that is now idle."""
+        that is too large or cannot be packed is sent as ProtocolError. Closes the link if both sides have retired it
+        and it is now idle."""
         if self.dead or call_id not in self._owed:
             return
         self._owed.discard(call_id)
@@ -289,12 +292,12 @@ class Link(asyncio.Protocol):
 
     @property
     def retired(self) -> bool:
-        """Whether this side has sent GOODBYE, and so sends no more requests over this link."""
+        """Whether this side has sent GOODBYE, so that `Peers.call` no longer chooses this link."""
         return self._we_said_goodbye
 
     def retire(self) -> None:
         """Send GOODBYE, because another link carries new calls. The link closes once the other side has sent GOODBYE,
-        too, and all requests are answered (LINK-4)."""
+        too, and all requests are answered (LINK-4). After both GOODBYEs it waits at most RETIRED_MOST_S for replies."""
         if not self._we_said_goodbye and not self.dead:
             self._we_said_goodbye = True
             self._send(frames.pack((GOODBYE, 0, None)))
@@ -345,7 +348,7 @@ class Link(asyncio.Protocol):
         self._owner.lost(self)
 
     def _die(self, why: AtollError | None) -> None:
-        """Mark the link as closed, and fail the calls in flight."""
+        """Mark the link as closed, drop the queued messages, and fail the calls in flight."""
         if self.dead:
             return
         self.dead = True

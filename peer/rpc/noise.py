@@ -132,7 +132,8 @@ class Handshake:
         return self._open(self._read_ephemeral(message))
 
     def write_second(self, payload: bytes = b"") -> bytes:
-        """The responder's message, with the tokens e and ee."""
+        """The responder's message, with the tokens e and ee. Raises ProtocolError if the initiator's key is
+        degenerate."""
         assert not self._initiator
         public = self._write_ephemeral()
         self._mix_dh()

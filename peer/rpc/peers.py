@@ -147,9 +147,9 @@ class Peers:
 
     async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool | None:
         """Dial an address, and return whether this member answers there, even if only to refuse as busy or outdated.
-        False: nothing listens there, or something else does: another member, a peer of another cluster or ring, another
-        program. None: there was no answer, so the member may be there, frozen or cut off. A link that this opens stays
-        open."""
+        False: nothing listens there, or something else does: another member, a peer of another cluster or ring, a
+        program that answers in another protocol. None: the address was unreachable or silent, or closed the connection,
+        so the member may be there, frozen or cut off. A link that this opens stays open."""
         try:
             await self._open_to((host, port), member_id, timeout_s)
         except Refused as error:
@@ -185,8 +185,8 @@ class Peers:
             route.dialling = None
 
     async def _open_to(self, address: tuple[str, int], wanted: str, timeout_s: float) -> Link:
-        """Dial an address, and return the new link. `wanted` is the member id that must answer there, "" for any.
-        Raises Refused, ProtocolError or Unavailable."""
+        """Dial an address, and return the new link, which may be closed already (`_adopt`). `wanted` is the member id
+        that must answer there, "" for any. Raises Refused, ProtocolError or Unavailable."""
         self.stats.dials += 1
         try:
             sock, session = await connect(
@@ -204,7 +204,7 @@ class Peers:
         return None
 
     async def accept(self, sock: socket.socket, session: Session) -> None:
-        """Take over an inbound connection of kind calls."""
+        """Take over an inbound connection of kind calls. Raises Unavailable if it has broken."""
         await self._adopt(sock, session, None)
 
     async def _adopt(self, sock: socket.socket, session: Session, address: tuple[str, int] | None) -> Link:
@@ -340,7 +340,8 @@ class Peers:
         return sum(len(n.pending) for n in self._links) + sum(len(r.waiting) for r in self._routes.values())
 
     async def close(self) -> None:
-        """Write what is queued, close every link, and fail the calls in flight. Idempotent."""
+        """Write what is queued, close every link, and fail the calls in flight. What is not written within
+        CLOSE_TIMEOUT_S is dropped. Later calls fail. Idempotent."""
         self._closing = True
         error = Unavailable("this peer is shutting down")
         tasks = [r.dialling for r in self._routes.values() if r.dialling is not None]

@@ -31,7 +31,8 @@ _lock = threading.Lock()
 
 async def resolve(host: str, port: int, kind: int, family: int = 0, flags: int = 0) -> Found:
     """The addresses of a host name or IP address. Raises OSError if it is malformed, unknown, or not resolved within
-    LOOKUP_S. `kind` (the socket type), `family` and `flags` are those of `socket.getaddrinfo`."""
+    LOOKUP_S, or if LOOKUPS_MOST other look-ups are running. `kind` (the socket type), `family` and `flags` are those of
+    `socket.getaddrinfo`."""
     query = host, port, family, kind, 0, flags
     with _explained():
         if found := _address(query):
@@ -42,7 +43,8 @@ async def resolve(host: str, port: int, kind: int, family: int = 0, flags: int =
 
 def resolve_blocking(host: str, port: int, kind: int) -> Found:
     """The addresses of a host name or IP address, for sockets of the type `kind`. Blocks for up to LOOKUP_S. Raises
-    OSError if the name is malformed, unknown, or not resolved by then."""
+    OSError if the name is malformed, unknown, or not resolved by then, or if LOOKUPS_MOST other look-ups are
+    running."""
     query = host, port, 0, kind, 0, 0
     with _explained():
         return _address(query) or _begin(query).result(LOOKUP_S)
