@@ -54,7 +54,7 @@ class Moved(AtollError):
 
 
 def is_own(host: str) -> bool:
-    """Whether `host` is an IP address that the machine has now."""
+    """Whether `host` is an IP address that the machine has now. True also for a wildcard address."""
     try:
         with socket.socket(_family(host), socket.SOCK_DGRAM) as probe:
             probe.bind((host, 0))
@@ -74,9 +74,9 @@ def own_address_entry(config: PeerConfig, before: Any) -> dict[str, str]:
 
 async def with_present_address(config: PeerConfig, before: Any, others: Places) -> PeerConfig:
     """Return a `Readdressed` copy of `config` if the machine has lost the address of `--advertise`, else `config`. The
-    copy advertises an address that has a route to one of `others`. Without such an address, or if `--host` is no
-    wildcard, return `config`, too. `before` is the content of DIR/peer.json, which shows whether the machine ever had
-    the address."""
+    copy advertises an address that has a route to one of the first ASKED_MOST of `others`. Without such an address, or
+    if `--host` is no wildcard, return `config`, too. `before` is the content of DIR/peer.json, which shows whether the
+    machine ever had the address."""
     gone = config.advertise
     known = isinstance(before, dict) and before.get(OWN) == gone
     if not (gone and known and is_wildcard(config.host)) or is_own(gone):
@@ -125,7 +125,8 @@ def _family(host: str) -> socket.AddressFamily:
 
 
 async def _toward(other: tuple[str, int], family: int) -> str:
-    """The machine's address from which datagrams to `other` would be sent; "" if there is no route."""
+    """The machine's address from which datagrams to `other` would be sent; "" if there is no route, or its name has no
+    address of this `family`."""
     try:
         found = await resolve(*other, socket.SOCK_DGRAM, family)
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
