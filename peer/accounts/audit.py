@@ -50,8 +50,9 @@ class Audit:
         self, kind: str, who: str, about: str = "", *, user: bytes = b"", network: str = "", result: str = OK
     ) -> None:
         """Write a row. `kind`: subject and verb, as in `user.create`; `who` and `user`: the name and the id of the user
-        who did it; `about`: the name of what was changed; `result`: OK, or the code of the error. Failures beyond a
-        network's limit are left out (AUDIT-2). If the row cannot be stored, it is logged and nothing is raised."""
+        who did it; `about`: the name of what was changed; `result`: OK, or the code of the error. Texts are cut to
+        MOST_CHARACTERS. Failures beyond a network's limit are left out (AUDIT-2). If the row cannot be stored, it is
+        logged and nothing is raised."""
         if result != OK:
             failures = self._count(network)
             if failures > FAILURES_MOST:
@@ -70,7 +71,8 @@ class Audit:
             log.warning("audit row not stored (%s): %r", error, row)
 
     def _count(self, network: str) -> int:
-        """Count a failure of a network, and return how many there were within the hour."""
+        """Count a failure of a network, and return the network's count, which runs for an hour from its first failure.
+        Above NETWORKS_MOST networks, the count of the one that failed longest ago is forgotten."""
         now_s = self._env.now()
         count, until_s = self._failures.pop(network, (0, 0.0))
         if now_s >= until_s:
@@ -81,9 +83,10 @@ class Audit:
     async def search(
         self, since_us: int, until_us: int, who: str = "", kind: str = "", *, start: bytes = b"", limit: int = 1000
     ) -> Page[Audited]:  # fmt: skip
-        """Return the rows from `since_us` to before `until_us`, oldest first. `who`: only rows in which this name did
-        something, or was changed; `kind`: only rows whose kind begins with it; `start`: `next` of the page before. At
-        most READ_MOST rows are read for a page, so it may be empty although there is a next one. Raises Unavailable."""
+        """Return up to `limit` rows from `since_us` to before `until_us`, oldest first. `who`: only rows in which this
+        name did something, or was changed; `kind`: only rows whose kind begins with it; `start`: `next` of the page
+        before. At most READ_MOST rows are read for a page, so it may be empty although there is a next one. Raises
+        Unavailable."""
         found: list[Audited] = []
         begin: bytes | None = max(start, since_us.to_bytes(8, "big"))
         for _ in range(READ_MOST // ROWS_A_READ):

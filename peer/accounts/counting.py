@@ -50,12 +50,12 @@ class Counting(Worker):
 
     @property
     def complete(self) -> bool:
-        """Whether the rows of all partitions are counted."""
+        """Whether the rows of all this peer's partitions are counted; False while `sums` is None."""
         sums = self.sums
         return sums is not None and not sums.todo
 
     def queue(self) -> int:
-        """How many partitions are still to be counted."""
+        """How many partitions are still to be counted; 0 before counting has begun."""
         sums = self._replica.acceptor.sums
         return 0 if sums is None else len(sums.todo)
 

@@ -83,7 +83,8 @@ class Credentials:
     # --- the Authorization header of the HTTP API
 
     def is_root(self, header: str | None) -> bool:
-        """Whether the header carries the root key: as Bearer ACCESS:SECRET, or as `curl -u` sends it."""
+        """Whether the header carries the root key: as Bearer ACCESS:SECRET, or as `curl -u` sends it. Raises
+        Unavailable before this peer has joined."""
         epoch = self._replica.epoch
         if self._epoch is not epoch:
             self._epoch, self._root = epoch, f"{epoch.root_access_key}:{epoch.root_secret_key}".encode()
@@ -91,8 +92,8 @@ class Credentials:
 
     async def check(self, header: str | None) -> Principal:
         """Return the sender of a request with this Authorization header. Raises Denied (401 without credentials, for an
-        ended session and for an invalid pass; 403 for a wrong or expired access key, and for malformed credentials),
-        Unavailable."""
+        ended session and for an invalid pass; 403 for an access key that is wrong or cannot be used now, and for
+        malformed credentials), Unavailable."""
         if not header:
             raise Denied(
                 "this needs credentials: sign in, send Authorization: Bearer ACCESS:SECRET, or use curl -u ACCESS:SECRET",
@@ -115,7 +116,7 @@ class Credentials:
     def known(self, access_key: str) -> Holder | None:
         """Return the principal and secret of an access key from caches, without waiting. None if the key cannot be
         used, or if the caches cannot tell: the caller then asks `of_key`. The root key is always known. Records that
-        are about to age out are read again in the background."""
+        are about to age out are read again in the background. Raises Unavailable before this peer has joined."""
         epoch = self._replica.epoch
         if access_key == epoch.root_access_key:
             return Holder(ROOT, epoch.root_secret_key)
@@ -128,8 +129,8 @@ class Credentials:
         return self._holder(access_key, key, user, tenant)
 
     def _holder(self, access_key: str, key: AccessKey, user: User, tenant: Tenant) -> Holder | None:
-        """Cache and return the holder of an access key; None if the key has expired, or its user or tenant is
-        disabled."""
+        """Cache and return the holder of an access key; None if the key has expired, or its user or tenant is not
+        ACTIVE. Raises Corrupt if its secret cannot be decrypted."""
         over = bool(key.until_us) and self._replica.env.wall_us() >= key.until_us
         if over or user.state != ACTIVE or tenant.state != ACTIVE:
             return None
@@ -141,7 +142,8 @@ class Credentials:
         return holder
 
     async def of_key(self, access_key: str) -> Holder | None:
-        """Return the holder of an access key; None if there is no such key, or it cannot be used now. Raises Unavailable."""
+        """Return the holder of an access key; None if there is no such key, or it cannot be used now. Raises
+        Unavailable, Corrupt."""
         if (known := self.known(access_key)) is not None:
             return known
         self._holders.pop(access_key, None)
@@ -203,7 +205,7 @@ class Credentials:
 
     async def _signed_in(self, row: bytes) -> tuple[Session, User, Tenant] | None:
         """Return the session of this row with its user and tenant; None if it has ended, or if the user or tenant is
-        disabled or gone."""
+        gone or not ACTIVE."""
         for _ in range(2):
             session = await self._sessions.fresh.get(row)
             user, tenant = (None, None) if session is None else await self._user(session.user)
@@ -218,7 +220,7 @@ class Credentials:
 
     async def without_session(self, user: bytes, grants: tuple[Grant, ...]) -> Principal | None:
         """Return a principal that acts for a user without a session, as share links do, within `grants`. Return None if
-        the user or its tenant is disabled or gone. Raises Unavailable."""
+        the user or its tenant is gone or not ACTIVE. With ROOT_USER, it acts for the root key. Raises Unavailable."""
         if user == ROOT_USER:
             return Principal(ROOT.caller, ROOT.name, False, grants)
         found, tenant = await self._user(user)
@@ -227,7 +229,7 @@ class Credentials:
         return Principal(Caller(tenant.id, found.id), found.name, False, grants)
 
     async def _user(self, id: bytes) -> tuple[User | None, Tenant | None]:
-        """Return a user and its tenant; (None, None) if one of them is disabled or gone."""
+        """Return a user and its tenant; (None, None) if one of them is gone or not ACTIVE."""
         user = await self._users.fresh.get(id)
         if user is None or user.state != ACTIVE:
             return None, None

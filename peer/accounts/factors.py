@@ -84,7 +84,7 @@ class Factors:
 
     async def ask(self, user: User, kinds: Sequence[str], origin: Origin) -> SecondFactorRequired:
         """Make a sign-in wait for a code of one of these kinds, and return the error that tells the client. The code is
-        sent at once, unless TOTP is among `kinds`. Raises Denied, Unavailable."""
+        queued for sending at once, unless TOTP is among `kinds`. Raises Denied, Unavailable."""
         sent = () if TOTP in kinds else kinds
         code = await self._new_code(user, origin) if sent else ""
         ticket = await self._proofs.begin(user, SIGN_IN, CODE_S, code=code, about=" ".join(kinds))
@@ -182,7 +182,8 @@ class Factors:
 
     async def confirm(self, user: User, kind: str, code: str) -> list[str]:
         """Switch a factor on, with a code that proves that it works. Return recovery codes if it is the user's first
-        factor, otherwise []. Raises Denied, Unavailable."""
+        factor, otherwise []. A new app replaces the user's former one. Each call counts as a try of the setup
+        (`Proofs.count`). Raises Denied, Unavailable."""
         proof = await self._proofs.get(user.id, SETUP, kind.encode()) if kind in KINDS else None
         if proof is None:
             raise expired()
@@ -204,7 +205,8 @@ class Factors:
         return codes
 
     async def remove(self, user: User, kind: str) -> None:
-        """Switch a factor off. The recovery codes are deleted with the last one."""
+        """Switch a factor off. The recovery codes are deleted with the last one. It is no error if the factor is not
+        on."""
         stands = await self._users.change(
             user.id, lambda now: now._replace(factors=tuple(one for one in now.factors if one != kind))
         )

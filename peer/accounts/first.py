@@ -19,9 +19,10 @@ log = logging.getLogger(__name__)
 
 
 async def make_first(env: Env, users: Users, name: str, password: str) -> None:
-    """Create an operator of this name, unless the cluster has an operator. All peers may do so at once, and may die at
-    any moment. While registers cannot be reached, or another peer is creating the operator, try again without a time
-    limit. Any other AtollError is logged and not raised."""
+    """Create an operator of this name, unless the cluster has an operator, even a disabled one. All peers may do so at
+    once, and may die at any moment. If a user who is no operator or the root key has the name, only log an error. While
+    registers cannot be reached, or another peer is creating the operator, try again without a time limit. Any other
+    AtollError is logged and not raised."""
     pause_s = PAUSE_S
     while True:
         try:
@@ -35,8 +36,8 @@ async def make_first(env: Env, users: Users, name: str, password: str) -> None:
 
 
 async def _make(users: Users, name: str, password: str) -> None:
-    """Look for an operator among all users. If there is none, create it, or activate one that another peer has begun to
-    create. If `name` belongs to a user who is no operator, or to the root key, only log an error."""
+    """Look among all users for an operator that is not NEW. If there is none, create it, or activate one that another
+    peer has begun to create. If `name` belongs to a user who is no operator, or to the root key, only log an error."""
     start: bytes | None = b""
     while start is not None:
         page = await users.page(start)

@@ -95,7 +95,7 @@ class Fresh(Generic[R]):
 
 
 def _seen(task: asyncio.Task[R | None]) -> None:
-    """Retrieve and drop the error of a finished read in the background. A request that needs the record later reads it
-    again."""
+    """Retrieve and drop the AtollError of a finished read in the background. A request that needs the record later
+    reads it again."""
     if not task.cancelled() and task.exception() is not None:
         assert isinstance(task.exception(), AtollError)

@@ -39,7 +39,7 @@ class CodeHook:
             raise Invalid(f"--code-hook {target}: {error}") from None
 
     async def send(self, user: User, code: str) -> None:
-        """Give a code to the hook. Raises Unavailable if the hook fails."""
+        """Give a code to the hook. Raises Unavailable if the hook fails or takes longer than DEADLINE_S."""
         content = json.dumps({"user": user.name, "phone": user.phone, "code": code}).encode()
         try:
             async with asyncio.timeout(DEADLINE_S):

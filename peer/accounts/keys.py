@@ -42,7 +42,8 @@ class AccessKeys:
         self, user: bytes, label: str = "", until_us: int = 0, grants: Sequence[Grant] | None = None
     ) -> Issued:
         """Create an access key. `until_us`: when it expires, 0: never; `grants`: all that it may do, None: everything
-        that the user may do. Raises Invalid, Conflict (TooManyKeys), Unavailable."""
+        that the user may do. Raises Invalid, Conflict (TooManyKeys; expired keys count until the sweep removes them),
+        Unavailable."""
         if len(label) > LABEL_CHARACTERS or not (label.isprintable() or not label):
             raise Invalid(
                 f"a label has up to {LABEL_CHARACTERS} printable characters", code="InvalidArgument"
@@ -69,11 +70,11 @@ class AccessKeys:
         return Issued(key, secret)
 
     async def of(self, user: bytes) -> list[AccessKey]:
-        """The access keys of a user, including expired ones that the sweep has not removed yet."""
+        """Up to 2 * MOST access keys of a user, including expired ones that the sweep has not removed yet."""
         return await self._table.all(user, MOST * 2)
 
     async def get(self, access_key: str) -> AccessKey:
-        """Return an access key by its public id. Raises NotFound."""
+        """Return an access key by its public id, even if it has expired. Raises NotFound."""
         parts = key_in(access_key)
         found = None if parts is None else await self._table.get(b"".join(parts))
         if found is None:
@@ -81,11 +82,12 @@ class AccessKeys:
         return found
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[AccessKey]:
-        """One page of the keys of all users, in the order of the users' ids."""
+        """One page of the keys of all users, in the order of the users' ids. It may be short or empty although more
+        follow."""
         return await self._table.page(b"", start, limit)
 
     async def revoke(self, access_key: str) -> None:
-        """Delete an access key. A few seconds later no peer accepts it. Raises NotFound."""
+        """Delete an access key, whoever owns it. A few seconds later no peer accepts it. Raises NotFound."""
         key = await self.get(access_key)
         await self._table.delete(key.user + key.number)
         self.fresh.forget(key.user + key.number)

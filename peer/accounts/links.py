@@ -115,11 +115,11 @@ class Links:
         return link
 
     async def of(self, user: bytes) -> list[Link]:
-        """All links of a user, including expired ones that the sweep has not removed yet (KEPT_S)."""
+        """Up to 2 * MOST links of a user, including expired ones that the sweep has not removed yet (KEPT_S)."""
         return await self._table.all(user, 2 * MOST)
 
     async def revoke(self, user: bytes, named: str) -> None:
-        """End a link, given by its id or token. A few seconds later no peer opens it. Raises NotFound."""
+        """Delete a link of `user`, given by its id or token. A few seconds later no peer opens it. Raises NotFound."""
         row = row_of_token(named, SECRET_BYTES) or _row_of_id(user, named)
         if row is None or row[:ID_BYTES] != user or await self._table.get(row) is None:
             raise NotFound(
@@ -178,8 +178,8 @@ class Links:
         the request has a Range header.
 
         For a link with a limit, the count is stored before this returns. A `continued` request is not counted if this
-        network has recently begun a download of `content` (GUEST-3). Raises NotFound if the limit is reached (410) or
-        the link was revoked (404); Unavailable.
+        network has begun a download of `content` within CONTINUED_S (GUEST-3), and that is among the link's last
+        RECENT_MOST. Raises NotFound if the limit is reached (410) or the link was revoked (404); Unavailable.
 
         For a link without a limit, the count is stored later, a `continued` request is never counted, and nothing is
         raised (GUEST-4).

@@ -76,9 +76,9 @@ Holds = Callable[[bytes], Awaitable[bool]]
 
 
 async def claim(table: Table[Reference], key: bytes, owner: bytes, holds: Holds) -> bool:
-    """Make `owner` the owner of the name whose key in `table` is `key`, and return True. The owner's record must have
-    the name already (NAME-1). If the name points to another owner, `holds(id)` says whether that one's record still has
-    it: then return False, else take the name over. Raises Unavailable."""
+    """Make `owner` the owner of the name whose key in `table` is `key`, and return True. The owner's record must
+    already have the name, or want it (NAME-1). If the name points to another owner, `holds(id)` says whether that one's
+    record still has it: then return False, else take the name over. Raises Unavailable."""
     mine = Reference(owner, {CLAIM: secrets.token_bytes(8)})
     for _ in range(TRIES):
         seen = await table.get(key)

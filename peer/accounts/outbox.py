@@ -53,22 +53,25 @@ class Outbox:
         return self._hook is not None
 
     def mail(self, to: str, mail: Mail) -> None:
-        """Send a mail in the background. Do nothing without a mail server or an address."""
+        """Send a mail in the background. Do nothing without a mail server or an address. The mail is dropped, with an
+        error in the log, if WAITING_MOST messages are under way or all tries fail."""
         if self._carrier is not None and to:
             self._keep(f"a mail to {to}", partial(self._carrier.send, to, mail))
 
     def code(self, user: User, code: str) -> None:
-        """Give a code to the hook in the background. Do nothing without a hook."""
+        """Give a code to the hook in the background. Do nothing without a hook. The code is dropped, with an error in
+        the log, if WAITING_MOST messages are under way or all tries fail."""
         if self._hook is not None:
             self._keep(f"a code for {user.name}", partial(self._hook.send, user, code))
 
     def begin(self, what: str, prepare: Callable[[], Awaitable[None]]) -> None:
         """Run `prepare`, which makes and sends a message, in the background and without retries. An AtollError is
-        logged. `what` names the message in the log."""
+        logged. `prepare` is not run if WAITING_MOST messages are under way. `what` names the message in the log."""
         self._start(what, self._prepare(what, prepare))
 
     def _keep(self, what: str, send: Callable[[], Awaitable[None]]) -> None:
-        """Run `send` in the background, with retries. `what` names the message in the log."""
+        """Run `send` in the background, with retries, unless WAITING_MOST messages are under way. `what` names the
+        message in the log."""
         self._start(what, self._send(what, send))
 
     def _start(self, what: str, work: Coroutine[Any, Any, None]) -> None:

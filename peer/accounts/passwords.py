@@ -65,7 +65,8 @@ class Argon2:
         return await self._run(lambda: self._matches(hashed, normal(password)))
 
     def _matches(self, hashed: str, password: str) -> bool:
-        """Blocking check; False also for a malformed hash. For "" it checks a dummy hash, to take the usual time."""
+        """Blocking check; False also for a malformed hash. For "" it checks a dummy hash, to take the usual time. The
+        first such call also makes that hash, and takes twice as long."""
         if not hashed and not self._nobodys:
             self._nobodys = self._hasher.hash("nobody's")
         try:
@@ -85,7 +86,7 @@ class Argon2:
 
 
 def _lower_priority() -> None:
-    """Lower the priority of this thread. On Linux, each thread has its own."""
+    """Set the niceness of this thread to NICE, if that is allowed. On Linux, each thread has its own."""
     with suppress(OSError):
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), NICE)
 

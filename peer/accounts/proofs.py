@@ -120,7 +120,8 @@ class Proofs:
         return counted
 
     async def use(self, proof: Proof) -> None:
-        """Remove a row, so that its code works once. Raises Denied if it was used already (PROOF-1)."""
+        """Remove a row, so that its code works once. Raises Denied if the row is gone, as after an earlier use
+        (PROOF-1)."""
         await self._table.change(proof.key, lambda now: expired() if now is None else None)
 
     async def use_code(self, proof: Proof, code: str) -> None:
@@ -136,7 +137,7 @@ class Proofs:
 
     async def use_step(self, proof: Proof, step: int) -> None:
         """Mark a time step of an authenticator app as used. Raises Denied if it or a later one was used already
-        (PROOF-1)."""
+        (PROOF-1), or if the row is gone."""
 
         def judge(now: Proof | None) -> Proof | Denied:
             if now is None or now.step >= step:

@@ -149,7 +149,8 @@ class Quotas:
     async def of(self, bucket: Bucket, user: bytes) -> Allowance | None:
         """Return the allowance through which a write of `user` (b"" for none) to this bucket reserves room within the
         limits of bucket, tenant and user. Nothing is reserved yet. None if none of them has limits, if the ring's
-        format level is too low for accounts, or if no client caused the write, as in upkeep."""
+        format level is too low for accounts, or if no client caused the write, as in upkeep. Limits of a tenant or user
+        that cannot be read count as the last known ones, or as none (`_limits_in`)."""
         if CALLER.get() is None or self._replica.epoch.format_level < LEVEL:
             return None
         found = []
@@ -177,7 +178,7 @@ class Quotas:
         return Allowance(self, found) if found else None
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:
-        """Read a bucket's present limits, bypassing the cache."""
+        """Read a bucket's present limits, bypassing the cache. Raises NotFound if the bucket is gone; Unavailable."""
         with unrestricted():
             return limits_of(await self._buckets.find(bucket.name, fresh=True))
 
@@ -232,8 +233,9 @@ class Quotas:
         ends the reservation with `Ledger.store` or `Ledger.give_back`.
 
         If only other reservations are in the way, pause and ask again, up to TRIES times in all. `taken` is what the
-        same request has reserved before; waiting cannot free that. Raises Denied (QuotaExceeded), after reading the
-        limits again; Unavailable.
+        same request has reserved before; waiting cannot free that. Before refusing, read the limits again, and start
+        over if they have changed. Raises Denied (QuotaExceeded); NotFound if that read finds the bucket gone;
+        Unavailable.
         """
         ledger = self.ledger(one.account)
         if ledger.take(wanted, one.limits, self._env.now()):
@@ -317,8 +319,8 @@ class Allowance:
         self._taken = NOTHING
 
     async def need(self, size: int, objects: int = 0) -> None:
-        """Reserve `size` more bytes and `objects` more objects in every limited account. Raises Denied (QuotaExceeded)
-        or Unavailable; this call has then reserved nothing."""
+        """Reserve `size` more bytes and `objects` more objects in every limited account. Raises Denied (QuotaExceeded),
+        NotFound or Unavailable, as `Quotas.reserve` does; this call has then reserved nothing."""
         wanted = Amount(size, objects)
         if wanted == NOTHING:
             return
@@ -351,7 +353,8 @@ class Allowance:
 
 
 def exceeded(one: LimitedAccount, held: Amount, wanted: Amount) -> Denied:
-    """The error for a write above a limit: what is used, what the limit is, and what to do."""
+    """The error for a write above a limit: what is used, what the limit is, and what to do. If `held` and `wanted`
+    together are within the limits, it says instead that other requests are using the rest."""
     most = one.limits
     if most.bytes and held.bytes + wanted.bytes > most.bytes:
         used = f"holds {held.bytes:,} of {most.bytes:,} bytes, and this needs {wanted.bytes:,}"

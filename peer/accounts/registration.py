@@ -69,16 +69,18 @@ class Registration:
         return user
 
     async def _open(self, new: NewUser, origin: Origin) -> User:
-        """Make an account that can be used at once. If this peer can send mails, a code is mailed to its address, which
-        is added once it is confirmed."""
+        """Make an account that can be used at once. If this peer can send mails, `_mail_from` runs in the background
+        for its address, which is added once it is confirmed."""
         user = await self._users.create(new._replace(email=""))
         if new.email and self._outbox.mails:
             self._outbox.begin("a mail for a registration", partial(self._mail_from, origin, user, new.email))
         return user
 
     async def ask_email(self, user: User, email: str, origin: Origin) -> None:
-        """Mail a code to the new address that a user wants, in the background. The former address stays until `confirm`
-        gets the code. Raises Invalid if the address is not allowed, or this peer cannot send mails."""
+        """Mail a code to the new address that a user wants, in the background. If the address has an account, it gets a
+        note instead (`_mail`). Above the limits of `_mail_from`, nothing is sent and nothing is raised. The former
+        address stays until `confirm` gets the code. Raises Invalid if the address is not allowed, or this peer cannot
+        send mails."""
         email = self._allowed(email)
         if not email or not self._outbox.mails:
             raise Invalid(
@@ -97,9 +99,10 @@ class Registration:
         await self._mail(user, email)
 
     async def _begin(self, new: NewUser, origin: Origin) -> User:
-        """Make a NEW account, and mail a code to its address. If a NEW account has this name and password already, mail
-        another code and return that account. Raises Conflict if the name is taken otherwise, or if it is too late to
-        confirm that account (USER-3); Denied after REGISTERED_MOST."""
+        """Make a NEW account, and mail a code to its address in the background (`_mail`, which may send a note or
+        nothing instead). If a NEW account has this name and password already, mail another code and return that
+        account. Raises Conflict if the name is taken otherwise, or if it is too late to confirm that account (USER-3);
+        Denied after REGISTERED_MOST."""
         await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
         try:
             user = await self._users.create(new._replace(email=""), activate=False)
@@ -136,9 +139,9 @@ class Registration:
 
     async def confirm(self, code: str, origin: Origin) -> User:
         """Give a user the address that a mailed code confirms, and activate a NEW user. Return the user; a DISABLED one
-        is not changed. For an ACTIVE user, the code is void once the password has changed, because a thief of the old
-        password may have asked for it. Raises Denied; Conflict if another account has got the address meanwhile;
-        Unavailable."""
+        is not changed. For an ACTIVE user, the code is void once all its sessions were ended, as by a new password,
+        because a thief of the old password may have asked for it. Raises Denied; Conflict if another account has got
+        the address, or another request changes the user's address meanwhile; Unavailable."""
         proof = await self._proofs.find(CONFIRMATION, code)
         user = await self._proofs.owner(proof)
         if user.state == ACTIVE and user.generation != proof.generation:

@@ -48,7 +48,7 @@ async def delete_user(accounts: Accounts, buckets: Buckets, user: User) -> None:
 
 async def leave(accounts: Accounts, buckets: Buckets, user: User) -> None:
     """Delete the tenant in which a user was, if it was made for this user and is empty now. `user` is the record from
-    before the change."""
+    before the change. Raises NotFound if another request deletes the tenant meanwhile."""
     tenant = await accounts.tenants.get(user.tenant)
     if tenant is None or (tenant.more or {}).get(MADE_FOR) != user.id:
         return

@@ -50,8 +50,8 @@ class Reports:
 
     async def for_sender(self, principal: Principal, after: str, limit: int) -> Report:
         """Report the usage of up to `limit` buckets of the sender's tenant that follow the name `after`; on the first
-        page also that of the tenant and the user. An access key with grants gets only the buckets that it may know.
-        Raises Unavailable."""
+        page also that of the tenant and the user. An access key with grants gets neither tenant nor user, and only the
+        buckets that it may know. Raises Unavailable."""
         caller = principal.caller
         page = await self._page(after, limit, principal.knows)
         if after or principal.grants is not None:
@@ -72,8 +72,8 @@ class Reports:
 
     async def for_operators(self, after: str, limit: int) -> Report:
         """Report the usage of up to `limit` buckets of all tenants that follow the name `after`; on the first page also
-        that of the TENANTS_MOST tenants with the most bytes. The caller checks that the sender is an operator. Raises
-        Unavailable."""
+        that of the TENANTS_MOST tenants with the most bytes. Tenants without buckets are left out. The caller checks
+        that the sender is an operator. Raises Unavailable."""
         with unrestricted():
             page = await self._page(after, limit)
             if after:

@@ -76,7 +76,8 @@ class Sessions:
         return await self._table.all(user, 2 * MOST)
 
     async def end(self, user: bytes, session: bytes) -> None:
-        """End a session. Raises NotFound if the user has no such session."""
+        """End a session; other peers may accept it for a few more seconds (FRESH-1). Raises NotFound if the user has no
+        such session."""
         if await self._table.get(user + session) is None:
             self.fresh.forget(user + session)
             raise NotFound("there is no such session; it may have ended already", code="NoSuchSession")
@@ -84,7 +85,7 @@ class Sessions:
         self.fresh.forget(user + session)
 
     async def end_others(self, user: bytes, session: bytes) -> None:
-        """End all present sessions of a user except `session`, which goes on. Raises Unavailable."""
+        """End the present sessions of a user, up to 2 * MOST, except `session`, which goes on. Raises Unavailable."""
         rows = [one.user + one.id for one in await self.of(user) if one.id != session]
         for at in range(0, len(rows), ENDED_AT_ONCE):
             await asyncio.gather(*map(self._table.delete, rows[at : at + ENDED_AT_ONCE]))

@@ -66,9 +66,10 @@ class SignIn:
     # --- in and out
 
     async def login(self, login: str, password: str, origin: Origin) -> NewSession:
-        """Check the password, and begin a session. `login`: name or e-mail address. A wrong password counts as a try,
-        and the outcome is written to the audit log. Raises SecondFactorRequired if a code is needed as well (`code`
-        then completes the sign-in), other Denied, Invalid, Unavailable."""
+        """Check the password, and begin a session. `login`: name or e-mail address. A wrong password counts as a try.
+        Once the account is looked up, success or AtollError is audited (`Audit.note`, which limits failures). Raises
+        SecondFactorRequired if a code is needed as well (`code` then completes the sign-in), other Denied, Invalid,
+        Unavailable."""
         user = await self._users.of_login(_short(login, password))
         return await self._noted("session.begin", user, origin, self._login(login, user, password, origin))
 
@@ -109,9 +110,9 @@ class SignIn:
         return await self._proofs.begin(user, LINK, LINK_S)
 
     async def by_link(self, ticket: str, origin: Origin) -> NewSession:
-        """Begin a session with the ticket of a link. Raises Denied (CodeExpired) if the ticket is too old, if it was used at
-        any peer (PROOF-1), or if the user's sessions were all ended since it was made (USER-2); SecondFactorRequired;
-        Unavailable."""
+        """Begin a session with the ticket of a link. Raises Denied (CodeExpired) if the ticket is too old, if it was
+        used at any peer (PROOF-1), or if the user's sessions were all ended since it was made (USER-2); other Denied,
+        as for an account that cannot be used; SecondFactorRequired, which uses the ticket up; Unavailable."""
         proof = await self._proofs.find(LINK, ticket)
         user = await self._proofs.owner(proof)
         if user.generation != proof.generation:
@@ -128,7 +129,8 @@ class SignIn:
         return await self._begin(user, origin)
 
     async def _begin(self, user: User, origin: Origin) -> NewSession:
-        """Begin a session, and note in the user's record when and from which network."""
+        """Begin a session, and note in the user's record when and from which network. The note is skipped for a known
+        network within SIGNED_IN_S of the last one, and its failure is ignored."""
         begun = await self._sessions.begin(user, str(origin))
         now_us = begun.session.created_us
         if not knows(user, origin.network) or now_us - signed_in_us(user) > SIGNED_IN_S * SECOND_US:
@@ -156,8 +158,8 @@ class SignIn:
     # --- passwords
 
     async def set_password(self, principal: Principal, old: str, new: str, origin: Origin) -> None:
-        """Change the password of the sender, and notify the user by mail. All its other sessions end. Raises Denied if
-        the old one is wrong; Invalid, Conflict, Unavailable."""
+        """Change the password of the sender, and notify the user if a mail can be sent. All its other sessions end.
+        Raises Denied if `prove_again` refuses the sender or the old password; Invalid, Conflict, Unavailable."""
         check_password(new)
         user = await self.prove_again(principal, old, origin)
         changed = await self._noted("user.password", user, origin, self._users.set_password(user, new))
@@ -175,8 +177,9 @@ class SignIn:
         return await self._prove(user.id, user, password, origin, "the password is wrong")
 
     async def ask_reset(self, login: str, origin: Origin) -> None:
-        """Mail a code for a new password, if the account exists, is active and has an address. The answer does not
-        reveal whether it does. Raises Denied (TooManyTries), Invalid, Unavailable."""
+        """Mail a code for a new password, if the account exists, is active and has an address. Nothing is sent without
+        a mail server, or after RESETS_MOST such mails within an hour. The answer reveals none of this. Raises Denied
+        (TooManyTries), Invalid, Unavailable."""
         await self._throttles.take("reset", origin.network.encode(), ASKED_MOST)
         user = await self._users.of_login(_short(login, ""))
         who, id = (UNKNOWN, b"") if user is None else (user.name, user.id)
@@ -191,8 +194,8 @@ class SignIn:
         self._outbox.mail(user.email, self._mails.reset(user.name, ticket, RESET_S))
 
     async def reset(self, code: str, password: str, origin: Origin) -> None:
-        """Set a new password with a code from a mail, and notify the user by mail; all sessions end. The code is void
-        once all sessions of the user were ended, as by a new password. Raises Denied, Invalid, Conflict,
+        """Set a new password with a code from a mail, and notify the user if a mail can be sent; all sessions end. The
+        code is void once all sessions of the user were ended, as by a new password. Raises Denied, Invalid, Conflict,
         Unavailable."""
         check_password(password)
         proof = await self._proofs.find(RESET, code)
@@ -233,8 +236,8 @@ class SignIn:
             raise Denied("this account is disabled; ask an operator", code="AccountDisabled")
 
     async def _noted(self, kind: str, user: User | None, origin: Origin, work: Awaitable[T]) -> T:
-        """Wait for `work`, and write its outcome to the audit log before the client gets an answer. Return its result,
-        or raise its error."""
+        """Wait for `work`, and audit its success or AtollError (`Audit.note`, which limits failures) before the client
+        gets an answer. Return its result, or raise its error."""
         who, id = (UNKNOWN, b"") if user is None else (user.name, user.id)
         try:
             done = await work

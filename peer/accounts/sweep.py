@@ -124,7 +124,8 @@ class Sweep(PassWorker):
         self.detail = dict.fromkeys(("passes", "records", "removed"), 0)
 
     async def step(self) -> bool:
-        """Look at some records, if a pass is due. Return whether to go on at once."""
+        """Look at some records, if a pass is due, the ring is not changing, and its format level allows accounts.
+        Return whether to go on at once."""
         epoch = self._replica.epoch
         if epoch.previous is not None or epoch.format_level < LEVEL or self.env.now() < self._next_s:
             return False  # while owners change, a new one may not have its rows yet
@@ -158,8 +159,9 @@ class Sweep(PassWorker):
         return jobs
 
     def _judge(self, rule: Rule[Any], prefix: bytes, jobs: list[Job]) -> bytes:
-        """Look at the next records of a shard, and add removals that may be needed to `jobs`. Return the row to go on
-        with, b"" at the end."""
+        """Look at the next records of a shard, and add removals that may be needed to `jobs`. A record that cannot be
+        decoded is reported (`_failed`) and skipped. Return the row to go on with; b"" at the end, and with
+        `rule.in_order` at the first valid record."""
         now_us, seen = self.env.wall_us(), 0
         for row, payload in self._own.live(prefix, self._row):
             if seen == ROWS_A_PAGE:
