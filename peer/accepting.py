@@ -19,7 +19,7 @@ async def accept(
     listening: socket.socket, name: object, accepted: Callable[[socket.socket, Any], None]
 ) -> NoReturn:
     """Call `accepted(socket, address)` for each connection, until cancelled. `name` names the port in the log. A failed
-    accept is tried again, and raises nothing."""
+    accept is tried again, and raises nothing. An exception of `accepted` ends the loop."""
     loop = asyncio.get_running_loop()
     while True:
         try:
