@@ -81,7 +81,8 @@ def rate_problem(words: str) -> str:
 
 
 def outcome(verb: Verb, line: Line, answer: Mapping[str, Any]) -> tuple[str, str]:
-    """What the peers answered, as a sentence and its level in the journal."""
+    """What the peers answered, as a sentence and its level in the journal. It names at most NAMED_MOST peers on which
+    the command failed."""
     done = repair_of(answer)
     did = (
         f"{line.worker} {verb.did} on {_peers(done)}" if done.reports else f"{line.worker}: nothing was done"

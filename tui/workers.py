@@ -130,8 +130,8 @@ def _report(entry: Json) -> WorkerReport:
 
 def lines_of(repair: Repair, unfolded: Collection[str], words: str, *, unicode: bool) -> list[Line]:
     """The rows: one for each worker, followed by one for each of its peers if it is unfolded; at the end the peers that
-    did not answer. `words` is the filter: only matching reports are shown and summed, and their workers are
-    unfolded."""
+    did not answer. `words` is the filter: only matching reports are shown and summed, and their workers are unfolded.
+    It applies to the peers that did not answer, too."""
     groups: dict[str, list[WorkerReport]] = {}
     for one in repair.reports:
         if matches(words, one.worker, one.peer, one.state, one.last_error):
@@ -168,7 +168,7 @@ def oldest(reports: Iterable[WorkerReport]) -> float | None:
 
 def left(reports: Iterable[WorkerReport]) -> float | None:
     """Seconds until the last worker with a queue has finished; None if one of them makes no progress, or if no queue is
-    left."""
+    left. A worker whose queue is unknown is ignored."""
     waiting = [one.left_s for one in reports if one.queue]
     return max((value or 0.0 for value in waiting), default=None) if None not in waiting else None
 
@@ -190,7 +190,7 @@ def summary(repair: Repair) -> list[tuple[str, str]]:
 
 
 def silent_words(repair: Repair) -> str:
-    """The peers that did not answer; "" if all did."""
+    """How many peers did not answer, with the names of the first SILENT_MOST; "" if all did."""
     if not repair.silent:
         return ""
     names = ", ".join(peer for peer, _ in repair.silent[:SILENT_MOST])
@@ -200,7 +200,8 @@ def silent_words(repair: Repair) -> str:
 
 
 def detail_lines(line: Line | None) -> list[tuple[str, str]]:
-    """What the row has no room for, in (words, style): the worker's counters, and its errors in full."""
+    """What the row has no room for, in (words, style): the worker's counters, and each peer's last error in full. For a
+    peer that did not answer: the reason."""
     if line is None:
         return []
     if not line.worker:
