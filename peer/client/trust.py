@@ -33,7 +33,7 @@ class Trust(ssl.SSLContext):
 
 def trust(ca_file: str | None = None) -> Trust:
     """A TLS context that trusts the authorities in `ca_file`, else those in the file named by ATOLL_CA_FILE, else those
-    of this machine. Raises Invalid if the file cannot be read, or has no certificate in it."""
+    of this machine. Raises Invalid if the file cannot be read, is in UTF-16 or UTF-32, or has no certificate in it."""
     made = Trust(ssl.PROTOCOL_TLS_CLIENT)
     made.minimum_version = ssl.TLSVersion.TLSv1_2
     made.set_alpn_protocols(["http/1.1"])
@@ -66,7 +66,8 @@ def trust(ca_file: str | None = None) -> Trust:
 
 def for_aiohttp(tls: ssl.SSLContext | None) -> ssl.SSLContext | Literal[True]:
     """The argument `ssl` for a connector of aiohttp: `tls` if it is given, else a context for ATOLL_CA_FILE if that is
-    set, else True. True stands for the machine's authorities, which are then loaded only when they are needed."""
+    set, else True. True stands for the machine's authorities, which are then loaded only when they are needed. Raises
+    as `trust`."""
     return tls or (trust() if os.environ.get(CA_FILE_VARIABLE) else True)
 
 
@@ -74,8 +75,9 @@ def fetch_authority(url: str, fingerprint: str, deadline_s: float = 10.0) -> byt
     """Fetch the certificate of a cluster's own authority from a peer that is not trusted yet. Returns it as PEM.
 
     The certificate must have this SHA-256 fingerprint (64 hex digits, with or without colons). No credentials are sent.
-    Raises Invalid for a malformed fingerprint or address, Denied (CertificateNotTrusted) if the certificate has another
-    fingerprint, NotFound for any answer but 200, and Unavailable if there is no answer.
+    Raises Invalid for a malformed fingerprint or an address that is not https://, Denied (CertificateNotTrusted) if the
+    answer is not that certificate, NotFound for any answer but 200, and Unavailable if there is no answer. `deadline_s`
+    limits each wait on the socket, not the whole request.
     """
     wanted = fingerprint.lower().removeprefix("sha256:").replace(":", "")
     if len(wanted) != 64 or set(wanted) - set("0123456789abcdef"):

@@ -38,8 +38,8 @@ class RunSteps(Protocol):
 class UploadBase:
     """What `Uploading` and `AsyncUploading` have in common: all but sending the parts.
 
-    `at_once`: how many parts are sent at a time. `resume`: whether to look for an interrupted upload first. `tell`:
-    called with messages for the user.
+    `at_once`: how many parts are sent at a time; of a stream at most OF_STREAM. `resume`: whether to look for an
+    interrupted upload first. `tell`: called with messages for the user.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class UploadBase:
         self._moved = 0
 
     def _pieces(self) -> Iterator[Piece] | None:
-        """The parts of the body; None for a stream."""
+        """The parts of a body in memory or of a file given by its path; None for any other, which counts as a stream."""
         return None if isinstance(self._source, AsyncSource) else pieces_of(self._source)
 
     def _begin(self, first: Piece) -> Steps[bool]:
@@ -92,8 +92,8 @@ class UploadBase:
         self._assembly.adopt((yield self._assembly.begin()), ())
 
     def _complete(self) -> Steps[Stored]:
-        """Complete the upload, which makes the object, and tell the user of other unfinished uploads to the key. Raises
-        Corrupt if the object's ETag is not that of the parts."""
+        """Complete the upload, which makes the object, and tell the user if unfinished uploads that could not be
+        resumed still use space. Raises Corrupt if the object's ETag is not that of the parts."""
         stored = self._assembly.check((yield self._assembly.complete()))
         if left := self._assembly.leftover_message():
             self._tell(left)
@@ -120,7 +120,8 @@ class Uploading(UploadBase):
         self._stopped = False
 
     def run(self) -> Stored | Source:
-        """Send the body. Returns what was stored.
+        """Send the body. Returns what was stored. If the upload cannot be used any more (`is_gone`), it is begun anew
+        once, unless the body is a stream.
 
         Returns a source instead if the body has to be put with one request: it is a short stream, or the peers are too
         old to take parts.
@@ -171,7 +172,7 @@ class Uploading(UploadBase):
 
     def _send_one(self, piece: Piece) -> None:
         """Send one part, unless the peers have it already, and record it for the completion. Closes `piece` in any
-        case. Raises Corrupt if the peer stored other bytes."""
+        case. Raises Corrupt if the peer reports another size or ETag (`check_put`)."""
         try:
             if self._assembly.has(piece):
                 self._note(piece.size)

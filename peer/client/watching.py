@@ -34,7 +34,7 @@ class Watcher:
         self._lock = threading.Lock()
 
     def wake(self) -> None:
-        """Start watching, because a request has begun."""
+        """Start watching, because a request has begun. After `close`, no thread is started."""
         with self._lock:
             self._wake.set()
             if self._thread is None and not self._closed:
@@ -66,7 +66,7 @@ class Watcher:
                 tick.wait(TICK_S)
 
     def _probe(self, url: str) -> None:
-        """Probe one peer, and report the result to the pulse."""
+        """Probe one peer, and report the result to the pulse. Any answer with a status below 500 counts as alive."""
         connection = self._unconnected(url)
         connection.timeout = PROBE_S
         alive = False

@@ -141,8 +141,8 @@ def bucket_path(bucket: str) -> str:
 def list_path(
     bucket: str, prefix: str, delimiter: str | None, after: str | None, limit: int | None, metadata: bool
 ) -> str:
-    """The path of one page of a listing. Raises Invalid for a malformed bucket name, or a parameter that is not
-    UTF-8."""
+    """The path of one page of a listing. `metadata` asks for the user metadata of each object, too. Raises Invalid for
+    a malformed bucket name, or a parameter that is not UTF-8."""
     asked = {"prefix": prefix or None, "delimiter": delimiter or None, "after": after or None, "limit": limit}
     return f"{bucket_path(bucket)}/objects{query(asked | ({'metadata': 'true'} if metadata else {}))}"
 
@@ -160,7 +160,8 @@ def query(asked: Mapping[str, object]) -> str:
 
 
 def lookup_path(bucket: str, key: str | None) -> str:
-    """The path that asks which peers own a key; without a key, the first shard of the bucket."""
+    """The path that asks which peers own a key; without a key, the first shard of the bucket. Raises Invalid for a
+    malformed bucket name or key."""
     query = {"bucket": check_bucket(bucket)}
     if key is not None:
         quote_key(key)
@@ -181,17 +182,18 @@ def conditions(if_match: str | None, if_none_match: str | None) -> dict[str, str
 
 
 def operation_header() -> dict[str, str]:
-    """A header with a new id for one write. All attempts of the write have the same id, and peers apply it only once. So an
-    attempt that arrives late does not overwrite what others have written since."""
+    """A header with a new id for one write. All attempts of the write have the same id, and peers do not apply it again
+    while it is among the last 16 changes of the key. Until then, an attempt that arrives late does not overwrite what
+    others have written since."""
     return {OPERATION: secrets.token_hex(8)}
 
 
 def metadata_headers(
     metadata: Mapping[str, str] | None, described: Mapping[str, str | None] | None = None
 ) -> dict[str, str]:
-    """The headers that a peer stores with an object: user metadata, and those in `described` that are not None. A value
-    must have no control characters but tabs, and no blanks or tabs at its ends. Raises Invalid for a name or a value
-    that cannot be sent."""
+    """The headers that a peer stores with an object: user metadata, and the standard headers in `described`, such as
+    Content-Type, that are not None. A value must have no control characters but tabs, and no blanks or tabs at its
+    ends. Raises Invalid for a name or a value that cannot be sent."""
     headers: dict[str, str] = {}
     if metadata is not None and not isinstance(metadata, Mapping):
         raise Invalid(f"metadata is a dict of names and values, not {type(metadata).__name__}")
@@ -232,7 +234,8 @@ def range_header(span: tuple[int, int | None] | None) -> dict[str, str]:
     """The Range header for (start, stop), half open as in Python. Returns {} for None and for an empty range
     (`is_empty`).
 
-    `stop` None is the end of the object. A negative start counts from the end, and has no stop. Raises Invalid.
+    `stop` None is the end of the object. A negative start counts from the end. Raises Invalid if such a start has a
+    stop, or if `stop` is negative.
     """
     if span is None:
         return {}
@@ -344,7 +347,7 @@ def error_of_one(details: Mapping[str, Any], what: str) -> AtollError:
 
 
 def is_unknown(error: AtollError) -> bool:
-    """Whether a peer refused a request because its version is older and does not know the route or a parameter."""
+    """Whether a peer refused a request as an older version does: for an unknown route or parameter, or with any 501."""
     return error.status == 501 or error.code == "NoSuchPath" or isinstance(error, UnknownArgument)
 
 
