@@ -70,8 +70,9 @@ def disk_names(names: Sequence[str]) -> list[str]:
     """Return the names that files have in an archive, in the same order (ARCHIVE-2). A name that ends with a slash is
     an empty folder.
 
-    Names are made valid for all usual file systems. A name that then collides with another file or a folder, ignoring
-    case and Unicode form, gets a number: `b (2).txt`. Names that were valid as given have priority, then earlier ones.
+    Names are made valid for all usual file systems. A file whose name then collides with another file or a folder,
+    ignoring case and Unicode form, gets a number: `b (2).txt`. Folders that collide get none, unless both are empty.
+    Names that were valid as given have priority, then earlier ones.
     """
     safe = ["/".join(map(_part, name.removesuffix("/").split("/"))) for name in names]
     empty = [name.endswith("/") for name in names]
@@ -104,7 +105,7 @@ def _folders(names: Iterable[str]) -> set[str]:
 
 def _part(part: str) -> str:
     """Return one part of a path, changed if necessary so that the usual file systems accept it. `.`, `..` and "" are
-    changed, too."""
+    changed, too. Bidirectional control characters are replaced, and a long part is cut to PART_BYTES."""
     part = _FORBIDDEN.sub("_", part)
     if len(part) * 4 > PART_BYTES and len(part.encode("utf-8", "replace")) > PART_BYTES:
         stem, dot, kind = part.rpartition(".")
@@ -186,7 +187,8 @@ def length_of(members: Iterable[Member]) -> int:
 
 
 class Archive:
-    """Makes the bytes before and after the contents of the members. It needs some 100 bytes of memory for each member."""
+    """Makes the bytes before and after the contents of the members. It keeps the central directory in memory: some 55
+    bytes and the name for each member."""
 
     def __init__(self) -> None:
         self._at = 0
@@ -196,7 +198,8 @@ class Archive:
         self._left = 0
 
     def begin(self, member: Member) -> bytes:
-        """Begin the next member, and return its local header. Pass its content to `add`, then call `end`."""
+        """Begin the next member, and return its local header. Pass its content to `add`, then call `end`. A time before
+        1980 or after January 2038 is stored as that limit."""
         self._member, self._name, self._offset = member, member.name.encode(), self._at
         self._crc, self._left = 0, member.size
         seconds = min(max(member.modified_us // 1_000_000, OLDEST_S), NEWEST_S)

@@ -31,7 +31,8 @@ class Lab:
 
     async def ask(self, request: Mapping[str, Any]) -> dict[str, Any]:
         """Send a command to `atoll dev`, and return its answer. Raises NotFound if it did not start this peer, Conflict
-        with its reason if it refuses, and Unavailable if it does not answer."""
+        with its reason if it refuses, and Unavailable if it does not answer within ANSWER_S; the command may still take
+        effect then."""
         if not self._path:
             raise NotFound(
                 "this peer was not started by `atoll dev`; only clusters of `atoll dev` can have failures on purpose",

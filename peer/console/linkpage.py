@@ -39,9 +39,9 @@ UNITS: Final = ("B", "KB", "MB", "GB", "TB", "PB")
 
 
 class File(NamedTuple):
-    """A shared file. `text`: its beginning, if it is a text. `previews`: whether the page may show a preview, which would
-    count as a download if these are limited. `left`: the downloads that are left; None: no limit. `in_folder`: whether
-    the folder around it is shared, too."""
+    """A shared file. `text`: its beginning, which the page shows unless it is "". `previews`: whether the page may load
+    the file for a preview, which would count as a download if these are limited. `left`: the downloads that are left;
+    None: no limit. `in_folder`: whether the folder around it is shared, too."""
 
     name: str
     size: int
@@ -63,8 +63,9 @@ class Entry(NamedTuple):
 
 
 class Folder(NamedTuple):
-    """A shared folder. `here`: its address, to which names are added. `next`: the name after which the next page of
-    entries begins."""
+    """A shared folder. `here`: its address, to which names are added. `is_top`: whether the link shares no folder above
+    it. `next`: the name after which the next page of entries begins. `left`: the downloads that are left; None: no
+    limit."""
 
     name: str
     here: str
@@ -89,7 +90,7 @@ def kind_of(content_type: str) -> str:
 
 
 def file_page(file: File) -> str:
-    """The HTML page of a shared file, with its preview, if it has one, and a download button."""
+    """The HTML page of a shared file, with a preview or an icon (`_preview`), and a download button."""
     facts = " · ".join((size_text(file.size), f"changed on {_day(file.modified_us)}"))
     up = f'<a class="up" href="./">{icon("back")}All files</a>' if file.in_folder else ""
     return _page(
@@ -181,7 +182,8 @@ def _named(name: str) -> str:
 
 
 def _preview(file: File) -> str:
-    """The preview of a file; an icon if there is none."""
+    """The HTML that shows a file: its `text`, else a picture, player or PDF frame. An icon for any other type, for an
+    empty file, and without `previews`."""
     kind, name = kind_of(file.content_type), _named(file.name)
     if file.text:
         return f'<pre tabindex="0">{escape(file.text)}</pre>'
