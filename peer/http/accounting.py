@@ -38,9 +38,10 @@ class Operation:
 class Requests:
     """The requests of one port.
 
-    `body_bytes_in` and `body_bytes_out` count the bytes of bodies as they are transferred; `stream_bytes_out` is the part
-    of the latter that were events. `clients_gone` and `idle_bodies` count connections that ended within a request: the
-    client disconnected, or the peer cut it off because it stalled.
+    `body_bytes_in` and `body_bytes_out` count the bytes of bodies as they are transferred; `stream_bytes_out` is the
+    part of the latter that were events. `idle_bodies` counts the connections that the peer cut off because they
+    stalled. `clients_gone` counts the requests whose handler raised ConnectionError; an upload that breaks off counts
+    as status 400 instead.
     """
 
     def __init__(self, api: str, kinds: Mapping[str, str]) -> None:

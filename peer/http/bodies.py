@@ -108,7 +108,8 @@ class Transfer:
         return self.waited_s() > limit_s
 
     def cut(self, why: str) -> None:
-        """Abort the connection of a client that stalls. The error for the request gives `why` as the reason."""
+        """Abort the connection of a client that stalls. If the body is a request's, the error of its reader gives `why`
+        as the reason."""
         self._why = why
         if self._request.transport is not None:
             self._request.transport.abort()
@@ -134,8 +135,8 @@ class Body(Transfer):
         self._digests: list[Digest] = []
 
     def expect(self, *digests: Digest | None) -> None:
-        """Check these hashes at the end of the body, where `read` raises Invalid (BadDigest) if one differs. If the body is
-        empty, check them now."""
+        """Check these hashes at the end of the body, where `read` raises Invalid (BadDigest) if one differs. If
+        Content-Length is 0, check them now. A second call replaces the first."""
         self._digests = [digest for digest in digests if digest is not None]
         if self.size == 0:  # an empty body is never read
             self._check()
@@ -174,7 +175,7 @@ class Body(Transfer):
 
     async def read(self, *, few: bool = False) -> bytes:
         """Return the next bytes, b"" at the end. Raises Invalid if the client disconnected or stalled, or if the body
-        does not have the length or the hashes that were announced.
+        is malformed or does not have the length or the hashes that were announced.
 
         With `few`, return at most 4 KiB: for callers that only want to know whether more follows.
         """

@@ -65,14 +65,15 @@ class Call(Generic[ContextT_co]):
         CALLER.set(principal.caller)
 
     def audit(self, kind: str, about: str = "") -> None:
-        """Mark the request for the audit log. The server writes the row before it answers, also with an error, but not
-        if the handler is cancelled or raises ConnectionError. `kind` is subject and verb, as in `user.create`; `about`
-        names the person or thing that the action is done to. A second call replaces the first."""
+        """Mark the request for the audit log. The server writes the row when the handler has ended, also with an error.
+        It writes none if the handler is cancelled or raises ConnectionError, or for failures beyond the limit of
+        `Audit.note`. `kind` is subject and verb, as in `user.create`; `about` names the person or thing that the action
+        is done to. A second call replaces the first."""
         self.audited = kind, about
 
     @property
     def origin(self) -> Origin:
-        """The client's network and User-Agent."""
+        """The client's network, and the first 200 characters of its User-Agent."""
         return Origin(network_of(self.request.remote), self.request.headers.get("User-Agent", "")[:200])
 
     def argument(self, name: str, default: str = "") -> str:

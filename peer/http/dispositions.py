@@ -21,7 +21,8 @@ _EXTENDED = re.compile(r"utf-8'[^']*'(.*)", re.IGNORECASE | re.DOTALL)
 
 
 def names_in(header: str) -> tuple[str, str]:
-    """Return the name of a form's field and the name of its file; "" for either if it is missing.
+    """Return the name of a form's field and the name of its file; "" for either if it is missing, and for both if the
+    header is malformed. A `filename*` in UTF-8 takes precedence over `filename`.
 
     Browsers and curl write a quote as %22, a line break as %0D and %0A, and everything else as it is. `curl --form-escape`
     and older programs put a backslash before quotes and backslashes. A value that fits both forms is read with escapes.
@@ -53,7 +54,8 @@ def _parameters(header: str, form: re.Pattern[str]) -> dict[str, str]:
 
 
 def _plain(value: str) -> str:
-    """Undo the escapes in a value: %22, %0D and %0A, or backslashes."""
+    """Undo the escapes in a value: %22, %0D and %0A unless it has a quote after a backslash; then backslashes, if each
+    of them escapes a quote or a backslash."""
     if '\\"' not in value:
         value = re.sub("%(22|0[AaDd])", lambda match: chr(int(match[1], 16)), value)
     return re.sub(r'\\([\\"])', r"\1", value) if _ESCAPED.fullmatch(value) else value

@@ -12,7 +12,8 @@ from peer.http.urls import parse_int
 
 
 class FormPart:
-    """One field of a form, read like the body of a put. Checks the field's Content-Length and Content-Digest."""
+    """One field of a form, read like the body of a put. Checks the field's Content-Length, and the SHA-256 in its
+    Content-Digest."""
 
     def __init__(self, part: BodyPartReader, body: Body, content: StreamReader) -> None:
         """`body` and `content` are those of the whole request. Raises Invalid if the field's Content-Length or

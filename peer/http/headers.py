@@ -28,7 +28,8 @@ def header_of(headers: Any, name: str) -> str | None:
 
 
 def content_type_of(headers: Any, default: str) -> str:
-    """Return the Content-Type to store. Raises Invalid if it is too long, or has characters that no header may have."""
+    """Return the Content-Type to store; `default` if it is missing or empty. Raises Invalid if it is too long, is not
+    UTF-8, or has characters that no header may have."""
     value: str = headers.get("Content-Type", "") or default
     if len(_header_bytes("Content-Type", value)) > MAX_TYPE_BYTES:
         raise Invalid(f"Content-Type may have {MAX_TYPE_BYTES} bytes; shorten it", code="InvalidArgument")
@@ -117,7 +118,8 @@ def sendable(value: str) -> str:
 
 
 def object_headers(head: Head, prefix: str) -> dict[str, str]:
-    """Return the headers that describe an object in an answer. Those of the user's metadata begin with `prefix`."""
+    """Return the headers that describe an object in an answer, without its length and version. Those of the user's
+    metadata begin with `prefix`."""
     headers = {
         "ETag": f'"{head.etag}"',
         "Last-Modified": http_time(head.modified_us),

@@ -129,7 +129,8 @@ class Connection(RequestHandler):
             self._task_handler.cancel()
 
     def data_received(self, data: bytes) -> None:
-        """Parse received bytes, and refuse a request whose line and headers exceed MAX_HEAD_BYTES."""
+        """Parse received bytes. Close the connection (`_end_head`) if a request's line and headers are still incomplete
+        after more than MAX_HEAD_BYTES."""
         in_head = self._newest is None or self._newest.is_eof()
         known = len(self._messages)
         self._parse(data)
@@ -196,8 +197,9 @@ class Connection(RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Return the answer to bytes that are no HTTP/1.1 request, or to a request with too large a head. Raises
-        ConnectionError if an answer has already begun."""
+        """Return the answer to bytes that are no HTTP/1.1 request, or to a request with too large a head. An error that
+        a handler raises gets the same 400, as `status` is ignored. Raises ConnectionError if an answer has already
+        begun."""
         if request.writer.output_size > 0:
             raise ConnectionError("the answer had begun already")
         if isinstance(exc, LineTooLong):

@@ -41,7 +41,8 @@ Permit = Callable[[], Awaitable[None]]
 async def answer_object(
     call: Call[Context], found: Found, headers: dict[str, str], permit: Permit | None = None
 ) -> web.StreamResponse:
-    """Answer a GET or HEAD of an object: check its conditions and range, and send the bytes. HEAD ignores the range.
+    """Answer a GET or HEAD of an object: check its conditions and range, and send the bytes. The range is ignored for
+    HEAD, and with an If-Range other than the ETag, such as a date.
 
     `headers` describe the object; for a range, Content-Range is added to them in place. `permit` is awaited only for a
     GET that gets 200 or 206. Raises Invalid for a failed condition (412) or a malformed header, RangeNotSatisfiable,
@@ -148,8 +149,8 @@ class _Sender:
     async def begin(
         self, start: int, status: int, headers: dict[str, str], view: memoryview, release: Callable[[], None]
     ) -> None:
-        """Send the status, the headers and the first piece, `view`, without copying it. `start` is its offset in the
-        object. `release` is called to give its buffer back, also if sending fails."""
+        """Send the status, the headers and the first piece, `view`, as `_lend` does: a slow client gets only part of it
+        here. `start` is its offset in the object. `release` is called to give its buffer back, also if sending fails."""
         self._at = start
         self._response = web.StreamResponse(
             status=status, headers=headers | self._call.extra_headers | {"x-request-id": self._call.id}
@@ -181,8 +182,9 @@ class _Sender:
             raise
 
     async def _lend(self, view: memoryview, release: Callable[[], None]) -> None:
-        """Write the buffer itself to the socket, slice by slice, then give it back. If a slice takes longer than
-        SLOW_S, mark the client as slow and leave the rest to `slowly`. Any error aborts the connection."""
+        """Write the buffer itself to the socket, slice by slice, then give it back. A slice of up to 64 KiB is copied.
+        If a slice takes longer than SLOW_S, mark the client as slow and leave the rest to `slowly`. Any error aborts
+        the connection."""
         transfer = self.transfer
         transfer.lent = True
         try:

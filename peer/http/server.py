@@ -69,7 +69,7 @@ class Server(ABC, Generic[ContextT]):
 
     @abstractmethod
     def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
-        """Return the answer that reports an error."""
+        """Return the answer that reports an error. `method` is that of the request; "" for bytes that are no request."""
 
     # --- listening
 
@@ -128,8 +128,9 @@ class Server(ABC, Generic[ContextT]):
     # --- requests
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer one request: give it an id, call `answer`, render its error if any, count it, and write its audit row
-        if the handler asked for one. Raises only CancelledError, and ConnectionError if the client disconnected."""
+        """Answer one request: call `answer`, render its error if any, count it, and audit it as `Call.audit` says. Its
+        id is the client's x-request-id if that is usable, else a new one. A Transfer-Encoding other than chunked gets
+        501. Raises only CancelledError, and any ConnectionError of `answer`, which counts as a client that disconnected."""
         began_s = perf_counter()
         requests = self.context.requests
         requests.begun += 1
@@ -178,8 +179,8 @@ class Server(ABC, Generic[ContextT]):
         return response
 
     async def _audit(self, call: Call[ContextT], audited: tuple[str, str], ended: str) -> None:
-        """Write the row of the audit log that the handler asked for with `Call.audit`. `ended` is the request's result:
-        OK, or an error code."""
+        """Pass the row that the handler asked for with `Call.audit` to `Audit.note`, which limits failures. `ended` is
+        the request's result: OK, or an error code."""
         kind, about = audited
         principal, audit = call.principal, self.context.accounts.audit
         network = call.origin.network
@@ -188,7 +189,8 @@ class Server(ABC, Generic[ContextT]):
         )
 
     def _failed(self, call: Call[ContextT], error: Exception) -> web.Response:
-        """Return the answer to a request whose handler raised `error`. Log an error that is not Atoll's own."""
+        """Return the answer to a request whose handler raised `error`. An error that is not Atoll's own goes to
+        `caught`, and is answered as an internal error (500) with an unknown outcome."""
         if isinstance(error, AtollError):
             return self.render(error, call.id, call.method)
         caught(f"request {call.id} {call.method} {without_secrets(call.request.raw_path)} failed", error)

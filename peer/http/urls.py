@@ -35,12 +35,14 @@ def decode_name(raw: str) -> str:
 
 
 def without_secrets(raw: str) -> str:
-    """Return a path and query for the log, without secrets: tokens of share links, signatures of signed addresses."""
+    """Return a path and query for the log, without secrets: tokens of share links, signatures and session tokens of
+    signed addresses."""
     return _SECRETS.sub(r"\1...", raw)
 
 
 def parse_query(raw: str) -> dict[str, str]:
-    """Return the query's parameters. Raises Invalid if one is given twice, badly encoded or not UTF-8."""
+    """Return the query's parameters; `+` stands for a space. Raises Invalid if one is given twice, badly encoded or not
+    UTF-8."""
     found: dict[str, str] = {}
     for part in filter(None, raw.split("&")):
         name, _, value = part.partition("=")
