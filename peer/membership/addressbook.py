@@ -66,14 +66,14 @@ class AddressBook:
 
     def be_at(self, address: Address) -> Address | None:
         """Set the address of this peer itself. Returns the one that was set before, None if there was none. If that
-        differs, it is kept as a former address (ADDR-3)."""
+        differs, it is kept as a former address (ADDR-3). Does not set `changed`."""
         before, self._here = self._here, address
         if before is not None and before != address:
             self._leave(before)
         return before
 
     def _leave(self, address: Address) -> None:
-        """Remember an address that a member or this peer has left."""
+        """Remember an address that a member or this peer has left. Beyond FORMER_MOST, the oldest is forgotten."""
         self._former.pop(address, None)
         self._former[address] = None
         if len(self._former) > FORMER_MOST:

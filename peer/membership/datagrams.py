@@ -116,8 +116,8 @@ class Datagrams:
             self._receive(packet, source)
 
     def send(self, address: Address, body: bytes) -> None:
-        """Encrypt and send one datagram. It is dropped and counted if the socket is full, there is no route, or the
-        host's name is not resolved yet."""
+        """Encrypt and send one datagram. It is dropped and counted if the socket is full or closed, there is no route,
+        or the host's name is not resolved yet."""
         target = self._resolved(address)
         if target is None or self._socket is None:
             self.counters["send_drops"] += 1
@@ -133,15 +133,15 @@ class Datagrams:
         self.counters["bytes_out"] += len(sealed)
 
     def renew(self, address: Address) -> None:
-        """Have the host's name resolved anew with the next datagram to it. Call it when a member's state has changed:
-        it may have moved."""
+        """Have the host's name resolved anew with the next datagram to it, which still goes to the old address. Call it
+        when a member's state has changed: it may have moved."""
         known = self._names.get(address)
         if known is not None and known[0] != address:
             self._names[address] = known[0], 0.0
 
     def _resolved(self, address: Address) -> Address | None:
-        """The numeric address for sending. For a new or expired name, start a look-up in the background, and return the
-        last known address; None if there is none yet."""
+        """The numeric address for sending. For a new or expired name, start a look-up in the background unless
+        RESOLVING_MOST are running, and return the last known address; None if there is none yet."""
         known = self._names.get(address)
         if known is not None and (known[1] > time.monotonic() or address in self._resolving):
             return known[0]

@@ -1,8 +1,8 @@
 """Gossip on real sockets: runs `gossip.swim.Swim` with a UDP socket, the loop's timers and TCP exchanges.
 
 The state machine decides everything; this module passes events to it and sends what it wants sent. Two orders matter.
-All datagrams that have arrived are read before a timer is handled, so that an answer counts that came while the loop
-was busy. And messages are sent before `on_change` is called.
+The datagrams that have arrived, up to DRAIN_TIMER, are read before a timer is handled, so that an answer counts that
+came while the loop was busy. And messages are sent before `on_change` is called.
 
 While a peer sees no other member alive, it calls all addresses it knows (`addressbook`), then the seeds, with growing
 pauses. While it sees some, it calls only the members of the ring that are missing. Names are resolved anew each time.
@@ -64,7 +64,8 @@ class MemberView:
     """One member as this peer sees it now; a copy that does not change.
 
     `state` is "alive", "suspect", "dead" or "left"; `epoch` is (generation, number) of the newest epoch that the member
-    knows. `last_heard_s` is the time in seconds since a datagram or exchange from the member itself arrived here.
+    knows. `last_heard_s` is the time in seconds since a datagram or exchange from the member itself arrived here, or
+    since it became known if none has.
     """
 
     id: str
@@ -177,8 +178,8 @@ class Membership:
         await self._datagrams.close()
 
     async def join(self, seeds: Sequence[Address]) -> int:
-        """Contact up to ADDRESSES_MOST addresses in the address book, or the `seeds` if none of them answers. The book
-        remembers the seeds.
+        """Contact up to ADDRESSES_MOST addresses in the address book, or the `seeds` if none of them answers. The seeds
+        replace those in the book, even if there are none.
 
         Returns how many other peers answered. Names are resolved anew. Zero is no error, because the attempts go on in
         the background.
@@ -188,7 +189,7 @@ class Membership:
 
     def update(self, *, epoch: tuple[int, int] | None = None, flags: frozenset[str] | None = None) -> None:
         """Set this peer's epoch or flags (None keeps the value), and spread its new record. Does nothing if neither has
-        changed, or if this peer is leaving."""
+        changed, or if this peer is leaving. Raises ValueError for a value that is out of the bounds of `Record`."""
         self._swim.update(time.monotonic(), epoch=epoch, flags=flags)
         self._flush()
 
@@ -213,7 +214,8 @@ class Membership:
         return [self._own_view(), *map(self._view, self._swim.members.known.values())]
 
     def stats(self) -> dict[str, int]:
-        """Counters since the start and the present local health, for metrics."""
+        """Counters since the start, for metrics. Also `health` (the local score; 0 is best), `members` (the living
+        ones, with this peer) and `known` (all other members, in any state)."""
         swim = self._swim
         now = {"health": swim.awareness.score, "members": len(swim.members), "known": len(swim.members.known)}
         return {**asdict(swim.stats), **self._datagrams.counters, **now}
@@ -245,7 +247,7 @@ class Membership:
         self._swim.receive(time.monotonic(), packet, source)
 
     def _on_timer(self) -> None:
-        """Read what has arrived, then let the state machine handle its timers."""
+        """Read up to DRAIN_TIMER datagrams, then let the state machine handle its timers."""
         self._timer = None
         self._datagrams.drain(DRAIN_TIMER)
         self._swim.tick(time.monotonic())
@@ -353,7 +355,8 @@ class Membership:
 
     async def _find_others(self) -> None:
         """Look for other members until cancelled. While none is alive, contact a sample of the known addresses, or the
-        seeds if none answers, with growing pauses. Otherwise run `_call_missing` about every MISSING_S."""
+        seeds if none answers, with growing pauses. Otherwise run `_call_missing` about every MISSING_S. A leaving peer
+        contacts nobody."""
         while True:
             try:
                 async with asyncio.timeout(MISSING_S * (0.5 + self._rng.random())):
@@ -439,7 +442,7 @@ class Membership:
         return met
 
     async def _meet(self, address: Address) -> bool:
-        """Exchange memberships with one address. Return whether another peer answered."""
+        """Exchange memberships with one address. Return whether another peer of this cluster sent a valid reply."""
         request = self._swim.join_request(time.monotonic())
         reply = await self._ask(address, request, self._config.push_pull_timeout_s)
         if reply is None:
