@@ -48,7 +48,8 @@ class Durations:
 
 
 def quantile_s(bounds_s: Sequence[float], counts: Sequence[int], part: float) -> float | None:
-    """Estimate a quantile of a histogram: `part` 0.99 is the 99th percentile. None if nothing was counted.
+    """Estimate a quantile of a histogram: `part` 0.99 is the 99th percentile. `counts` are by class, not cumulative.
+    None if nothing was counted.
 
     Durations are assumed to be spread evenly within a class, as by Prometheus' histogram_quantile. For a quantile in
     the last class, which has no upper bound, the result is the lower bound.

@@ -111,7 +111,8 @@ class Failures:
         return latest[:REPORTED_MOST]
 
     def on_loop(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """The event loop's exception handler: errors of callbacks, and of tasks that were not awaited."""
+        """The event loop's exception handler: passes errors of callbacks, and of tasks that were not awaited, to
+        `caught`. A report without an exception goes to the loop's default handler."""
         error = context.get("exception")
         if error is None:
             return loop.default_exception_handler(context)
@@ -126,7 +127,7 @@ def in_short(error: BaseException) -> str:
 
 
 def line_of(error: BaseException) -> str:
-    """file:line of the innermost frame of this project in the error's traceback, else of the innermost frame of all;
+    """file:line of the innermost frame of PACKAGES in the error's traceback, else of the innermost frame of all;
     "nowhere" without a traceback."""
     found, ours, trace = "nowhere", False, error.__traceback__
     while trace is not None:
