@@ -76,7 +76,8 @@ class Table(Generic[R]):
     """The records of one kind."""
 
     def __init__(self, replica: Replica, space: int, kind: type[R], first: int | None = ID_BYTES) -> None:
-        """`first`: the length in bytes of the key's first field, which decides the shard; None: the whole key decides it."""
+        """`space`: the kind's number in the module's table. `first`: the length in bytes of the key's first field,
+        which decides the shard; None: the whole key decides it."""
         self._replica = replica
         self._id = space.to_bytes(8, "big")
         self.kind = kind
@@ -89,7 +90,8 @@ class Table(Generic[R]):
 
     async def change(self, key: bytes, change: Change[R]) -> R | None:
         """Replace a record by what `change` returns for its present value; None means that there is no record. Return
-        the new value. Raises the error that `change` returns, Unavailable, UnknownOutcome, and 501 below LEVEL."""
+        the new value. Raises the error that `change` returns, Unavailable, UnknownOutcome, Full, Corrupt, and 501 below
+        LEVEL."""
         need(self._replica.epoch, LEVEL)
 
         def judge(current: Current) -> Assign | type[Keep] | AtollError:
@@ -108,7 +110,7 @@ class Table(Generic[R]):
 
     async def page(self, prefix: bytes = b"", start: bytes = b"", limit: int = 1000) -> Page[R]:
         """Up to `limit` records whose keys begin with `prefix`, from the key `start` on. A page may be short or empty
-        although more follow. Raises Unavailable."""
+        although more follow. Raises Unavailable, and Corrupt if any of the records cannot be decoded."""
         entries, following = await self.entries(prefix, start, limit)
         return Page([record for _, record in entries], following)
 
@@ -126,7 +128,7 @@ class Table(Generic[R]):
         return found, None if page.bound is None else page.bound + b"\0"
 
     async def all(self, prefix: bytes, most: int) -> list[R]:
-        """Return the records whose keys begin with `prefix`, at most `most`. Raises Unavailable."""
+        """Return the records whose keys begin with `prefix`, at most `most`. Raises as `page`."""
         found: list[R] = []
         start: bytes | None = prefix
         while start is not None and len(found) < most:

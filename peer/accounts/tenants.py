@@ -92,7 +92,8 @@ class Tenants:
 
     async def create(self, name: str, limits: Limits = UNLIMITED, *, user: User | None = None) -> Tenant:
         """Create a tenant. With `user`, it is marked as made for this user (MADE_FOR), and has the id that the user's
-        record names. Raises Conflict if the name is taken; Invalid."""
+        record names. Raises Conflict if the name is taken, Conflict or NotFound if the sweep deletes the unfinished
+        tenant, and Invalid."""
         name = check_name(name)
         tenant = Tenant(
             secrets.token_bytes(ID_BYTES) if user is None else user.tenant,
@@ -128,7 +129,7 @@ class Tenants:
 
     async def create_for(self, user: User) -> Tenant:
         """Create a tenant that a user owns, with the id that the user's record already names. The tenant has the user's
-        name, or a similar one if that is taken."""
+        name, with a random suffix if that is taken. After TRIES taken names it gets a random one."""
         name = user.name
         for _ in range(TRIES):
             try:
@@ -152,7 +153,8 @@ class Tenants:
         return stands
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[Tenant]:
-        """One page of the tenants that have a record, in the order of their ids."""
+        """One page of the tenants that have a record, in the order of their ids. The operators' tenant has none until
+        it is changed."""
         return await self._tables.tenants.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[Tenant]:

@@ -119,7 +119,7 @@ def signed_in_us(user: User) -> int:
 
 
 def with_sign_in(user: User, network: str, now_us: int) -> User:
-    """The user's record with a sign-in from this network at this time."""
+    """The user's record with a sign-in from this network at this time. Only the latest NETWORKS_MOST networks are kept."""
     known = [one for one in (user.more or {}).get(NETWORKS, ()) if one != _mark(user, network)]
     kept = [*known, _mark(user, network)][-NETWORKS_MOST:]
     return user._replace(more={**(user.more or {}), NETWORKS: kept, SIGNED_IN: now_us})

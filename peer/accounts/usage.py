@@ -116,7 +116,7 @@ class Usage:
         reply((OK, held, reserved, lacks.here or not self._counting.complete, sorted(lacks.others)))
 
     def first(self) -> Amount:
-        """What all buckets hold in the partitions whose first owner is this peer."""
+        """What all buckets hold in the partitions whose first owner is this peer, as far as they are counted yet."""
         sums, me = self._replica.acceptor.sums, self._replica.me
         return (
             NOTHING
@@ -151,8 +151,9 @@ class Usage:
         return told._replace(held=[total], complete=told.complete and complete)
 
     async def ask(self, labels: Sequence[bytes], accounts: Sequence[bytes], *, tight: bool = False) -> Totals:
-        """Ask all peers what the labels hold and what is reserved for the accounts, and add up the answers. Ask again if
-        members turn out to be silent or to lack rows. With `tight`, peers first give up reservations that no request uses.
+        """Ask the peers what the labels hold and what is reserved for the accounts, and add up the answers. Dead
+        members, and those silent within PASSED_OVER_S, are left out. Ask again, up to TRIES rounds in all, if members
+        turn out to be silent or to lack rows. With `tight`, peers first give up reservations that no request uses.
         Raises Unavailable, and 501 below format level 3."""
         replica = self._replica
         need(replica.epoch, LEVEL)
@@ -198,7 +199,8 @@ class Usage:
         return list(self._silent_until_s)
 
     def _covered(self, out: frozenset[str]) -> bool:
-        """Whether each partition has an owner that is not among these members."""
+        """Whether each partition has an owner that is not among these members. While the ring changes, only the old
+        owners count (USAGE-3)."""
         if not out:
             return True
         replica = self._replica

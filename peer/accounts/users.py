@@ -114,8 +114,8 @@ class Users:
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[User]:
         """Return up to `limit` users whose name contains `text`, in the order of names, then those who match only by
-        their e-mail address. `start`: b"" at the beginning, else `next` of the page before. A page may be short or
-        empty although more follow. Raises Unavailable."""
+        their e-mail address. A user that `is_stale` is left out. `start`: b"" at the beginning, else `next` of the page
+        before. A page may be short or empty although more follow. Raises Unavailable."""
         names = Index(self._tables.names, KIND)
         indexes = [names, Index(self._tables.emails)] if text.strip() else [names]
         hits = await find(indexes, text, start, limit)
@@ -229,7 +229,8 @@ class Users:
 
     async def set_tenant(self, user: User, tenant: bytes) -> User:
         """Move a user to another tenant. The buckets stay in the old one. Raises NotFound if the user or the new tenant
-        is gone, or the tenant is being deleted; the move is undone then."""
+        is gone, or the tenant is being deleted; the move is undone then. After Unavailable, the user may be in either
+        tenant."""
         moved = await self.change(user.id, lambda now: now._replace(tenant=tenant))
         try:
             await self._tenants.check_open(tenant)
@@ -254,12 +255,13 @@ class Users:
             raise
 
     async def sign_out_everywhere(self, user: bytes) -> User:
-        """End all sessions of a user."""
+        """End all sessions of a user, and return the new record. Its sign-in links and codes for a new password become
+        void too."""
         return await self.change(user, lambda now: now._replace(generation=now.generation + 1))
 
     async def set_state(self, user: bytes, state: str) -> User:
-        """Disable a user, which ends all its sessions, or enable it again. Raises NotFound, and Conflict for a NEW user,
-        whose names may not be claimed yet."""
+        """Set a user's state to DISABLED, which ends all its sessions, or back to ACTIVE. Raises NotFound, and Conflict
+        for a NEW user, whose names may not be claimed yet."""
 
         def judge(now: User) -> User | Conflict:
             if now.state == NEW:
@@ -312,7 +314,7 @@ class Users:
 
     async def delete(self, user: User) -> None:
         """Delete a user with its access keys, sessions, share links and proofs. Its name and e-mail address are free
-        then. The buckets belong to the tenant and stay."""
+        then. Its tenant and the buckets stay."""
         await self._tables.users.delete(user.id)
         self.fresh.forget(user.id)
         await self._release(user)
@@ -373,8 +375,9 @@ class Users:
         return found is not None and has(found, name)
 
     async def _undo(self, user: User) -> None:
-        """Remove what is left of a user that could not be created. If that fails, its names are free after a day
-        (USER-3). If the same request was repeated and has activated the user through another peer, the user stays."""
+        """Remove the record and the names of a user that could not be created. If that fails, the names are free after
+        about a day (USER-3). A tenant that was made for the user is left to the sweep. If the same request was repeated
+        and has activated the user through another peer, the user stays."""
         try:
             left = await self._tables.users.change(
                 user.id, lambda now: None if now is None or now.state == NEW else now
