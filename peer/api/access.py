@@ -40,7 +40,8 @@ LISTINGS: Final = frozenset({"objects", "versions", "uploads"})
 
 def check_bucket(call: Call, bucket: str, part: str, key: bytes | None) -> None:
     """Raise Denied unless the grants of the sender's access key allow a request under /v1/buckets/{bucket}. A key with
-    grants may create a bucket that they cover, but never change or delete one.
+    grants may create a bucket if it may write all of it, but never change or delete one. Any grant for a bucket allows
+    a GET of the bucket itself.
 
     `part`: the path segment after the bucket, such as "objects"; "" for the bucket itself. `key`: the object's key,
     None if the path has none; a listing is then checked by its `prefix`. Nothing is checked for a sender without

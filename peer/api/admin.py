@@ -16,7 +16,8 @@ from peer.status.journal import ADMIN, INFO, WARNING
 
 
 async def change_node(call: Call, name: str, action: str) -> web.StreamResponse:
-    """POST /v1/cluster/nodes/{node}/{action}: drain, undrain, remove or set."""
+    """POST /v1/cluster/nodes/{node}/{action}: drain, undrain, remove, or set its capacity or zone; a dry run with
+    `plan=true`."""
     plan = _plan(call)
     ring = call.context.ring
     wanted = await read_json(call)
@@ -38,7 +39,7 @@ async def set_replicas(call: Call) -> web.StreamResponse:
 
 
 async def upgrade(call: Call) -> web.StreamResponse:
-    """Raise the ring's format level."""
+    """Raise the ring's format level; a dry run with `plan=true`."""
     plan = _plan(call)
     with _noted(call, "upgrade", plan):
         return web.json_response(await call.context.ring.upgrade(plan=plan))
@@ -53,7 +54,8 @@ async def abort(call: Call) -> web.StreamResponse:
 
 async def command_workers(call: Call, rest: str) -> web.StreamResponse:
     """Pause, resume, start or throttle a background worker on all members, or on the one in the parameter `node`.
-    `rest` is the end of the path, `{worker}/{verb}`, not decoded."""
+    `rest` is the end of the path, `{worker}/{verb}`, not decoded; the worker `all` stands for every one. The status is
+    200 even if members fail: the answer names them."""
     worker, _, verb = rest.partition("/")
     call.only(*(("node", "per_second") if verb == "throttle" else ("node",)))
     value = 0.0
@@ -77,7 +79,8 @@ def _plan(call: Call) -> bool:
 
 @contextmanager
 def _noted(call: Call, code: str, plan: bool = False) -> Iterator[None]:
-    """Write an operator's request and its result into the journal and the audit log, unless `plan` (a dry run).
+    """Write an operator's request and its result into the journal, and mark it for the audit log (`Call.audit`), unless
+    `plan` (a dry run).
 
     The journal's code is `code` if the block succeeds. An AtollError other than Unavailable appends "_refused". Any
     other exception appends "_unknown", because the change may still take effect. Exceptions are raised again.

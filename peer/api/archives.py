@@ -90,7 +90,8 @@ class ArchivedObject(NamedTuple):
 
 async def plan_archive(call: Call) -> web.StreamResponse:
     """Answer with the number and size of an archive's objects, and the URL path that sends it. For a sender with a
-    session, the path is signed. Raises Invalid (SelectionTooLarge) if the names do not fit into a URL."""
+    session, the path is signed. Raises Invalid (SelectionTooLarge) if the names do not fit into a URL, and as
+    `_planned`."""
     call.only()
     asked = Fields(await read_json(call, 4 * SELECTED_BYTES), "the archive")
     bucket, prefix, title = asked.need("bucket"), asked.text("prefix") or "", asked.text("title")
@@ -121,9 +122,9 @@ async def plan_archive(call: Call) -> web.StreamResponse:
 
 
 async def _inverted(call: Call, selection: Selection) -> Selection:
-    """Describe the selection by what it leaves out of its folder, which is shorter if nearly all is selected. Return it
-    unchanged if that is not possible: one of the names is not there, or the folder is too large. Raises Denied unless
-    the sender may read the whole folder."""
+    """Describe the selection by what it leaves out of its folder, which is shorter if nearly all is selected. It then
+    also includes names that are added to the folder later. Return it unchanged if that is not possible: one of the
+    names is not there, or the folder is too large. Raises Denied unless the sender may read the whole folder."""
     call.principal.need(READ, selection.bucket, selection.prefix)
     behind, there = len(selection.prefix), set[str]()
     after: bytes | None = b""
@@ -221,7 +222,7 @@ async def _planned(
     call: Call, selection: Selection, *, guest: bool = False
 ) -> AsyncIterator[tuple[list[ArchivedObject], Plan]]:
     """Yield the selected objects, each once, and the plan of their archive. Their names count towards the peer's limit
-    (`context.ArchiveNames`) until the block ends. `guest`: the sender has only a share link.
+    (`context.ArchiveNames`), in steps of MAX_LIMIT, until the block ends. `guest`: the sender has only a share link.
 
     Raises Denied; NotFound if there is no object, or a named one is missing; Invalid for more than NAMES_MOST objects;
     Unavailable, also if the peer's limit is reached.
@@ -251,7 +252,8 @@ async def _planned(
 
 
 def _plan(stored: list[ArchivedObject], behind: int) -> Plan:
-    """Plan the archive of these objects. Their names in it are their keys without the first `behind` bytes."""
+    """Plan the archive of these objects. Their names in it are their keys without the first `behind` bytes, unless
+    `_name` or `plan` has to change them."""
     return plan([Member(_name(one, behind), one.size, one.modified_us) for one in stored])
 
 
@@ -265,8 +267,9 @@ def _name(one: ArchivedObject, behind: int) -> str:
 
 
 async def _stored(call: Call, selection: Selection) -> AsyncGenerator[ArchivedObject]:
-    """Yield the objects of a selection; overlapping names yield an object twice. The empty object that stands for the
-    selection's own folder is left out. Raises NotFound if an object that is named singly is missing."""
+    """Yield the objects of a selection; overlapping names yield an object twice. An empty object that stands for a
+    folder is left out if the folder is the selection's own, or has other objects. Raises NotFound if an object that is
+    named singly is missing."""
     single, but = [], frozenset(selection.but)
     for key in selection.keys:
         if selection.names and not key.endswith(b"/"):
@@ -401,7 +404,8 @@ class _Sending:
         await self._response.prepare(self._call.request)
 
     async def member(self, member: Member, content: Found | bytes) -> None:
-        """Send one member: the content itself, or an object that is read meanwhile."""
+        """Write one file of the archive. `content`: its bytes, or an object that is read meanwhile. Its last bytes may
+        wait for the next `_flush`."""
         await self._write(self._archive.begin(member))
         if isinstance(content, bytes):
             await self._add(content)

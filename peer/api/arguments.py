@@ -13,7 +13,7 @@ from peer.http.bodies import Body
 
 
 async def read_body(call: Call, most: int) -> bytes:
-    """Return the whole body. Raises Invalid if it has more than `most` bytes."""
+    """Return the whole body. Raises Invalid if it has more than `most` bytes, or if the client disconnects or stalls."""
     body = Body(call.request, call.context.transfers)
     data = b""
     try:

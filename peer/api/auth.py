@@ -21,8 +21,8 @@ from peer.times import iso_time
 
 
 async def register(call: Call) -> web.StreamResponse:
-    """Make an account for the sender, if this cluster allows it. With `code`, confirm an email address with a code from
-    a mail."""
+    """Make an account for the sender, if this cluster allows it. The account may need its email address confirmed
+    before it can sign in. With `code`, confirm an email address with a code from a mail."""
     call.only()
     fields = await _fields(call)
     registration = call.context.accounts.registration
@@ -36,8 +36,8 @@ async def register(call: Call) -> web.StreamResponse:
 
 
 async def login(call: Call) -> web.StreamResponse:
-    """Check name and password, and begin a session. If the user has a second factor, answer with a challenge for it
-    instead."""
+    """Check name and password, and begin a session. If a code is needed as well, answer with a challenge instead. A
+    user without a second factor may need one, too (THROTTLE-3)."""
     call.only()
     fields = await _fields(call)
     name, password = fields.need("user"), fields.need("password")
@@ -57,7 +57,7 @@ async def link(call: Call) -> web.StreamResponse:
 
 async def _begin(call: Call, signing_in: Awaitable[NewSession]) -> web.StreamResponse:
     """Await a sign-in, and answer with the session's token. If a second factor is needed, answer with an error that has
-    the `challenge` for the handler `code`, and the user's `factors`."""
+    the `challenge` for the handler `code`, and the `factors` whose codes are accepted."""
     try:
         return _begun(await signing_in)
     except SecondFactorRequired as error:
@@ -72,8 +72,8 @@ async def _begin(call: Call, signing_in: Awaitable[NewSession]) -> web.StreamRes
 
 
 async def code(call: Call) -> web.StreamResponse:
-    """Check the second factor's code for a `challenge` from a sign-in, and begin the session. With `send` in the body,
-    send the user a new code instead."""
+    """Check the second factor's code for a `challenge` from a sign-in, and begin the session. If the body names a
+    factor in `send` (email or hook), send a new code by it instead."""
     call.only()
     fields, accounts = await _fields(call), call.context.accounts
     challenge, send = fields.need("challenge"), fields.text("send")
@@ -87,7 +87,8 @@ async def code(call: Call) -> web.StreamResponse:
 
 
 async def reset(call: Call) -> web.StreamResponse:
-    """Mail a code for a new password. With `code`, set the new password."""
+    """Mail a code for a new password, if the account is active and has an address. The answer does not reveal whether
+    it is sent. With `code`, set the new password, which ends all sessions."""
     call.only()
     fields, signin = await _fields(call), call.context.accounts.signin
     if (shown := fields.text("code")) is not None:
@@ -102,7 +103,8 @@ async def reset(call: Call) -> web.StreamResponse:
 
 
 async def logout(call: Call) -> web.StreamResponse:
-    """End the session of this request, or with `everywhere` all sessions of the user."""
+    """End the session of this request, or with `everywhere` all sessions of the user. With an access key and without
+    `everywhere`, nothing ends."""
     call.only("everywhere")
     await call.context.accounts.signin.logout(
         call.principal, call.origin, everywhere=truth(call, "everywhere")
@@ -121,8 +123,8 @@ async def set_password(call: Call) -> web.StreamResponse:
 
 
 async def set_email(call: Call) -> web.StreamResponse:
-    """Check the sender's password, and mail a code to a new address. The address takes effect when `register` receives
-    the code."""
+    """Check the sender's password, and mail a code to a new address. If the address has an account already, a note is
+    mailed instead. The address takes effect when `register` receives the code."""
     call.only()
     fields, accounts = await _fields(call), call.context.accounts
     email, password = fields.need("email"), fields.need("password")
@@ -167,7 +169,7 @@ async def confirm_factor(call: Call) -> web.StreamResponse:
 
 
 async def remove_factor(call: Call) -> web.StreamResponse:
-    """Check the sender's password, and switch a second factor off."""
+    """Check the sender's password, and switch a second factor off. The recovery codes are deleted with the last one."""
     user, kind = await _sender_and_kind(call, "remove")
     await call.context.accounts.factors.remove(user, kind)
     return web.Response(status=204)
@@ -185,7 +187,7 @@ async def _sender_and_kind(call: Call, verb: str) -> tuple[User, str]:
 
 
 async def me(call: Call) -> web.StreamResponse:
-    """Answer who sends this request, and what it may do."""
+    """Answer who sends this request, and whether it is an operator or may see the cluster."""
     call.only()
     return web.json_response(await sender_fields(call))
 

@@ -61,7 +61,8 @@ async def get_bucket(call: Call, name: str) -> web.StreamResponse:
 
 async def change_bucket(call: Call, name: str) -> web.StreamResponse:
     """Change the title of a bucket of the sender's tenant. Operators can change the limits or the tenant of any bucket.
-    A title has to be the only field of the body."""
+    A title has to be the only field of the body. Limits and tenant are separate writes, so after an error the limits
+    may have changed."""
     call.only()
     call.audit("bucket.change", name)
     given = await read_json(call)
@@ -90,7 +91,8 @@ async def change_bucket(call: Call, name: str) -> web.StreamResponse:
 
 
 async def create_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Create a bucket. The status is 201 if it is new, 200 if it existed already."""
+    """Create a bucket. The status is 201 if it is new, 200 if the sender's tenant has it already; the body's `shards`
+    and `title` are then not applied. Raises Conflict if another tenant has the name."""
     call.only()
     wanted = await read_json(call)
     unknown = set(wanted).difference({"shards", "title"})

@@ -16,6 +16,7 @@ MOST_CHUNKS = 1 << 40
 
 
 async def overview(call: Call) -> web.StreamResponse:
+    """Answer with the cluster's health, redundancy and members, as this peer sees them."""
     call.only()
     return web.json_response(await call.context.cluster.overview())
 
@@ -26,6 +27,7 @@ async def nodes(call: Call) -> web.StreamResponse:
 
 
 async def node(call: Call, name: str) -> web.StreamResponse:
+    """Answer with one member and the details that it reports. `name`: its name or id, or "self"."""
     call.only()
     return web.json_response(await call.context.cluster.node(name))
 
@@ -37,7 +39,7 @@ async def ring(call: Call) -> web.StreamResponse:
 
 async def lookup(call: Call) -> web.StreamResponse:
     """Answer with the owners of a key; without a key, with those of the bucket's shard 0. With a key and `chunks=true`,
-    also say where a page of its chunks is, beginning with number `from`."""
+    also say where a page of its chunks is, beginning with number `from`. The bucket may belong to any tenant."""
     call.only("bucket", "key", "chunks", "from")
     key = check_key(call.query["key"].encode()) if "key" in call.query else None
     chunks, first = truth(call, "chunks"), parse_int(call.argument("from", "0"), "from", 0, MOST_CHUNKS)
@@ -49,7 +51,7 @@ async def lookup(call: Call) -> web.StreamResponse:
 
 
 async def views(call: Call) -> web.StreamResponse:
-    """Answer with each peer's view in gossip: the members that it does not believe alive."""
+    """Answer with the view in gossip of each peer that answers: the members that it does not believe alive."""
     call.only()
     return web.json_response(await call.context.cluster.views())
 

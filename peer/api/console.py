@@ -96,9 +96,10 @@ async def console(call: Call) -> web.StreamResponse:
     """POST /v1/console: answer with the cluster's members and settings, the user of the page, and a new pass, which the
     page sends as its credentials.
 
-    The user comes from the Authorization header, else from the cookie if a page of this cluster sends it. `user` and `pass`
-    are null without a valid session. A session token in the header is stored in the cookie; an invalid header raises Denied.
-    The cookie is deleted if it is invalid, or if the body has `leave`, which does not end the session itself.
+    The user comes from the Authorization header, else from the cookie if a page of this cluster sends it. `user` and
+    `pass` are null without a valid session, and with `leave`. A pass in the header is accepted until `passes.RENEWED_S`
+    after its end. A session token in the header is stored in the cookie; an invalid header raises Denied. The cookie is
+    deleted if it is invalid, or if the body has `leave`, which does not end the session itself.
     """
     call.only()
     request, accounts = call.request, call.context.accounts
@@ -172,7 +173,8 @@ def _is_own(call: Call) -> bool:
 
 async def signed(call: Call, path: str) -> web.StreamResponse:
     """Check the signature of a URL, act for the user who signed, and answer with the object or archive there. Browsers
-    show only some types, save the others, and run no scripts in any."""
+    show only some types, save the others, and run no scripts in any. With the parameter `save`, they save every
+    type."""
     seal, save = call.query.pop(SIGNED), call.query.pop("save", "")
     if path.startswith(ARCHIVES):
         return await get_signed_archive(call, path, seal)
@@ -196,8 +198,9 @@ async def signed(call: Call, path: str) -> web.StreamResponse:
 
 
 async def sign(call: Call) -> web.StreamResponse:
-    """Answer with signed URL paths under which a browser can read objects for SIGNED_S seconds, in the order of the
-    body. The objects are not looked up. Raises Denied if the sender has no session."""
+    """Answer with signed URL paths under which a browser can read objects, in the order of the body. They work for
+    SIGNED_S seconds, or until the session ends. The objects are not looked up. Raises Denied if the sender has no
+    session."""
     call.only()
     if not call.principal.session:
         raise Denied("signed addresses end with the session that made them; sign in, or make a share link")

@@ -50,7 +50,8 @@ async def copy_object(call: Call, bucket: str) -> web.StreamResponse:
 
 async def move_object(call: Call, bucket: str) -> web.StreamResponse:
     """Copy an object of this bucket, then delete it here unless it has changed since. Conditions in the headers apply
-    to the target. A retry with the same operation id succeeds although the source is gone."""
+    to the target. A retry with the same operation id succeeds although the source is gone, if the target exists and
+    still remembers that id (`Copies.made_by`)."""
     call.only()
     asked = Fields(await read_json(call), "the body")
     source, _, to_bucket, to_key = _names(asked, bucket, versions=False)

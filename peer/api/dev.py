@@ -24,8 +24,8 @@ TICKET: Final = "x-atoll-dev"
 
 
 async def holder(call: Call, ticket: str) -> Principal:
-    """Return an anonymous operator as the sender of a request with a ticket. Raises Denied unless it is the ticket of
-    the running `atoll dev`."""
+    """Return an anonymous operator as the sender of a request with a ticket. Raises Denied for a wrong ticket, NotFound
+    if `atoll dev` did not start this peer, and Unavailable if it does not answer."""
     try:
         await call.context.lab.ask({"verb": "check", "ticket": ticket})
     except Conflict as error:

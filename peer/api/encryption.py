@@ -22,7 +22,7 @@ async def view(call: Call) -> web.StreamResponse:
 
 async def change(call: Call) -> web.StreamResponse:
     """Set whether new buckets are encrypted from the beginning. Switching it on requires the newest master key on the
-    peers (`_need_masters`)."""
+    peers (`_need_masters`). Switching it off requires at least one master key on this peer."""
     call.only()
     wanted = _truth(await read_json(call), "new_buckets")
     call.audit("encryption.set", "new buckets" if wanted else "no new buckets")
@@ -46,7 +46,7 @@ async def rotate(call: Call) -> web.StreamResponse:
 
 async def encrypt_bucket(call: Call, name: str) -> web.StreamResponse:
     """Switch a bucket to encryption, which cannot be undone. Objects that it holds already are encrypted in the
-    background, after the answer."""
+    background, after the answer. The peers must have the newest master key (`_need_masters`)."""
     call.only()
     if not _truth(await read_json(call), "encrypted"):
         raise Invalid(
@@ -67,7 +67,8 @@ async def encrypt_bucket(call: Call, name: str) -> web.StreamResponse:
 
 
 async def _settings(call: Call) -> dict[str, Any]:
-    """The settings of encryption, and for each peer its master keys and how far it has encrypted older objects."""
+    """The settings of encryption, and for each peer its master keys and how far it has encrypted older objects. A peer
+    that does not answer is shown with no keys and counts of 0."""
     policy = await call.context.objects.keys.policy()
     infos = await call.context.cluster.infos()
     nodes = []

@@ -59,7 +59,8 @@ class _Listener:
 
 
 async def stream(call: Call) -> web.StreamResponse:
-    """Send events until the client disconnects, stops reading or has its rights changed, or until this peer stops."""
+    """Send events until the client disconnects, stops reading or has its rights changed, or until this peer stops. The
+    stream also ends if the client's account cannot be read, unless it has sent a valid pass for the views."""
     call.only("types")
     types = [kind for kind in call.argument("types").split(",") if kind] or TYPES
     if unknown := set(types).difference(TYPES):

@@ -31,8 +31,8 @@ AT_ONCE: Final = 8
 
 
 async def upload_form(call: Call, bucket: str) -> web.StreamResponse:
-    """Store the files of a form (multipart/form-data). Each `file` field becomes an object; its key is the parameter
-    `prefix` and the file name.
+    """Store the files of a form (multipart/form-data). Each `file` field with a file name becomes an object. Its key is
+    the parameter `prefix`, followed by that name without leading slashes.
 
     Small files are stored several at a time. If one fails, the error names up to ten that are stored nevertheless. With
     If-None-Match: *, files whose keys exist are left out and listed in the answer. If all of them exist, the status is
@@ -232,7 +232,8 @@ def _operation(form: bytes, time: int, key: bytes) -> bytes:
 
 
 def _stored_before(stored: list[dict[str, Any]]) -> str:
-    """The end of an error's message: which files of the form are stored nevertheless, or that none is."""
+    """The end of an error's message: the first ten files of the form that are stored nevertheless and how many more, or
+    that none is."""
     if not stored:
         return "; nothing was stored"
     keys = ", ".join(repr(entry["key"]) for entry in stored[:10])

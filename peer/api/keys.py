@@ -20,7 +20,8 @@ PREFIX_BYTES: Final = 1024
 
 
 async def list_keys(call: Call) -> web.StreamResponse:
-    """List the sender's keys. Operators can ask for those of another user, or for a page of all keys."""
+    """List the sender's keys, including recently expired ones. Operators can ask for those of another user, or for a
+    page of all keys. Raises Denied for an access key with grants."""
     call.only("user", "all", "after", "limit")
     accounts = call.context.accounts
     if not truth(call, "all"):
@@ -64,6 +65,7 @@ async def create_key(call: Call) -> web.StreamResponse:
 
 
 async def get_key(call: Call, access_key: str) -> web.StreamResponse:
+    """Answer with a key, without its secret. Only operators find the keys of others."""
     call.only()
     return web.json_response(_entry(*await _find(call, access_key)))
 

@@ -11,7 +11,9 @@ from peer.objects.locks import Default
 
 
 async def set_locks(call: Call, name: str) -> web.StreamResponse:
-    """Allow versions of a bucket to be locked, which cannot be undone, and set the retention that new versions get."""
+    """Allow versions of a bucket to be locked, which cannot be undone, and set the retention that new versions get. An
+    empty body sets no retention, and removes an earlier default. Raises Conflict unless the bucket's versioning is
+    enabled."""
     call.only()
     asked = Fields(await read_json(call), "the body")
     mode = asked.text("mode") or ""

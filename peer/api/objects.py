@@ -73,7 +73,8 @@ async def put_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
 
 
 async def get_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Answer with an object; for HEAD with its headers."""
+    """Answer with an object, or its `version`; for HEAD with its headers. Conditions and ranges are handled by
+    `answer_object`."""
     call.only("version")
     request, version = call.request, call.query.get("version")
     found = await call.context.objects.find(bucket, key, inline=request.method == "GET", version=version)
@@ -86,8 +87,8 @@ async def get_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
 
 
 async def delete_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Delete an object; in a bucket that keeps versions, add a delete marker. With `version`, delete that version for
-    good."""
+    """Delete an object; in a bucket that keeps versions, add a delete marker. While versioning is suspended, the marker
+    replaces the null version, which is lost. With `version`, delete that version for good."""
     call.only("version")
     headers, version = call.request.headers, call.query.get("version")
     deleted = await call.context.objects.delete(

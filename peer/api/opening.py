@@ -119,7 +119,8 @@ def _cookie(token: str) -> str:
 
 
 async def _enter(call: Call, token: str) -> web.StreamResponse:
-    """Check the password in a form, set the cookie, and redirect to the same path. Raises PasswordNeeded if it is wrong."""
+    """Check the password in a form, set the cookie, and redirect to the same path. Raises PasswordNeeded if it is
+    wrong, and otherwise as `Links.open`."""
     call.only()
     sent = await read_body(call, FORM_BYTES)
     password = parse_qs(sent.decode("utf-8", "replace")).get("password", [""])[0]
@@ -151,7 +152,7 @@ def _password(header: str | None) -> str | None:
 async def _open(call: Call, token: str, name: bytes) -> web.StreamResponse:
     """Find the link of a token, act for its user, and answer with what the link opens. `name`: the path after the
     token, relative to the shared prefix's folder. Raises PasswordNeeded unless the password, if there is one, is proven
-    by Basic authentication or the cookie; NotFound if the link is not valid."""
+    by Basic authentication or the cookie; Denied after too many wrong passwords; NotFound if the link is not valid."""
     links, credentials = call.context.accounts.links, call.context.accounts.credentials
     headers, proof = call.request.headers, call.request.cookies.get(_cookie(token), "")
     link = await links.open(token, _password(headers.get("Authorization")), call.origin.network, proof)
@@ -177,8 +178,8 @@ def _folder(link: Link) -> bytes:
 
 async def _object(call: Call, link: Link, key: bytes, version: str | None) -> web.StreamResponse:
     """Answer with the object: as a page for people, as a download, or as the content that the page shows. Sending the
-    content counts as a download of the link, except for a Range that continues a download, and for a preview (`show`)
-    of a link without a limit."""
+    content counts as a download of the link, except for a Range that continues a download. For a link without a limit,
+    no Range and no preview (`show`) counts."""
     call.only("download", "show")
     _check(link, key)
     shows, reads = truth(call, "show"), call.method == "GET"
@@ -291,7 +292,8 @@ def _name(found: Found, key: bytes) -> str:
 
 async def _list(call: Call, link: Link, prefix: bytes) -> web.StreamResponse:
     """Answer with up to `limit` objects and folders below a prefix: as HTML for people, else as JSON. With `zip`, send
-    all objects as a zip file."""
+    all objects as a zip file. If the link is used up, the page and the zip file raise NotFound (410), but the JSON is
+    still sent."""
     call.only("after", "limit", "delimiter", "zip")
     _check(link, prefix)
     folder = prefix[: prefix.rfind(b"/") + 1]
@@ -332,7 +334,8 @@ def _behind(keys: list[bytes], folder: bytes) -> list[bytes]:
 
 
 async def _whole(call: Call, link: Link, prefix: bytes, title: str) -> web.StreamResponse:
-    """Answer with all objects below a prefix as one zip file, which counts as one download."""
+    """Answer with all objects below a prefix as one zip file, which counts as one download. Raises Invalid for more
+    than `archives.NAMES_MOST` objects."""
     call.operation = "get_archive"
     await call.context.accounts.links.check(
         link, call.origin.network
@@ -349,7 +352,8 @@ async def _whole(call: Call, link: Link, prefix: bytes, title: str) -> web.Strea
 
 
 def _listing_fields(listing: Listing, behind: int) -> dict[str, Any]:
-    """A listing as JSON. Names omit their first `behind` bytes."""
+    """A listing as JSON. Names omit their first `behind` bytes. The object that stands for the folder itself is left
+    out."""
 
     def name(key: bytes) -> str:
         return key[behind:].decode("utf-8", "replace")
