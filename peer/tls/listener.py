@@ -117,7 +117,8 @@ class TlsListener:
         return False
 
     async def _refuse(self, sock: socket.socket) -> None:
-        """Send `refusal` to a client that does not speak TLS, then read and discard its request for up to LINGER_S."""
+        """Send `refusal` to a client that does not speak TLS, then read and discard its request, until LINGER_S or
+        LINGER_BYTES is reached. Socket errors are ignored."""
         loop = asyncio.get_running_loop()
         try:
             async with asyncio.timeout(LINGER_S):
