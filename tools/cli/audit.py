@@ -54,6 +54,8 @@ class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
 def audit(since: datetime, until: datetime | None, user: str | None, kind: str | None) -> None:
     """Show sign-ins, failures, and changes of accounts and of the cluster, the oldest first. For operators.
 
+    Failures from one network are recorded only up to a limit for each hour.
+
     \b
       atoll audit --since 400d -o jsonl > audit.jsonl     # everything that is kept
       atoll audit --user ann --kind session

@@ -78,7 +78,9 @@ def lifecycle(name: str, source: str | None, remove: bool) -> None:
 def versioning(name: str, enable: bool | None) -> None:
     """Show or change whether a bucket keeps old versions of objects that are replaced or deleted.
 
-    `atoll versions` lists old versions, `atoll restore` brings one back. They are kept when versioning is suspended.
+    `atoll versions` lists old versions, `atoll restore` brings one back. They are kept when versioning is suspended,
+    with one exception: writing or deleting a key then destroys its version `null`, which was stored while versioning
+    was off or suspended.
     """
     with connect() as client:
         info = client.bucket(name) if enable is None else client.set_versioning(name, enabled=enable)
@@ -100,7 +102,8 @@ def versioning(name: str, enable: bool | None) -> None:
 def lock(
     name: str, enable: bool, mode: str | None, days: int | None, years: int | None, no_default: bool
 ) -> None:
-    """Show or set the object lock of a bucket. A locked version cannot be removed before its retention ends.
+    """Show or set the object lock of a bucket. A locked version cannot be removed before its retention ends, except in
+    governance mode by users who may bypass it.
 
     The bucket must keep versions. S3 clients can also lock single versions, or put them on legal hold.
     """
@@ -139,7 +142,7 @@ def _lock_text(lock: Json | None) -> str:
 def policy(name: str, public: str | None, source: str | None, remove: bool) -> None:
     """Show, set or remove a bucket's policy: what others may do in it, through S3.
 
-    --public and --set replace the whole policy.
+    --public and --set replace the whole policy. This command needs an access key; `atoll login` is not enough.
 
     \b
       atoll bucket policy demo --public site/     # a website's files
@@ -172,7 +175,10 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
 @click.option("--remove", is_flag=True, help="Remove all rules.")
 @connects
 def cors(name: str, source: str | None, remove: bool) -> None:
-    """Show, set or remove a bucket's CORS rules: which websites may use it from a browser, through S3."""
+    """Show, set or remove a bucket's CORS rules: which websites may use it from a browser, through S3.
+
+    This command needs an access key; `atoll login` is not enough.
+    """
     _at_most_one(source is not None, remove)
     place = _s3(f"bucket cors {name}", f"CORS rules of {name}")
     if remove:
@@ -206,8 +212,8 @@ EVENTS = {"put": "s3:ObjectCreated:*", "delete": "s3:ObjectRemoved:*", "expire":
 def notify(name: str, target: str | None, events: str, prefix: str, suffix: str, remove: bool) -> None:
     """Show, add or remove the rules by which webhooks are notified of changes of objects.
 
-    An operator has to allow a webhook first (`atoll target`). A new rule replaces the one with the same target, prefix and
-    suffix. Each change is sent to one webhook only.
+    An operator has to allow a webhook first (`atoll target`). A new rule replaces the one with the same target, prefix
+    and suffix. Each change is sent to one webhook only, so rules that overlap are refused.
 
     \b
       atoll bucket notify photos --to hooks --events put --suffix .jpg
@@ -286,7 +292,10 @@ def _public(name: str, prefix: str | None) -> Json:
 def set_(
     name: str, title: str | None, tenant: str | None, max_bytes: int | None, max_objects: int | None, encrypt: bool
 ) -> None:  # fmt: skip
-    """Change a bucket's title, or encrypt it. Operators can also change its tenant and its limits."""
+    """Change a bucket's title, or encrypt it. Operators can also change its tenant and its limits.
+
+    If one of several changes fails, those that were made before it stay.
+    """
     limited = not (tenant is None and max_bytes is None and max_objects is None)
     if not (limited or encrypt or title is not None):
         raise click.UsageError(

@@ -25,7 +25,7 @@ from tools.cli.session import BucketName, connect, note, split_target
 )
 @connects
 def mb(bucket: str, shards: int | None) -> None:
-    """Make a bucket."""
+    """Make a bucket. It is no error if you have it already."""
     with connect() as client:
         new = client.create_bucket(bucket, shards=shards)
     note(f"bucket {bucket} made" if new else f"bucket {bucket} is yours already; nothing was changed")
@@ -35,7 +35,7 @@ def mb(bucket: str, shards: int | None) -> None:
 @click.argument("bucket", type=BucketName(), shell_complete=buckets)
 @connects
 def rb(bucket: str) -> None:
-    """Remove an empty bucket."""
+    """Remove an empty bucket. Old versions and delete markers count as content; unfinished uploads do not."""
     with connect() as client:
         client.delete_bucket(bucket)
     note(f"bucket {bucket} removed")
@@ -49,7 +49,7 @@ def rb(bucket: str) -> None:
 @lists
 @connects
 def ls(target: str | None, recursive: bool, limit: int | None, after: str | None) -> None:
-    """List buckets, or the objects whose keys begin with PREFIX."""
+    """List buckets, or the objects and folders whose keys begin with PREFIX. Objects inside those folders need -r."""
     with connect() as client:
         if not target:
             _buckets(client, after, limit)
@@ -73,7 +73,8 @@ def _buckets(client: Client, after: str | None, limit: int | None) -> None:
 def _entries(
     client: Client, bucket: str, prefix: str, delimiter: str | None, after: str | None, limit: int | None
 ) -> Iterator[ObjectInfo | Prefix]:
-    """List up to `limit` entries. If the limit is below 1,000, the peer is asked for no more than that."""
+    """List up to `limit` objects and prefixes; None: all. If the limit is below 1,000, the peer is asked for no more
+    than that."""
     page_limit = limit if limit is not None and limit < 1000 else None
     left = limit
     for entry in client.list(bucket, prefix, delimiter=delimiter, after=after, page_limit=page_limit):

@@ -96,8 +96,8 @@ class Changes:
         return found
 
     def tick(self, now: float) -> list[Change]:
-        """Return a "stale" change, once, if the connected peer has sent nothing for STALE_S; otherwise []. Call it
-        about once a second."""
+        """Return a "stale" change, once, if the last cluster, repair or requests event is STALE_S old. Returns []
+        otherwise, also before the first such event and while no peer answers. Call it about once a second."""
         if self._heard is None or self._outage is not None or self._stale or now - self._heard[0] < STALE_S:
             return []
         self._stale = True
@@ -126,8 +126,8 @@ class Changes:
         return Change("connected", message, {"url": url, "before": before, "why": why})
 
     def _unreachable(self, data: Json, now: float) -> Iterator[Change]:
-        """Report that no peer answers, with the first FAILURES_TOLD failures. The first call begins an outage. Later
-        calls during it report only at growing intervals (CHANGE-1)."""
+        """Report that no peer answers; the message names the first FAILURES_TOLD failures. The first call begins an
+        outage. Later calls during it report only at growing intervals (CHANGE-1)."""
         failures = [(str(url), str(why)) for url, why in data.get("failures") or ()]
         first = self._outage is None
         if self._outage is None:
@@ -155,8 +155,8 @@ class Changes:
     # --- the state of the cluster
 
     def _cluster(self, new: Json, now: float) -> Iterator[Change]:
-        """Store `new` as the cluster's state, and report how it differs from the last one. The first state is reported
-        in full."""
+        """Store `new` as the cluster's state, and report how it differs from the last one. Mere progress waits until a
+        report is due (CHANGE-1). The first state is reported in full."""
         old, self.cluster = self.cluster, new
         if old is None:
             yield Change("state", "\n".join(cluster_text.everything(new)), {"cluster": new})
@@ -280,8 +280,9 @@ _SENTENCES = {
 
 
 def _differences(was: Json, one: Json) -> Iterator[tuple[str, str]]:
-    """Compare a peer's earlier record `was` with its current one, ignoring figures such as usage. For each change,
-    yield the field's name and the text that follows the peer's name in the message."""
+    """Compare a peer's earlier record `was` with its current one: the fields in `_SENTENCES` that both report, `boot`,
+    `whole` and `flags`. For each change, yield the field's name and the text that follows the peer's name in the
+    message."""
     for what, said in _SENTENCES.items():
         if was.get(what) != one.get(what) and None not in (was.get(what), one.get(what)):
             yield (

@@ -89,7 +89,8 @@ def health(cluster: Json) -> Iterator[Finding]:
 
 
 def _reach(client: Client) -> Iterator[Finding]:
-    """One OK finding if the peers' views of each other agree. Warnings if they differ or cannot be fetched."""
+    """One OK finding if the reported views of which peers are alive agree, even if some peers report none. Warnings if
+    the views differ or none can be fetched."""
     try:
         beliefs = beliefs_of(client.views())
     except AtollError as problem:

@@ -122,7 +122,10 @@ def ring_show(partitions: bool) -> None:
 @lists
 @connects
 def ring_lookup(target: str) -> None:
-    """Show which peers own a key, in the order of the ring."""
+    """Show which peers own a key, in the order of the ring. The chunks of a large object may be on other peers.
+
+    Without KEY, show the owners of the bucket's first shard.
+    """
     bucket, key = split_target(target)
     with connect() as client:
         found = client.lookup(bucket, key or None)

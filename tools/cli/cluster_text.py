@@ -40,8 +40,8 @@ def reasons(cluster: Json) -> list[Json]:
 
 
 def warnings(cluster: Json) -> list[Json]:
-    """Warnings: what needs attention but does not change the verdict. Peers of earlier versions do not warn if no further
-    failure is tolerated, so that warning is added here."""
+    """Warnings: what needs attention but does not change the verdict. Peers of earlier versions do not warn if no
+    further failure is tolerated, so that warning is added here, unless the cluster is unavailable."""
     found = [one for one in cluster.get("warnings") or () if isinstance(one, Mapping)]
     known = any(one.get("code") == NO_FAILURES for one in found)
     if cluster.get("tolerates") == 0 and cluster.get("verdict") != "unavailable" and not known:
@@ -87,7 +87,7 @@ def upgrade(state: Json) -> str:
 def summary(cluster: Json) -> Iterator[str]:
     """The lines that `atoll status` prints above its table: a title, a table of four questions about the cluster with
     their answers (`tui.summary`), the first remedy, and the verdict with its reasons and warnings. A hint follows if
-    the ring can be upgraded."""
+    the ring can be upgraded. If the peer reports no title, the sentence about redundancy replaces title and table."""
     overview = summary_of(cluster)
     if overview.title:
         yield f"{overview.title}. {overview.sentence}"

@@ -118,8 +118,9 @@ class Completion(ShellComplete):
         return words[1:], last.replace(_CURSOR, "")
 
     def get_completions(self, args: list[str], incomplete: str) -> list[CompletionItem[str]]:
-        """Candidates as whole words, including a leading `--option=`. For bash, without the part of the word that it does
-        not replace."""
+        """Candidates as whole words, including a leading `--option=`. For bash, without the part of the word that it
+        does not replace. Files are left to the shell. Unless the variable named by LINE is set, returns click's own
+        candidates."""
         found = super().get_completions(args, incomplete)
         if LINE not in os.environ:
             return found

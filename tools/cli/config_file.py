@@ -61,7 +61,8 @@ def option_keys(command: click.Command) -> dict[str, click.Option]:
 def defaults_for(
     config: ConfigFile, path: Iterable[str], command: click.Command, all_keys: Iterable[str] | None
 ) -> dict[str, Any]:
-    """The file's values for the options of one command, by parameter name: click's `default_map`.
+    """The file's values for the options of one command, by parameter name: click's `default_map`. A key in a table
+    overrides the same key in an outer table or at the top.
 
     `path` is the command's, as in ["node", "list"]. `all_keys` are the options of all commands; a key at the top must
     be one of them. None: not known, so such keys are not checked. Raises click.UsageError for an unknown key at the top
@@ -107,7 +108,8 @@ def has_strangers(config: ConfigFile, command: click.Command) -> bool:
 
 
 def _shaped(option: click.Option, value: Any) -> Any:
-    """The value as it would be written on the command line, so that the option's own type checks it."""
+    """The value as it would be written on the command line, so that the option's own type checks it. The value of a
+    flag is unchanged."""
     if option.multiple:
         return [str(item) for item in value] if isinstance(value, list) else [str(value)]
     if option.is_flag:
@@ -118,7 +120,7 @@ def _shaped(option: click.Option, value: Any) -> Any:
 def _unknown(
     config: ConfigFile, table: str, key: str, known: Iterable[str], kind: str = "option"
 ) -> click.UsageError:
-    """The error for an unknown key or table, with the most similar known name."""
+    """The error for an unknown key or table, with the most similar known name if one is close."""
     import difflib
 
     near = difflib.get_close_matches(key, list(known), 1)

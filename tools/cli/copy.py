@@ -110,10 +110,12 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
       atoll mv photos/a.jpg photos/b.jpg
       atoll mv -r photos/2026 archive/2026
 
-    Each object is copied first, then removed, so an interruption loses nothing. Run the command again to continue.
+    Each object is copied first, then removed, so an interruption loses nothing. Run the command again to continue. Old
+    versions are not moved.
     """
 
     def move(client: Client, pair: Pair) -> Moved:
+        """Move one object. Raises Conflict if the source has changed meanwhile; the copy stays then."""
         moved = client.move(*pair.source, *pair.target, if_none_match=if_none_match)
         if not moved.removed:
             raise Conflict(
@@ -125,10 +127,10 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
 
 
 def _run(verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Work) -> int:
-    """Call `work` for each object to copy or move, `jobs` at a time, and return the exit code. `names`: the sources,
-    then the target. `verb`: "copied" or "moved", for messages. Raises UsageError if the names cannot be used. If a
-    single object is named without `recursive`, its error is raised; otherwise failures of objects are printed and
-    counted."""
+    """Call `work` for each object to copy or move, `jobs` at a time, and return the exit code. `names`: the sources, then
+    the target. `verb`: "copied" or "moved", for messages. Raises UsageError if the names cannot be used, NotFound if the
+    target's bucket is missing or nothing is below the source's prefix. If a single object is named without `recursive`, its
+    error is raised; otherwise failures of objects are printed and counted (`copy_each`, which may give up)."""
     if len(names) < 2:
         raise click.UsageError("give source and target: BUCKET/KEY... BUCKET[/KEY]")
     if recursive and len(names) > 2:
@@ -169,8 +171,9 @@ def copy_each(
     steps: Steps,
     jobs: int,
 ) -> int:
-    """Make each copy with `work`, `jobs` at a time, and print it. `name` returns the name of its source, for messages.
-    Returns the exit code. If it gives up or is interrupted, `client` is closed."""
+    """Make each copy with `work`, `jobs` at a time. Prints failures, a summary and, unless the output is a table, a
+    record for each copy. `name` returns the name of a copy's source, for messages. Returns the exit code. If it gives
+    up (`Tally.count`) or is interrupted, `client` is closed."""
     client.on_trouble(steps.say)
     tally, records = Tally(jobs, steps.say), Records(steps.write)
     with closing(run_parallel(copies, work, workers=jobs, stop=client.close)) as outcomes:
@@ -224,8 +227,9 @@ def _singles(names: tuple[str, ...]) -> Iterator[Pair]:
 
 
 def _count(client: Client, source: Below, target: Below) -> int | None:
-    """Count the objects below the source. Returns None if there are too many to count in time. Raises UsageError if the
-    two places overlap, NotFound if there are no objects below a prefix. An empty bucket counts as 0."""
+    """Count the objects below the source. Returns None if there are too many to count in COUNT_S, or without a terminal
+    if there are 1,000 or more. Raises UsageError if the two places overlap, NotFound if there are no objects below a
+    prefix. An empty bucket counts as 0."""
     if source.overlaps(target):
         raise click.UsageError(f"{source} and {target} overlap: neither may contain the other")
     extent = measure(client.list(source.bucket, source.prefix), COUNT_S if has_terminal() else 0.0)

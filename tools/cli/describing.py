@@ -34,7 +34,7 @@ def pairs_in(option: str, given: tuple[str, ...]) -> dict[str, str]:
 
 def headers_in(lines: tuple[str, ...]) -> dict[str, str]:
     """Parse the values of `--header 'NAME: VALUE'`. The names become those of the arguments of `Client.put`. Raises
-    UsageError."""
+    UsageError for a line without a colon, or a header that is not in DESCRIBED."""
     headers = {}
     for line in lines:
         name, colon, value = line.partition(":")

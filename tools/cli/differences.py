@@ -23,7 +23,8 @@ class Entry:
     """The path below the tree, with `/`. If it ends in `/`, the entry is an object that stands for a folder."""
     size: int
     modified_ns: int
-    """When the file was modified, in ns since 1970. For an object, that of the file it was made from."""
+    """When the file was modified, in ns since 1970. For an object, the file's time in its metadata, or else when it was
+    stored."""
     origin: LocalFile | ObjectInfo
 
     @property

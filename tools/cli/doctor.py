@@ -75,9 +75,9 @@ def _is_coloured() -> bool:
 
 
 def _findings(options: dict[str, Any]) -> Iterator[Finding]:
-    """Run the checks of this machine, of the peer's directory if --data is given, and of the cluster. The cluster is
-    skipped if the peer's options are not valid, or if that peer is stopped and neither --endpoint nor --profile is
-    given."""
+    """Run the checks of this machine, of the peer's directory if --data is given, and of the cluster. Directory and
+    cluster are skipped if the peer's options are not valid. The cluster is also skipped if that peer is stopped and
+    neither --endpoint nor --profile is given."""
     yield from examine.machine()
     settings = current()
     if options["data"] is not None:
@@ -103,8 +103,8 @@ def _findings(options: dict[str, Any]) -> Iterator[Finding]:
 
 def _of_peer(config: PeerConfig, settings: Settings) -> Settings:
     """A copy of `settings` with the local peer as its endpoint. The root.json and ca.pem in the peer's directory fill
-    in for a missing --credentials-file and --ca-file. Keys on the command line override that root.json
-    (`given_keys`)."""
+    in for a missing --credentials-file and --ca-file; ca.pem only with `--tls auto`. Keys on the command line override
+    that root.json (`given_keys`)."""
     host = "127.0.0.1" if is_wildcard(config.host) else config.host
     shown = f"[{host}]" if ":" in host else host
     endpoint = f"{'https' if config.serves_tls else 'http'}://{shown}:{config.api_port}"

@@ -57,7 +57,7 @@ class Sum:
 @lists
 @connects
 def du(target: str | None, depth: int) -> None:
-    """Count objects and bytes: in every bucket, or in the folders below BUCKET/PREFIX, with their sum.
+    """Count objects and bytes: in each bucket, or below BUCKET/PREFIX for each folder and in total.
 
     Sizes are those of the objects. On the disks, each object takes that size once for each replica. Old versions are
     counted separately.

@@ -50,8 +50,8 @@ def off() -> None:
 def rotate() -> None:
     """Encrypt the keys of all buckets with the newest master key.
 
-    First put the new master key above the old one in the key file of each peer. No data is rewritten. When this command has
-    ended, remove the old key from the files.
+    First put the new master key above the old one in the key file of each peer. No data is rewritten. Remove the old
+    key from the files only when this command has succeeded. It does not check the keys of peers that do not answer.
     """
     with connect() as client:
         sealed = client.rotate_master()
@@ -59,7 +59,8 @@ def rotate() -> None:
 
 
 def _show(state: dict[str, Any]) -> None:
-    """Print whether new buckets are encrypted, which master key is in use, and a line for each peer."""
+    """Print the state of encryption in the chosen output format. A table shows whether new buckets are encrypted, which
+    master key is in use, and a line for each peer."""
     master = state.get("master")
     lines = [
         ("new buckets", "encrypted" if state.get("new_buckets") else "plain"),
@@ -70,8 +71,8 @@ def _show(state: dict[str, Any]) -> None:
 
 
 def _of(node: dict[str, Any], master: str | None) -> str:
-    """A peer's master keys, and how far it has encrypted older objects, in words. `master`: the id of the master key
-    that the cluster uses; None if it uses none."""
+    """In words: whether a peer has the cluster's master key, or else which keys it has, and how far it has encrypted
+    older objects. `master`: the id of the master key that the cluster uses; None if it uses none."""
     if not node.get("answered"):
         return "did not answer"
     masters = node.get("masters") or ()

@@ -24,13 +24,14 @@ REGION = "us-east-1"
 @lists
 @connects
 def env() -> None:
-    """Print the variables that S3 clients read: address, key and certificates.
+    """Print the variables that S3 clients read: the address of one peer, key and certificates.
 
     \b
     eval "$(atoll env)"
     aws s3 ls
 
-    They contain the secret key, so do not print them where others can read them.
+    They contain the secret key, so do not print them where others can read them. This command needs an access key;
+    `atoll login` is not enough.
     """
     profile, addresses = s3_access("env")
     values = {
@@ -57,7 +58,7 @@ def s3_access(command: str) -> tuple[Profile, list[str]]:
     of the living peers.
 
     `command`: the user's command, for the message. Raises Invalid if there is no access key, Unavailable if no peer is
-    alive.
+    alive. A profile's stored key does not count while the profile has a session.
     """
     profile = resolve(current())
     if not profile.access_key:
@@ -74,8 +75,8 @@ def s3_access(command: str) -> tuple[Profile, list[str]]:
 
 
 def s3_addresses(nodes: Sequence[NodeInfo], endpoints: Sequence[str]) -> list[str]:
-    """The S3 addresses of the living peers. Peers whose API address is among `endpoints` come first. Raises Unavailable
-    if no peer is alive."""
+    """The S3 addresses of the peers whose state is alive or unknown. Peers whose API address is among `endpoints` come
+    first. Raises Unavailable if there is no such peer."""
     addresses = {normal_url(node.api_url): str(node.raw["s3_url"]) for node in nodes if node.usable}
     wanted = [addresses[url] for url in map(normal_url, endpoints) if url in addresses]
     if not addresses:

@@ -34,10 +34,11 @@ Line = Callable[[float, Event], str]
 @lists
 @connects
 def events(types: str, record: Path | None, for_s: float | None) -> None:
-    """Print what happens in the cluster, until Ctrl-C.
+    """Print what happens in the cluster, until Ctrl-C or the end of --for.
 
     If the peer that sends the events dies, another one takes over within two seconds, and an event `connected` says so.
-    With -o json or jsonl, and in recordings, each line is {"at": seconds since the start, "event": ..., "data": ...}.
+    With --endpoint, only that peer is tried. If --types lacks `cluster`, only the profile's peers are. With -o json or
+    jsonl, and in recordings, each line is {"at": seconds since the start, "event": ..., "data": ...}.
     """
     form = recorded if record is not None or current().output in ("json", "jsonl") else as_text
     with nullcontext(sys.stdout) if record is None else record.open("w", encoding="utf-8") as out:

@@ -51,8 +51,10 @@ class Fetch:
 def get(source: str, target: str | None, recursive: bool, jobs: int, version: str | None) -> int:
     """Fetch an object into PATH. By default the file has the object's name; `-` is stdout.
 
-    The data is verified in a temporary file, which is then renamed to PATH. The file gets the modification time that `put`
-    stored. A file that is replaced keeps its mode. Links are followed; devices and pipes are written to.
+    The data is verified in a temporary file, which is then renamed to PATH. Objects that were uploaded in parts through
+    S3 may not be verifiable, and are fetched anyway. The file gets the modification time that `put` stored, or else the
+    time when the object was stored. A file that is replaced keeps its mode. Without -r, links are followed, and devices
+    and pipes are written to.
 
     With -r nothing is ever written outside PATH: keys that cannot be files below it are listed, and the exit code is 7.
     """
@@ -177,9 +179,9 @@ def _plan(
 
 
 def fetch(client: Client, bucket: str, job: Fetch, tree: LocalTree, transfers: Transfers) -> None:
-    """Fetch one object into a temporary file, verify it, and rename it into place. The file gets the modification time
-    in the object's metadata, or else the time when it was stored. With `job.folder`, only create the folder. Raises
-    Unmappable if something in the tree is in the way.
+    """Fetch one object into a temporary file, verify it if its ETag allows that, and rename it into place. The file
+    gets the modification time in the object's metadata, or else the time when it was stored. With `job.folder`, only
+    create the folder. Raises Unmappable if something in the tree is in the way.
 
     If `job.size` is None, the object is added to the totals of `transfers`. Otherwise they must include it already.
     """

@@ -62,9 +62,11 @@ def import_(
       atoll import --from http://minio:9000 --follow    # until all clients have moved
       atoll import photos pictures --from http://minio:9000
 
-    The data is verified. Metadata, tags, versions, times (as the metadata entry mtime), retention and settings are copied,
-    too. What Atoll does not support is listed. If you run it again, it copies only what is missing or has changed. Objects
-    that clients have stored here are kept. Users and their access keys are not copied.
+    The data is verified as far as the source's ETags and checksums allow. Metadata, tags, versions, times (as the
+    metadata entry mtime) and retention are copied, too, and so are settings that the bucket here lacks. What Atoll does
+    not support is listed. If you run it again, it copies only what is missing or has changed; a change of only tags or
+    retention is not noticed. --follow also deletes the copies of objects that are deleted at the source meanwhile.
+    Objects that clients have stored here are kept. Users and their access keys are not copied.
     """
     from tools.importing.places import Place
     from tools.importing.plan import need_another, plan
@@ -151,11 +153,12 @@ class Import:
         self._open.close()
 
     def run(self, wanted: Wanted, planned: Sequence[Planned] | None = None) -> int:
-        """Run one pass over all buckets and return the exit code. `planned`: the plan in the first pass, None in later
-        ones, which print a summary only if they changed something or found a new problem. A bucket that fails with
-        another error than Unavailable is skipped in later passes.
+        """Run one pass over all buckets and return the exit code. The pass ends early if it gives up (`Tally.count`).
+        `planned`: the plan in the first pass, None in later ones, which print a summary only if they changed something
+        or found a new problem. A bucket that fails with another error than Unavailable is skipped in later passes.
 
-        Raises AtollError if the only bucket cannot be copied, Unavailable if a store does not answer in a later pass.
+        Raises AtollError if the only bucket cannot be copied, Unavailable if in a later pass a store does not answer a
+        request about a whole bucket, such as a listing.
         """
         amounts = {one.name: one.amount for one in planned or () if not one.problem}
         counted = (

@@ -33,7 +33,8 @@ def init(secrets: Path, others: tuple[Path, ...], **given: Any) -> None:
     As no peer founds a cluster itself, a peer that loses its disk cannot found a second one. The job may run any number of
     times.
 
-    The options are those of `atoll peer`. They are stored for the first peer.
+    The directories of --secrets and --other must exist. The other options are those of `atoll peer`, but --join,
+    --replace and --cluster-key-file are ignored. If a cluster is founded, the options are stored for its first peer.
     """
     given |= {
         "found": True,

@@ -112,7 +112,10 @@ def list_keys(user: str | None, everybody: bool) -> None:
 @click.argument("keys", metavar="KEY...", nargs=-1, required=True)
 @connects
 def revoke(keys: tuple[str, ...]) -> None:
-    """Revoke access keys. After at most 5 seconds, no peer accepts them."""
+    """Revoke access keys. After at most 5 seconds, no peer accepts them.
+
+    The command stops at the first error, so the keys after that one stay valid.
+    """
     with connect() as client:
         for one in keys:
             client.revoke_access_key(one)

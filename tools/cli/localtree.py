@@ -221,7 +221,7 @@ class LocalTree:
         os.close(self._open_folder(parts))
 
     def remove(self, parts: list[str]) -> None:
-        """Remove the file or link at `parts`. Raises Unmappable if the path leads through a link. Raises
+        """Remove the file or link at `parts`. Raises Unmappable if the path leads through a link or a file. Raises
         FileNotFoundError if it does not exist."""
         folder = self._open_folder(parts[:-1], make=False)
         try:
@@ -244,8 +244,8 @@ class LocalTree:
         return True
 
     def set_time(self, parts: list[str], modified: int) -> None:
-        """Set the modification time of the file at `parts` (ns since 1970). Raises Unmappable if the path leads
-        through a link. A missing file, or a failure to store the time, is ignored; a missing folder above the file
+        """Set the modification time of the file at `parts` (ns since 1970). Raises Unmappable if the path leads through
+        a link or a file. A missing file, or a failure to store the time, is ignored; a missing folder above the file
         raises FileNotFoundError."""
         folder = self._open_folder(parts[:-1], make=False)
         try:

@@ -23,10 +23,11 @@ from tools.cli.session import note, read_secret, resolve
 @click.option("--password-file", metavar="FILE", help="Holds the password; `-` is stdin.  [asked for]")
 @connects
 def login(user: str | None, password_file: str | None) -> None:
-    """Sign in. All commands then act for this user, until `atoll logout`.
+    """Sign in. Commands that use this profile then act for this user, until `atoll logout` or until the session expires.
 
-    The session is stored in the profile, beside its keys. With --endpoint URL a profile is created if there is none for
-    that host and cluster. ATOLL_PASSWORD may hold the password.
+    The session is stored in the profile, and is used instead of its keys. Keys in options or variables override the
+    session. While you are signed in, `env`, `import`, `bucket policy` and `bucket cors` need such keys. With --endpoint
+    URL a profile is created if there is none for that host and cluster. ATOLL_PASSWORD may hold the password.
     """
     settings = current()
     found = replace(resolve(settings), access_key=None, secret_key=None, token=None)
@@ -47,7 +48,10 @@ def login(user: str | None, password_file: str | None) -> None:
 @click.option("--everywhere", is_flag=True, help="End all sessions of this user. Needs a valid session.")
 @connects
 def logout(everywhere: bool) -> None:
-    """End the session that is stored in the profile. Commands then use the keys of the profile again, if it has any."""
+    """End the session that is stored in the profile. Commands then use the keys of the profile again, if it has any.
+
+    If no peer answers, the session stays valid and stays in the profile.
+    """
     settings = current()
     found = resolve(settings)
     if found.token is None:

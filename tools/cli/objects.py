@@ -24,7 +24,10 @@ from tools.cli.session import connect, need_key, split_target
 @of_version("This version")
 @connects
 def cat(targets: tuple[str, ...], version: str | None) -> None:
-    """Write objects to stdout, one after the other. The data is verified while it is written."""
+    """Write objects to stdout, one after the other. Each is verified only at its end, so check the exit code.
+
+    Objects that were uploaded in parts through S3 may not be verifiable, and are written anyway.
+    """
     names = [need_key(target) for target in targets]
     _one_version(version, len(names) == 1)
     with connect() as client:
@@ -100,7 +103,8 @@ def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
 def rm(
     targets: tuple[str, ...], recursive: bool, versions: bool, force: bool, jobs: int, version: str | None
 ) -> int:
-    """Remove objects. In a bucket that keeps versions they can be restored, unless you name a --version."""
+    """Remove objects. If the bucket's versioning is enabled they can be restored, unless you give --version or
+    --versions."""
     _one_version(version, len(targets) == 1 and not recursive)
     if recursive:
         from tools.cli.remove_tree import remove_tree

@@ -120,7 +120,8 @@ _STYLES = {
 
 
 def write(text: str, end: str = "\n") -> None:
-    """Write text to stdout. File names that are not UTF-8 are written as their original bytes."""
+    """Write `text` and `end` to stdout's buffer, without flushing it. File names that are not UTF-8 are written as
+    their original bytes."""
     sys.stdout.buffer.write((text + end).encode("utf-8", "surrogateescape"))
 
 
