@@ -137,7 +137,7 @@ def _lock_text(lock: Json | None) -> str:
 @click.option(
     "--set", "source", type=click.Path(allow_dash=True), metavar="FILE", help="Set the policy of this JSON file; - is stdin."
 )  # fmt: skip
-@click.option("--remove", is_flag=True, help="Remove the policy: the bucket is private again.")
+@click.option("--remove", is_flag=True, help="Remove the policy. ACLs and share links still apply.")
 @connects
 def policy(name: str, public: str | None, source: str | None, remove: bool) -> None:
     """Show, set or remove a bucket's policy: what others may do in it, through S3.

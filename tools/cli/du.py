@@ -52,7 +52,7 @@ class Sum:
     type=click.IntRange(min=0),
     default=1,
     show_default=True,
-    help="Levels of folders to show; 0: only the sum.",
+    help="With BUCKET: levels of folders to show; 0: only the sum.",
 )
 @lists
 @connects

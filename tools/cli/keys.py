@@ -34,7 +34,7 @@ def key() -> None:
     "life",
     type=LIFETIME,
     metavar="TIME",
-    help="How long it is valid, as in 12h or 90d.  [until it is revoked]",
+    help="How long it is valid, as in 12h or 90d.  [until it is revoked, or the key that creates it expires]",
 )
 @click.option("--read-only", is_flag=True, help="Allow reading everything and changing nothing.")
 @click.option(
