@@ -38,7 +38,8 @@ class Listed:
 @dataclass(frozen=True, slots=True)
 class VersionsPage:
     """One page. `next` is the (key, version) after which the next page begins, None at the end. Its version is an id
-    even for a null version. Prefixes count against the limit."""
+    even for a null version, and "" after a whole key or a common prefix. Prefixes count against the limit. A page whose
+    time (`pages.LONGEST_S`) ran out may be short or empty."""
 
     entries: list[Listed]
     prefixes: list[bytes]
@@ -58,7 +59,8 @@ class VersionLister:
         delimiter: bytes,
         limit: int,
     ) -> None:
-        """`current(known, key)` returns the version in a key's head, after finishing an interrupted removal."""
+        """`current(known, key)` returns the version in a key's head, after finishing an interrupted removal. `limit` is
+        capped at `pages.MAX_LIMIT`."""
         self._env = replica.env
         self._scans = replica.scans
         self._known = known
@@ -69,7 +71,8 @@ class VersionLister:
 
     async def run(self, after_key: bytes, after_version: str) -> VersionsPage:
         """Return a page that begins after the version `after_version` of `after_key`, or after all versions of that key
-        if `after_version` is "". Raises Invalid, Unavailable, GateRefused."""
+        if `after_version` is "". If it is "null" and the null version is gone, the page begins with that key's first
+        version. Raises Invalid for a malformed id, Corrupt, and as `Scans.page`."""
         page = self._page
         start = page.begin(after_key)
         if after_version and page.lists(after_key):
@@ -114,8 +117,8 @@ class VersionLister:
         return page.resume(cut)
 
     async def _list_key(self, key: bytes, head: Head | None, after: str = "") -> None:
-        """List the versions of one key, reading only its shard; with `after`, those that follow that version. `head`: the
-        current version."""
+        """List the versions of one key until the page is full or its time is up, reading only the key's shard. With
+        `after`, list those that follow that version. `head`: the current version."""
         page, prefix, shard = self._page, escaped(key), self._history.shard_of(key)
         end = prefix_end(prefix)
         few = after or not page.lists(key)  # one version is enough for a common prefix
@@ -144,8 +147,8 @@ class VersionLister:
             rows = [row for _, row in more if head is None or row.place < head.place]
 
     def _add(self, key: bytes, versions: list[Head], latest: Head | None) -> bool:
-        """Add versions of a key to the page. Return False if one did not fit. `latest`: the version to mark as the
-        key's latest."""
+        """Add versions of a key, or its common prefix, to the page. Return False if one did not fit. `latest`: the
+        version to mark as the key's latest."""
         return all(
             self._page.add(key, Listed(key, version, version is latest), version_at(version.place))
             for version in versions

@@ -92,7 +92,8 @@ class Writes:
         return History(self.replica, known, key, self.garbage)
 
     def allowed(self, head: Head) -> Head:
-        """Return the head if all peers of this ring can read it. Otherwise raise 501 (NotImplemented)."""
+        """Return the head, or raise 501 (NotImplemented) if it needs format level 2 and the ring has a lower one. What
+        needs level 3 is not checked here."""
         if head.needs_level_2:
             need(self.replica.epoch, 2)
         return head
@@ -102,8 +103,9 @@ class Writes:
     ) -> Done:  # fmt: skip
         """Have a head accepted (`peer.objects.commit`). `referred`: the bucket for which its bytes were stored; None
         for a deletion. The attempts that this issues stay open until `attempts` closes. If the bucket has got limits or
-        another encryption key since `referred`, room is reserved or the bytes are stored again first. Raises as
-        `Commit.run` and `Allowance.need`.
+        another encryption key since `referred`, room is reserved or the bytes are stored again first. In a bucket with
+        versions, the key may then be tidied in the background (`_tidy`). Raises as `in_bucket`, `Commit.run`,
+        `Allowance.need` and `_rekeyed`.
 
         BUCKET-5  A head is accepted only if its bytes are encrypted with the key that the bucket's record names, at the
         record's generation. So once a bucket's encryption is on, no plain object is added (BUCKET-3).
@@ -113,6 +115,8 @@ class Writes:
         asked = referred
 
         async def run(known: Bucket) -> tuple[Bucket, Done]:
+            """Commit the head under this record of the bucket, after meeting its new limits or key. Return the record
+            and the result."""
             nonlocal change, referred, asked
             head = change.head
             if (
@@ -151,8 +155,9 @@ class Writes:
     async def _rekeyed(
         self, change: HeadChange, head: Head, referred: Bucket, known: Bucket, back: bytes, attempts: contextlib.ExitStack
     ) -> tuple[HeadChange, Head]:  # fmt: skip
-        """Store the bytes again with the bucket's present key, and return the change and the head for them. The bucket was
-        encrypted, or deleted and created again, after the bytes had been stored. Raises as `Attempts.need_open`."""
+        """Store the bytes again with the key of `known`, the bucket's present record, and return the change and the
+        head for them. The bucket was encrypted, or deleted and created again, after the bytes had been stored for
+        `referred`. `back`: the head's row key. Raises as `Attempts.need_open` and `Rekeying.head`."""
         if head.kind != INLINE:
             self.replica.attempts.need_open(head.attempt)
         attempt = attempts.enter_context(self.replica.attempts.one())
@@ -161,8 +166,8 @@ class Writes:
         return replace(change, head=head, inline=side), head
 
     async def delete_plain(self, known: Bucket, key: bytes, conditions: Conditions | None) -> Done:
-        """Delete an object of a bucket that never kept versions. Raises GateRefused if it keeps them now, because the
-        deletion must leave a delete marker then."""
+        """Delete an object of a bucket that never kept versions. Raises as `Commit.run`, so GateRefused if it keeps
+        them now: the deletion must leave a delete marker then."""
         with contextlib.ExitStack() as attempts:
             commit = Commit(
                 self.replica, self.refer, self.garbage, self.events, key, HeadChange(None, None, conditions)
@@ -190,7 +195,8 @@ class Writes:
 
     async def refer(self, head: Head, attempt: bytes, back: bytes) -> None:
         """Add references with `attempt` and the back pointer `back` to all chunks of a head, including its manifests
-        and what they list. Bytes are sent only to owners that lack them."""
+        and what they list. Bytes are sent only to owners that lack them. Raises as `Chunks.refer`; references already
+        added stay."""
         for names, kind in named_in(head):
             for name in split_names(names) if kind else ():
                 listed = names_in_manifest(kind, await self.chunks.load(name))
@@ -198,8 +204,8 @@ class Writes:
             await self.chunks.refer_all(split_names(names), attempt, back)
 
     def abandon(self, attempt: bytes, back: bytes, named: Sequence[tuple[bytes, int]]) -> None:
-        """Report what was stored for this attempt to garbage collection, as perhaps no head names it. `named`: groups
-        (concatenated chunk names, kind), as `layout.named_in` returns them."""
+        """Report what was stored for this attempt to garbage collection, as perhaps no head names it. `back`: the
+        head's row key. `named`: groups (concatenated chunk names, kind), as `layout.named_in` returns them."""
         for names, kind in named:
             if self.garbage is not None and names:
                 self.garbage.failed(attempt, back, names, kind)
