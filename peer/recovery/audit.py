@@ -91,7 +91,8 @@ def heads_in(directory: Path) -> int:
 
 def audit(directories: Sequence[Path], deep: bool = False) -> Audit:
     """Find the copies of registers and chunks that are missing in these data directories, by the newest ring among
-    them. An owner whose directory is not given, or cannot be read, lacks all its copies. Inline bytes are not checked.
+    them. In a joint epoch only the new owners count. An owner whose directory is not given, or cannot be read, lacks
+    all its copies. Inline bytes are not checked.
 
     `deep`: also read and verify the chunks that are in use. Raises NotFound if no directory belongs to a member of a
     ring, and Corrupt for an intact row whose record cannot be decoded."""
@@ -185,8 +186,8 @@ class _Auditor:
         return payload is not None and row == overridden_row(head_row, decode_head(payload))
 
     def _chunks(self, named: list[tuple[bytes, int]]) -> None:
-        """Check these chunks, and those that the manifests among them list. `named`: groups (concatenated names, kind),
-        where kind 0 means that they are no manifests."""
+        """Check these chunks, and those that the manifests among them list, if any member holds the manifest intact.
+        `named`: groups (concatenated names, kind), where kind 0 means that they are no manifests."""
         for name, kind in [(name, kind) for names, kind in named for name in split_names(names)]:
             self._chunk(name)
             if kind:

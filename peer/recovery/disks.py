@@ -27,7 +27,8 @@ class Disk:
 
     def __init__(self, path: Path) -> None:
         """Lock and open the directory. Raises StartupError if a peer runs there, NotFound if it is no peer's data
-        directory. A missing or damaged database is only noted in `problems`; `rows` is None then."""
+        directory, OSError if it cannot be opened. A missing or damaged database is only noted in `problems`; `rows` is
+        None then."""
         if not ((path / "rows").is_dir() or (path / "segments").is_dir()):
             raise NotFound(f"{path} is not a peer's data directory")
         self.path = path
@@ -70,18 +71,18 @@ class Disk:
             return None
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows of registers with start <= key < end, in key order. Yields nothing without a readable database, and
-        the scan ends early at damage (`problems`)."""
+        """The rows of registers with start <= key < end, in key order. Yields nothing without a readable database.
+        Damage is noted in `problems` and ends the scan, up to a page of rows before the damaged place."""
         if self.rows is not None:
             yield from self.rows.scan("rows", start, end)
 
     def chunk(self, key: bytes) -> bytes | None:
-        """The verified bytes of the chunk with this row key; None if it has no row or its bytes are damaged."""
+        """The verified bytes of the chunk with this row key; None if its row or its bytes are missing or damaged."""
         return None if self.rows is None else read_chunk(self.rows, self.segments, key)
 
 
 def read_chunk(rows: OfflineRows, segments: OfflineSegments, key: bytes) -> bytes | None:
-    """The verified bytes of the chunk with this row key; None if it has no row or its bytes are damaged."""
+    """The verified bytes of the chunk with this row key; None if its row or its bytes are missing or damaged."""
     row = rows.get("chunks", key)
     if row is not None:
         with suppress(AtollError, ValueError):

@@ -1,7 +1,7 @@
 """The objects on the disks of several stopped peers, each in its newest version (`atoll recover export`).
 
 For each register, the accepted value with the highest ballot on any of the disks is used. It may be of a write that was
-never acknowledged. It is never older than the last acknowledged write that these disks hold.
+never acknowledged. It is never older than the last acknowledged write that these disks hold intact.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ class Found:
 class Export:
     """The buckets and objects that several data directories hold together.
 
-    Raises StartupError if a peer runs in one of them, NotFound if none knows its ring, Corrupt if they belong to
-    different clusters, Invalid if `master_file` holds no master key.
+    Raises StartupError if a peer runs in one of them, NotFound if one is no data directory or none knows its ring,
+    Corrupt if they belong to different clusters, Invalid if `master_file` is unreadable or malformed.
     """
 
     def __init__(self, paths: Sequence[Path], master_file: Path | None = None) -> None:
@@ -79,7 +79,7 @@ class Export:
 
     @property
     def problems(self) -> list[str]:
-        """Sentences about what could not be read on the disks."""
+        """Sentences about what could not be read on the disks so far; at most `disks.PROBLEMS_KEPT` for each."""
         return [problem for disk in self.disks for problem in disk.problems]
 
     def buckets(self) -> dict[bytes, str]:
@@ -154,8 +154,8 @@ class Export:
             yield key, number, row
 
     def data(self, found: Found) -> Iterator[bytes]:
-        """The object's bytes, chunk by chunk, verified and decrypted. Raises Corrupt if a chunk is intact on no disk or
-        cannot be decrypted."""
+        """The object's bytes, chunk by chunk, verified and decrypted. Raises Corrupt, perhaps after some chunks, if
+        bytes are intact on no disk or cannot be decrypted, as without their master key."""
         head = found.head
         cipher = self._cipher(KeyId(found.row_key[3:11], head.key_number)) if head.key_number else None
         if head.kind == INLINE:
@@ -197,8 +197,8 @@ class Export:
         raise Corrupt("its bytes are on none of these disks")
 
     def _chunk(self, name: bytes) -> bytes:
-        """The verified bytes of a chunk, found by its row or, failing that, by its header. Raises Corrupt if no disk
-        holds it."""
+        """The verified bytes of a chunk, found by its row or, failing that, by its header. The first search by header
+        reads all segments. Raises Corrupt if no disk holds the chunk intact."""
         key = chunk_key(name, self._power)
         for disk in self.disks:
             data = disk.chunk(key)

@@ -42,7 +42,7 @@ class Override:
 
 def plan(disk: Path, lost: Sequence[str]) -> Override:
     """Plan the override: the ring that the survivor with this data directory knows, without the members in `lost`
-    (names or ids). Changes nothing.
+    (names or ids). Draining and leaving survivors get partitions, too. Changes nothing.
 
     Raises Invalid if `lost` is empty, has a wrong name or names the survivor, NotFound if `disk` is no data directory,
     Conflict (code NotNeeded) if every partition and the voters keep a majority, Corrupt if the survivor does not know
@@ -96,8 +96,8 @@ def _losses(epoch: Epoch, survivors: set[str]) -> tuple[int, int]:
 
 
 def _members(epoch: Epoch, names: Sequence[str]) -> tuple[Member, ...]:
-    """The members of the ring with these names or ids, or else the previous members of a joint epoch. Raises Invalid
-    for an unknown or ambiguous name."""
+    """The members of the ring with these names or ids. A name that none has is looked up among the previous members of
+    a joint epoch. Raises Invalid for an unknown or ambiguous name."""
     found = []
     for name in dict.fromkeys(names):
         match = [member for member in epoch.members if name in (member.id, member.name)]
