@@ -44,7 +44,7 @@ def after(ballot: bytes) -> bytes:
 
 
 class BallotClock:
-    """Issues this peer's ballots, each greater than all issued or seen before."""
+    """Issues ballots for one start of this peer. Each is greater than all earlier ones, and than every `above` so far."""
 
     def __init__(self, env: Env, member_id: str, boot: int) -> None:
         self._env = env

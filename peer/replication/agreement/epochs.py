@@ -61,7 +61,8 @@ def store(
 ) -> None:
     """Store this epoch as the current one of a database, in one commit with the writes `more` (EPOCH-6). The commit
     also adds it to the history of epochs, which keeps the last HISTORY_KEPT, and raises the database's format to what
-    its level needs."""
+    its level needs. `done` gets None once the commit is durable, or its error. A newer stored epoch is overwritten,
+    too."""
     key = _HISTORY + tag_of(epoch).to_bytes(8, "big")
     # Only the keys are read, so that a damaged summary does not keep an epoch from being installed.
     earlier = [known for known, _ in rows.scan(meta.TABLE, _HISTORY, key, 2 * HISTORY_KEPT)]
@@ -159,7 +160,8 @@ class Epochs:
     def on_prepare(self, message: messages.EpochPrepare, reply: Reply) -> None:
         """Promise the ballot for the next epoch durably. Answer with the ballot and epoch that this peer has accepted,
         if any, and whether it holds rows. If the message asks for a fence and this peer holds no rows, fence this peer,
-        too (EPOCH-1). CONFLICT if a ballot as high was promised."""
+        too (EPOCH-1). CONFLICT if a ballot as high was promised. A failed commit is answered with its status
+        (`_persist`)."""
         ballot = message.ballot
         if ballot <= self._promised:
             return reply((CONFLICT, self._promised))
@@ -171,7 +173,8 @@ class Epochs:
 
     def on_accept(self, message: messages.EpochAccept, reply: Reply) -> None:
         """Vote for the proposed epoch, without installing it, and answer OK once that is durable; CONFLICT if a higher
-        ballot was promised, FAILED if the epoch cannot follow the current one (EPOCH-5)."""
+        ballot was promised, FAILED if the epoch cannot follow the current one (EPOCH-5). A failed commit is answered
+        with its status (`_persist`)."""
         ballot, value = message.ballot, message.epoch
         if ballot < self._promised:
             return reply((CONFLICT, self._promised))
@@ -184,7 +187,8 @@ class Epochs:
 
     def on_release(self, message: messages.EpochRelease, reply: Reply) -> None:
         """Release the fence: the proposer of this ballot has given up, and knows that nothing was decided (EPOCH-2).
-        CONFLICT if this is not the ballot promised last; then the fence stays."""
+        CONFLICT if this is not the ballot promised last; then the fence stays. A failed commit is answered with its
+        status (`_persist`)."""
         if message.ballot != self._promised:
             return reply((CONFLICT, self._promised))
         self._fenced = False
@@ -193,7 +197,7 @@ class Epochs:
 
     def _persist(self, durable: Callable[[], None], reply: Reply) -> None:
         """Store this peer's vote, raise `self.level` to that of the accepted epoch (EPOCH-6), then call `durable`. If
-        the commit fails, answer with the status of the error."""
+        the commit fails, answer with the status of the error; vote and fence then stay changed in memory."""
         state = (self.tag, self._promised, self._accepted, self._value, self._fenced)
         level = Epoch.decode(self._value).format_level if self._value else 0
 
@@ -232,7 +236,8 @@ class Epochs:
         reply((OK, self.current.encode()))
 
     def begin_install(self, epoch: Epoch, then: Callable[[AtollError | None], None]) -> None:
-        """Persist a decided epoch and use it, unless the current one is as new or newer.
+        """Persist a decided epoch and use it, unless the current one is as new or newer. While the commit is pending,
+        this peer is `fenced` (EPOCH-3).
 
         `then` is called in either case: with None, with the error if the disk cannot store the epoch, or with Refused
         if the epoch cannot follow the current one (EPOCH-5).
@@ -266,8 +271,8 @@ class Epochs:
         await durable(self._env, partial(self.begin_install, epoch))
 
     def history(self) -> list[dict[str, Any]]:
-        """Summaries of the last HISTORY_KEPT epochs that this peer has used, oldest first. They are kept over
-        restarts."""
+        """Summaries of the last HISTORY_KEPT epochs that this peer has used, oldest first. They are kept over restarts.
+        Raises Corrupt if one is damaged."""
         rows = meta.scan(self._rows, _HISTORY, 2 * HISTORY_KEPT)[-HISTORY_KEPT:]
         fields = ("generation", "number", "kind", "members", "replicas")
         return [dict(zip(fields, msgpack.unpackb(value), strict=True)) for value in rows]

@@ -141,8 +141,8 @@ class Identity:
         return sum(1 for member, _ in one.oks if member in voters) >= needed
 
     async def _judge(self, answers: Poll) -> None:
-        """Record what the others have seen. If they have seen more of this peer than it remembers, store that durably
-        and raise Amnesia (ID-1)."""
+        """Record what the others have seen. If they have seen more of this peer than it remembers, stop voting
+        (`_record_amnesia`) and raise Amnesia (ID-1)."""
         for _, reply in answers.oks:
             for member, boot, sequence, nonce in reply[1]:
                 if member != self.me:
@@ -174,8 +174,9 @@ class Identity:
 
     def on_boots(self, message: messages.Boots, reply: Reply) -> None:
         """Record the starts that the sender lists, its own and those of others, and answer with the starts that this
-        peer knew before. The answer waits until new starts are durable; higher commit sequences are stored later. If
-        the sender is an old copy, nothing is recorded, and the answer shows it the evidence (ID-4)."""
+        peer knew before. The answer waits until new starts are durable; higher commit sequences are stored later. A
+        failed commit is answered with its status. If this peer's records show that the sender is an old copy, nothing
+        is recorded, and the answer shows it the evidence (ID-4)."""
         table, sender_before, lineage = message.table, message.before, message.lineage
         before = self._known()
         if self.confirmed:  # ID-5
@@ -270,7 +271,8 @@ class Identity:
         await self.report_to([voter for voter in voters if voter not in self._reported])
 
     async def report_to(self, members: list[str]) -> None:
-        """Send these members one report. If an answer shows that this peer is an old copy, call `on_amnesia`."""
+        """Report this peer's start and commit sequence to these members, and wait up to ASK_S for their answers.
+        Failures are ignored. If an answer shows that this peer is an old copy, call `on_amnesia`."""
         others = [member for member in members if member != self.me]
         try:
             if others:

@@ -29,7 +29,8 @@ class Progress:
         self._states: dict[int, int] = {}
 
     def load(self, tag: int) -> None:
-        """Load the states of the epoch with this tag. Those of other epochs are deleted."""
+        """Load the states of the epoch with this tag, unless they are loaded. The deletion of those of other epochs is
+        queued; its failure is ignored."""
         if tag == self._tag:
             return
         self._tag = tag

@@ -257,9 +257,9 @@ class Proposals:
 
 
 def all_stay(base: Epoch, wanted: Epoch) -> bool:
-    """Whether every member of `base` is in `wanted`. In a ring without data such a change is refused while a member
-    cannot be reached, instead of being made in two steps. This happens when a cluster is founded: some peers are not up
-    yet while the first ones join."""
+    """Whether every member of `base` is in `wanted`. In a ring without data such a change of owners is refused while a
+    member cannot be reached, instead of being made in two steps. This happens when a cluster is founded: some peers are
+    not up yet while the first ones join."""
     return {member.id for member in base.members} <= {member.id for member in wanted.members}
 
 
@@ -270,6 +270,6 @@ def needs_no_fence(base: Epoch, wanted: Epoch) -> bool:
 
 
 def renumbered(base: Epoch) -> Epoch:
-    """The same ring under the next number."""
+    """The same ring under the next number. `base` must be final."""
     assert base.kind == "final", "a joint epoch is completed or aborted"
     return replace(base, number=base.number + 1, kind="final", previous=None, previous_members=())

@@ -15,9 +15,9 @@ Decide = Callable[[Change], Awaitable[Epoch]]
 
 
 def without_dead(base: Epoch, member_id: str) -> Epoch:
-    """The final ring that `remove_dead` leads to from `base`, if no other change intervenes. Nothing is decided. Raises
-    ChangeRefused if too few members would be left, or if `base` is joint and that change can complete without the
-    member."""
+    """The final ring that `remove_dead` leads to from `base`, if no other change intervenes. Nothing is decided.
+    Returns `base`, even a joint one, if it lacks the member. Otherwise raises ChangeRefused if too few members would be
+    left, or if `base` is joint and that change can complete without the member."""
     if base.kind == "final" or not waits_for(base, member_id):
         return removed(base, member_id)
     return redone_without(aborted(base), base, member_id)
@@ -30,11 +30,11 @@ async def remove_dead(decide: Decide, base: Epoch, member_id: str) -> Epoch:
     is the ring for which the removal was judged.
 
     If `base` is final, the member is removed. If `base` is a change that waits for the member, that change is aborted
-    and made anew without the member (`redone_without`); an interruption in between leaves the ring as it was before the
-    change. In both cases nothing happens if another ring is in force by now.
+    and made anew without the member (`redone_without`); an interruption or a refusal in between leaves the ring as it
+    was before the change. In both cases nothing happens if another ring is in force by now.
 
     If `base` is a change that does not wait for the member, the removal is tried on whatever ring is in force, and is
-    refused while that is joint.
+    refused while that is joint and has the member.
     """
     if base.kind == "final":
         return await decide(lambda ring: removed(ring, member_id) if ring == base else ring)
@@ -52,7 +52,8 @@ async def take_place(decide: Decide, base: Epoch, old_id: str, member: Member, *
 
     `same` says that `member` is the dead member itself, which has lost its data. It then gets the weight, zone and
     state that it had. `base` is the ring that the caller saw; if it is a change that waits for the dead member, that
-    change is aborted and made anew with the new member. Raises what `decide` raises.
+    change is aborted and made anew with the new member. If `old_id` is no member by now, `member` joins as it is.
+    Raises what `decide` raises; an abort that was decided before stays.
     """
     if base.kind == "joint" and waits_for(base, old_id):
         back = aborted(base)

@@ -64,10 +64,10 @@ class Chunks:
         `attempt` identifies the put of an object for which the chunk is stored. `back` is the row key of the head that
         will name the attempt. Both are stored in the chunk's reference.
 
-        `release(buffer)` is called exactly once, when the buffer is no longer used, which may be after the return.
-        Transfers to other peers are cancelled about a second after the majority was reached; a write to this peer's own
-        disk is not. For each owner that did not take the chunk a hint is kept. Raises Unavailable or Full; copies that
-        were made are then garbage, which is collected later.
+        `release(buffer)` is called exactly once, when the buffer is no longer used, which may be after the return. Bulk
+        transfers to other peers are cancelled within about a second after the majority was reached; a write to this
+        peer's own disk is not. For each owner that did not take the chunk a hint is kept, within the limits of HINT-3.
+        Raises Unavailable or Full; copies that were made are then garbage, which is collected later.
         """
         self.counts["puts"] += 1
         named = self._env.future()
@@ -123,9 +123,9 @@ class Chunks:
         `give`.
 
         The owners are asked one after the other, in the order of `Cluster.prefer`, then former owners and fallbacks. If
-        none has a good copy, all other members follow (CHUNK-4). If one is late, the next is asked as well (a hedge).
-        Raises Corrupt if all members say that they do not hold the chunk, and Unavailable for other failures. After a
-        success, owners that proved to lack a good copy are told to fetch one (read repair).
+        all prove to lack a good copy, all other members follow (CHUNK-4). If one is late, the next is asked as well (a
+        hedge). Raises Corrupt if all members say that they do not hold the chunk, and Unavailable for other failures.
+        After a success, owners that proved to lack a good copy are told to fetch one (read repair).
         """
         self.counts["gets"] += 1
         get = Get(self._shared, name, self._places(name), self._pool, HEDGE_READ_S)
@@ -180,8 +180,8 @@ class Chunks:
                 self._repair(owner, get.name, get.source)
 
     def _repair(self, owner: str, name: bytes, source: str) -> None:
-        """Have one owner fetch a chunk from `source`. Beyond REPAIRS_MOST at a time it does nothing: anti-entropy finds
-        the chunk later."""
+        """Have one owner fetch a chunk from `source`. Another peer is not asked while the same request is open, or
+        REPAIRS_MOST requests are: anti-entropy finds the chunk later."""
         if owner == self._me:
             return self.store.settled(name, lambda: self.on_bad_copy(name, source))
         one = (owner, name)
@@ -194,7 +194,8 @@ class Chunks:
 
     def on_repair(self, message: messages.Repair, reply: Reply) -> None:
         """Handle another peer's notice that this peer lacks a good copy of a chunk, and answer OK at once. After any
-        running commit of the chunk's row, call `on_bad_copy`, which has the chunk fetched from `message.source`."""
+        running commit of the chunk's row, call `on_bad_copy`, which has the chunk's partition compared with
+        `message.source` soon."""
         self.store.settled(message.name, lambda: self.on_bad_copy(message.name, message.source))
         reply((OK,))
 

@@ -37,8 +37,8 @@ class Get:
     def __init__(
         self, shared: Shared, name: bytes, places: list[str], pool: BufferPool, hedge_s: float | None
     ) -> None:
-        """`places`: the members to ask, in this order. `hedge_s`: how long one may take before the next is asked as
-        well; None: do not hedge."""
+        """`places`: the members to ask, in this order; without any, `run` raises Corrupt after `selection.SILENT_S`.
+        `hedge_s`: how long one may take before the next is asked as well; None: do not hedge."""
         self.name = name
         self.failures: list[tuple[str, AtollError]] = []
         self.source = ""
@@ -106,7 +106,7 @@ class Get:
             self._fetch(member, buffer)
 
     def _read(self, me: str, buffer: Buffer) -> None:
-        """Read the chunk from this peer's own disk."""
+        """Read the chunk from this peer's own disk. A damaged copy is quarantined."""
 
         def read(result: int | AtollError) -> None:
             if isinstance(result, Corrupt):
@@ -158,7 +158,8 @@ class Get:
             self._left -= 1
 
     def _failed(self, member: str, error: AtollError) -> None:
-        """Note a member's error, and ask the next member. If there is none and no request is open, end the get."""
+        """Note a member's error, and ask the next member. If there is none and no request is open, try the rest of the
+        ring once (`_ask_others`), or else end the get."""
         self._left -= 1
         self.failures.append((member, error))
         if self._future.done():

@@ -110,7 +110,7 @@ class Put:
     def _begin(self) -> None:
         """Ask each owner to take the chunk. One that seems out of reach counts as failed at once, so that a fallback is
         asked; it is still tried if there are bytes to send and the chunk has no fallbacks. This peer's own copy is held
-        back if its disk is slow (`_can_be_spared`)."""
+        back if the peer is degraded and the other owners suffice (`_can_be_spared`)."""
         shared, ring = self._shared, self._ring
         self._silent = {o for o in self._owners if o != shared.me and shared.stragglers.avoided(o)}
         ask_first = self._buffer is None or shared.me not in self._owners or self._is_here()
@@ -206,8 +206,9 @@ class Put:
 
     def _answered(self, member: str, error: AtollError | None) -> None:
         """Note that a member holds the chunk durably (`error` None), or did not take it. After a failure a fallback is
-        asked for its slot, if possible. End the put once a majority of the slots is filled, or can no longer be. With a
-        majority, keep hints for the slots that stay empty."""
+        asked for its slot, if the slot is empty, no other member is being asked for it, and the put has not failed.
+        This peer's held-back copy is stored if the majority needs it now. End the put once a majority of the slots is
+        filled, or can no longer be. With a majority, keep hints for the slots that stay empty."""
         slot = self._pending.pop(member)
         if error is None:
             self._shared.heard.note(member)
@@ -250,8 +251,8 @@ class Put:
     # --- fallbacks
 
     def _ask_fallback(self, slot: str) -> bool:
-        """Ask the next fallback to keep this owner's copy. Return False if there is none, the put's transfers were
-        cancelled, or the bytes are no longer available."""
+        """Ask another fallback, if possible one that is alive and not degraded, to keep the copy of the owner `slot`.
+        Return False if there is none, the put's transfers were cancelled, or the bytes are no longer available."""
         able = self._fallbacks
         if self._released:  # the buffer is gone; the copy for messages may be left
             able = [member for member in self._fallbacks if self._copy and member != self._shared.me]
@@ -267,14 +268,14 @@ class Put:
 
     def _replace_late(self) -> None:
         """Called after FALLBACK_S: unless the put has ended, ask a fallback for each empty slot that waits for an
-        answer."""
+        answer, while fallbacks are left."""
         if not self._future.done():
             for slot in sorted(set(self._pending.values()) - self._filled):
                 self._ask_fallback(slot)
 
     def _replace_degraded(self) -> None:
-        """Called after DEGRADED_FALLBACK_S: ask a fallback for each degraded owner that has not answered, if any fallback
-        is not degraded."""
+        """Called after DEGRADED_FALLBACK_S: unless the put has ended, ask a fallback for each degraded owner that has
+        not answered. Does nothing if all remaining fallbacks are degraded."""
         degraded = self._ring.degraded
         if self._future.done() or degraded.issuperset(self._fallbacks):
             return
@@ -315,8 +316,9 @@ class Put:
                 self._release(self._buffer)
 
     def _cut_stragglers(self) -> None:
-        """Cancel the transfers that still run some time after the put has ended, so that the buffer is released.
-        Members that have not answered and made no progress for STRAGGLE_S / 2 count as stragglers for later puts."""
+        """Cancel the bulk transfers that still run some time after the put has ended, and send no further bytes. Only a
+        write to this peer's own disk may then keep the buffer. Members that have not answered and made no progress for
+        STRAGGLE_S / 2 count as stragglers for later puts."""
         self._cut = True
         for member in sorted(self._pending):
             if self._shared.heard.silent_s(member, self._began_s) >= STRAGGLE_S / 2:

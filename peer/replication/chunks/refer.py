@@ -20,7 +20,7 @@ NAMES_MOST = 256
 
 
 class Refer:
-    """Adds references of one attempt to at most NAMES_MOST chunks."""
+    """Adds references of one attempt to at least one and at most NAMES_MOST chunks."""
 
     def __init__(self, shared: Shared, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
         self._shared = shared

@@ -44,7 +44,8 @@ def encode_chunk_row(key: bytes, state: int, extent: Extent) -> bytes:
 
 
 def decode_chunk_row(key: bytes, row: bytes) -> tuple[int, Extent]:
-    """(state, extent) from the row of a chunk. Raises Corrupt if the checksum does not match."""
+    """(state, extent) from the row of a chunk. Raises Corrupt if the checksum does not match, or the row has another
+    length or version."""
     if (
         len(row) != 22
         or zlib.crc32(row[4:], zlib.crc32(key)).to_bytes(4, "big") != row[:4]

@@ -62,7 +62,7 @@ class Shared:
         self.store = store
         self.bulk = bulk
         self.heard = LastHeard(env)
-        """When each member last made progress: it answered a put or a get, or bytes of a transfer moved."""
+        """When each member last made progress: it completed a put or a get, or bytes of a transfer moved."""
         bulk.on_progress = self.heard.note
         self.stragglers = Lateness(env)
         """Owners that were silent until their put was over. For a while later puts use fallbacks instead, or cut their
@@ -112,5 +112,6 @@ def error_of(reply: Any) -> AtollError | None:
 
 
 def has_none(error: AtollError) -> bool:
-    """Whether this error of a member means that it certainly holds no good copy."""
+    """Whether a member's error counts as proof that it has no good copy: NotFound or Corrupt, also as the code of a
+    refusal."""
     return isinstance(error, NotFound | Corrupt) or error.code == Corrupt.code

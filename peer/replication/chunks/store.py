@@ -73,7 +73,8 @@ class Disk(Protocol):
     def append(
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None]
     ) -> None:
-        """Write the payload; `done` gets its extent once it is synced. Then `named` or `abandon` must follow."""
+        """Write the payload; `done` gets its extent once it is synced, or an error. `named` or `abandon` must follow
+        for the extent."""
 
     def read(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
@@ -291,7 +292,7 @@ class ChunkStore:
 
     def _add(self, references: Mapping[bytes, bool], back: bytes, writes: list[Write], done: Ended) -> None:
         """Commit reference rows together with `writes`. `references` has the rows' keys; a row whose value is True is
-        new, so `on_reference` is called for it."""
+        new, so `on_reference` is called for it once it is durable."""
         for key, new in references.items():
             if new:
                 self._referring.add(key)
@@ -421,7 +422,8 @@ class ChunkStore:
         return chunk_key(name, self._ring.epoch.partition_power)
 
     def _row(self, name: bytes) -> tuple[int, Extent | None]:
-        """The (state, extent) in a chunk's row; (0, None) if there is no row or it is damaged."""
+        """The (state, extent) in a chunk's row; (0, None) if there is no row or it fails its checksum. Raises Corrupt
+        if the rows cannot be read."""
         key = self.key_of(name)
         row = self._rows.get("chunks", key)
         if row is not None:
@@ -477,7 +479,7 @@ class ChunkStore:
 
     def drop(self, keys: Sequence[bytes], done: Ended) -> None:
         """Delete reference rows, given their keys. `done` is called when that is durable or has failed. The chunks
-        themselves stay."""
+        themselves stay. Raises Corrupt, without calling `done`, if the rows cannot be read."""
         there = [key for key in keys if self._rows.get("refs", key) is not None]
         if not there:
             return done(None)
@@ -494,12 +496,13 @@ class ChunkStore:
     def remove(
         self, chunk: bytes, done: Callable[[int | None], None], references: Sequence[bytes] | None = None
     ) -> None:
-        """Delete a chunk and release its extent (CHUNK-7). `done` gets the number of bytes that were released, or None
-        if nothing was deleted: the chunk has no row, it has to stay, or the commit failed.
+        """Delete a chunk and release its extent (CHUNK-7). `done` gets the number of bytes that were released, 0 for a
+        lost chunk or a damaged row. It gets None if nothing was deleted: the chunk has no row, it has to stay, or the
+        commit failed. Raises Corrupt, without calling `done`, if the rows cannot be read.
 
-        Without `references`, the chunk stays if there is any reference to it. `references` is for a peer that no longer
-        owns the chunk: the attempts whose references all present owners are known to hold. They are deleted with the
-        chunk, which stays if it has any other reference.
+        The chunk stays while a commit about it is under way. Without `references`, it also stays if there is any
+        reference to it. `references` is for a peer that no longer owns the chunk: the attempts whose references all
+        present owners are known to hold. They are deleted with the chunk, which stays if it has any other reference.
         """
         if self._rows.get("chunks", chunk) is None:
             return done(None)
@@ -559,8 +562,8 @@ class ChunkStore:
 
     def quarantine(self, name: bytes, extent: Extent, done: Callable[[], None] = lambda: None) -> None:
         """Mark a chunk as quarantined, because a read found the bytes in `extent` damaged. Does nothing if its row is
-        being committed, is not LIVE, or names another extent by now (CHUNK-3). `done` is called at the end in every
-        case, also if the commit fails."""
+        being committed, is not LIVE, or names another extent by now (CHUNK-3). `done` is called at the end, also if
+        nothing is done or the commit fails. Raises Corrupt, without calling `done`, if the rows cannot be read."""
         if name in self._committing or self.find(name) != extent:
             return done()
         self.counts["quarantined"] += 1
@@ -581,7 +584,7 @@ class ChunkStore:
     def adopt(self, name: bytes, extent: Extent, done: Callable[[bool | AtollError], None]) -> None:
         """Add a row for a verified record that was found in a segment. `done` gets True when the row is durable, False
         if the chunk has a row already or a commit of its row is under way, or an error. A row that is damaged or says
-        that the bytes are lost is replaced."""
+        that the bytes are lost is replaced. Raises Corrupt, without calling `done`, if the rows cannot be read."""
         state = self._row(name)[0]
         if name in self._committing or state not in (0, LOST):
             return done(False)
@@ -617,7 +620,8 @@ class ChunkStore:
     def lost(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
         """Mark these chunks, each (name, extent), as lost, because a start found rows whose bytes are not there. `done`
         is called when that is durable or has failed. Once it is durable, no reference can be added until the bytes are
-        stored again. There are no extents to release."""
+        stored again. There are no extents to release. Raises Corrupt, without calling `done`, if the rows cannot be
+        read."""
         writes: list[Write] = []
         live = 0
         for name, extent in extents:
