@@ -95,7 +95,8 @@ class Assembly:
         """`end(why)` is called on the loop when the peer has to end by itself. `damaged(why)` is called when the
         metadata database turns out to be damaged, in any thread and perhaps repeatedly.
 
-        Raises Corrupt, Forgot, Full or StartupError if the directory cannot be used; then nothing is left open.
+        May write DIR/cluster.key (`cluster_key`). Raises Corrupt, Forgot, Full or StartupError if the directory or an
+        option cannot be used; then nothing is left open.
         """
         self._config = config
         self._directory = directory
@@ -182,7 +183,8 @@ class Assembly:
         )
 
     def _on_join(self, message: messages.Join, reply: Reply) -> None:
-        """Answer a JOIN message in a task, because an admission takes several calls to other peers."""
+        """Answer a JOIN message in a task, because an admission takes several calls to other peers. Raises Unavailable
+        if this peer is in no ring yet."""
         running = self.running
         admission = partial(
             join.admit, self.replica, self.replica.epoch, self.peers, running.membership, message,

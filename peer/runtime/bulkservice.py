@@ -75,7 +75,8 @@ class BulkService:
         the status, the payload if any, and what to call when the payload has been sent.
 
         A `sender` without a member id ("") is refused. So is one that is not in this peer's ring, unless its header
-        names a newer epoch. Raises Unavailable if a get finds no free buffer within BUFFER_S.
+        names a newer epoch. All are refused until this peer is in a ring. A refused or malformed request is answered
+        with FAILED. Raises Unavailable if a get finds no free buffer within BUFFER_S.
         """
         kind = header[0] if header else None
         log.debug("bulk %s of %d bytes from %s", kind, length, sender or "a stranger")
@@ -103,11 +104,11 @@ class BulkService:
         )
 
     def _put(self, sender: str, put: Put, buffer: Buffer, length: int) -> tuple[Any, ...]:
-        """Store a chunk that has arrived, and answer when it is durable. The caller has checked `put` (MSG-1, MSG-2).
-        If the sender's epoch is newer, learn it first.
+        """Store a chunk that has arrived, and answer when it is durable. If the sender's epoch is newer, try to learn
+        it first (MSG-1).
 
-        Returns the store's answer (`answer_to`), ABSTAIN while this peer's identity is not confirmed, or FAILED for a
-        wrong hash or after COMMIT_S. In the last case the chunk may still be stored.
+        Returns the store's answer (`answer_to`), ABSTAIN while this peer's identity is not confirmed (MSG-2), or FAILED
+        for a wrong hash or after COMMIT_S. In the last case the chunk may still be stored.
         """
         tag, name, attempt, back, instead_of = put
         if payload_name(buffer.payload(length)) != name:
@@ -154,8 +155,9 @@ class BulkService:
 
     def _get(self, name: bytes) -> Answer:
         """Read and verify a chunk. Answer OK with the payload, MISSING, or FAILED for a damaged copy, which is also
-        quarantined. The payload lies in a buffer of the pool, which is given back when it has been sent. Raises
-        Unavailable if no buffer becomes free within BUFFER_S."""
+        quarantined. A chunk that moves during both of two reads counts as MISSING. The payload lies in a buffer of the
+        pool, which is given back when it has been sent. Raises Unavailable if no buffer becomes free within
+        BUFFER_S."""
         buffer = self._pool.take_blocking(BUFFER_S)
         try:
             for _ in range(2):

@@ -82,8 +82,9 @@ def joined_at(epoch: Epoch, me: str) -> dict[str, tuple[str, int]]:
 def note_cluster(
     directory: DataDir, me: str, epoch: Epoch, addresses: Mapping[str, Any] | None = None
 ) -> None:
-    """Write DIR/cluster.json. `addresses` is the result of `AddressBook.kept`; with None the addresses in the file are
-    kept. Raises OSError."""
+    """Write DIR/cluster.json. `me` is this peer's member id; if `epoch` lacks it, the zone and weight in the file are
+    kept. `addresses` is the result of `AddressBook.kept`; with None the addresses in the file are kept. Raises
+    OSError."""
     book = address_book(directory)
     if addresses is not None:
         book.restore(addresses)

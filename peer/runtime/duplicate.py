@@ -53,10 +53,10 @@ class Search:
 
     async def refuse(self, here: Address, before: Address, others: Sequence[Address]) -> None:
         """Raise StartupError if another process answers as this member, or if after SURE_S most of the peers that
-        report on the member still believe it alive at an address that is silent (DUPLICATE-3).
+        report on the member still believe it alive at a silent address other than `here` (DUPLICATE-3).
 
         `here` is the address that this process will have, `before` the last one of its directory, and `others` are
-        those of other peers.
+        those of other peers, of which up to ASKED_MOST are asked.
         """
         loop = asyncio.get_running_loop()
         until_s = loop.time() + SURE_S

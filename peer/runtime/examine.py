@@ -131,7 +131,8 @@ def _clock() -> Finding:
 
 
 def directory_and_ports(config: PeerConfig, *, running: bool) -> Iterator[Finding]:
-    """Check the directory, the ports and the certificates of a peer. `running`: the peer runs now, and has the ports."""
+    """Check a peer's directory, the permissions of its keys, its ports and, with TLS, its certificate. `running`: the
+    peer runs now, so the ports are not tried."""
     yield from _directory(config.data)
     yield from _secrets(config.data)
     if running:
@@ -195,8 +196,8 @@ def _directory(data: Path) -> Iterator[Finding]:
 
 
 def _lacks(path: Path) -> str:
-    """What peers need and this file system cannot do; "" if nothing is missing, or if that cannot be tested. The test
-    uses a file without a name, which leaves nothing behind."""
+    """The first thing that peers need and the file system of `path` cannot do; "" if nothing is missing, or if that
+    cannot be tested. The test uses a file without a name, which leaves nothing behind."""
     try:
         file = os.open(path, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600)
     except OSError:

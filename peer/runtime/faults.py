@@ -43,7 +43,8 @@ def dev_socket() -> str:
 
 async def simulate(data: Path) -> None:
     """Simulate the faults that `atoll dev` asks for, until cancelled. The name of `data`, the data directory, tells it
-    which peer this is. Returns at once if no `atoll dev` runs this peer."""
+    which peer this is. If the connection ends, all faults end and the peer connects again. Returns at once if no `atoll
+    dev` runs this peer."""
     path = dev_socket()
     while path:
         try:
@@ -56,7 +57,8 @@ async def simulate(data: Path) -> None:
 
 
 async def _follow(path: str, data: Path) -> None:
-    """Connect to `atoll dev` and simulate the faults that it asks for. Returns when the connection ends."""
+    """Connect to `atoll dev` and simulate the faults that it asks for. Returns when the connection ends. Raises OSError
+    if it fails, ValueError for a line that is not JSON."""
     reader, writer = await asyncio.open_unix_connection(path)
     try:
         writer.write(json.dumps({"obeys": data.name}).encode() + b"\n")

@@ -34,9 +34,9 @@ async def do_housekeeping(
 
 
 def _is_full(directory: DataDir, rows: SqliteRows, files: ChunkFiles) -> bool:
-    """Return whether the disk of the chunks, or that of the rows, is full. If there is room, also reserve the ballast
-    again, which a commit releases when it finds the disk full. Also wake the database's writer to checkpoint its log if
-    that is long (`SqliteRows.tidy`). Blocks on the disk."""
+    """Return whether the disk of the chunks, or that of the rows, is full. If there is room and the database is not
+    read-only, also reserve the ballast again, which a commit releases when it finds the disk full. Also wake the
+    database's writer to checkpoint its log if that is long (`SqliteRows.tidy`). Blocks on the disk."""
     if not rows.read_only:
         try:
             directory.ballast.take()

@@ -145,7 +145,7 @@ async def _ask(
     `reasons` under the seed's address.
 
     `instead` is the member to replace ("" for none), and whether this peer was that member. Raises StartupError if the
-    seed refuses this peer.
+    seed refuses this peer, even if only as busy.
     """
     seed = address_text(host, port)
     try:
@@ -171,8 +171,8 @@ async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None
     """Check that a restarted peer's `--join` does not point to another cluster. The seeds are asked in turn, and the
     first answer is enough.
 
-    Raises StartupError if a seed refuses this peer and no other seed answers. Seeds that do not answer do not prevent a
-    start.
+    Raises StartupError if a seed refuses this peer and no other seed answers. Seeds that do not answer, or are this
+    peer itself, do not prevent a start.
     """
     refused = ""
     for host, port in config.join:
@@ -195,8 +195,8 @@ async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None
 class LeftOut(AtollError):
     """This peer was removed from the ring while it was away. `epoch` is the present one.
 
-    `overrules`: `epoch` has a higher generation than the ring that this peer knew, so an operator's override removed it.
-    `asked`: an operator had asked this peer to leave before it went away.
+    `overrules`: `epoch` has a higher generation than the ring that this peer knew, so an operator's override removed
+    it. `asked`: an operator had asked this peer to leave before it went away; always False with `overrules`.
     """
 
     code = "Removed"
@@ -251,7 +251,8 @@ async def admit(
     one. `reply` gets (OK, the encoded epoch) or (FAILED, code, text).
 
     `ring` is the epoch that was in force when the message arrived, because the peer's hello was checked against its
-    format level. If the peer was a member and has lost its database, `forgot` is called with its former id.
+    format level. If the peer says that it was a member of `ring` and comes back under a new id, `forgot` is called with
+    its former id, even if it is then refused.
     """
     member, replaces, again = message.member, message.replaces, message.again
 

@@ -82,8 +82,8 @@ def _text_of(file: Path) -> str:
 
 
 def _printed_by(command: str) -> str:
-    """Run the command without a shell, and return the first MOST_BYTES of its stdout. Raises Invalid if it fails or
-    takes longer than COMMAND_S."""
+    """Run the command without a shell and without the variables `ATOLL_*`, and return the first MOST_BYTES of its
+    stdout. Raises Invalid if it fails or takes longer than COMMAND_S."""
     if not command.strip():
         raise Invalid("--encryption-key-command is empty")
     try:

@@ -43,7 +43,8 @@ class Peer:
     """One peer, from its open directory to its end. Call `stop` once, even if `start` has failed."""
 
     def __init__(self, config: PeerConfig, directory: DataDir, loop: asyncio.AbstractEventLoop) -> None:
-        """Raises Corrupt, Forgot, Full or StartupError if the directory cannot be used; then nothing is left open."""
+        """Raises Corrupt, Forgot, Full or StartupError if the directory or an option cannot be used; then nothing is
+        left open."""
         self.fatal: AtollError | None = None
         """Why this peer has to end, if it was not asked to stop."""
         self.ended = asyncio.Event()
@@ -60,14 +61,14 @@ class Peer:
         self.me = self._parts.me
 
     def waits_for(self) -> list[str]:
-        """What this peer waits for before it can serve, in words; empty if it serves."""
+        """A list with the first thing that this peer waits for before it can serve, in words; empty if it serves."""
         return self._parts.cluster.waits_for()
 
     # --- start
 
     async def start(self) -> None:
-        """Enter the ring and start to serve. The peer's identity is then confirmed in the background. A founder that
-        has master keys also turns on encryption for new buckets.
+        """Enter the ring and start to serve. The peer's identity is then confirmed in the background. At its first
+        start, a founder that has master keys also turns on encryption for new buckets.
 
         Raises StartupError, Refused, Unavailable, Invalid, Full, Corrupt or Amnesia if the peer cannot start, and
         LeftOut or Removed if it is no member any more.
@@ -105,8 +106,8 @@ class Peer:
         )  # fmt: skip
 
     async def _refuse_copy(self, ring: Epoch, here: tuple[str, int], was_at: tuple[str, int] | None) -> None:
-        """Raise StartupError if another process runs as this member. `here` is this peer's address, `was_at` that of
-        its last start; None if that is not known."""
+        """Raise StartupError if another process runs as this member, or may still do so (`Search.refuse`). `here` is
+        this peer's address, `was_at` that of its last start; None if that is not known."""
         parts = self._parts
         joined = next(((one.host, one.peer_port) for one in ring.everybody if one.id == self.me), here)
         search = Search(self.me, ring.cluster_id, parts.peers, parts.exchange)
@@ -115,7 +116,8 @@ class Peer:
     async def _check_membership(self, before: Epoch) -> None:
         """Ask other members whether this peer was removed from the ring while it was away, and raise LeftOut if so.
         `before` is the epoch that it knew last. If it was removed after an operator asked it to leave, store the new
-        epoch and raise Removed instead, so that it does not come back by itself."""
+        epoch and raise Removed instead, so that it does not come back by itself. Raises StartupError if only peers of
+        another ring respond."""
         try:
             await join.check_membership(before, self.me, self._parts.peers, self._parts.book.latest())
         except join.LeftOut as error:
@@ -164,7 +166,7 @@ class Peer:
         parts.env.spawn(membership.join(parts.book.seeds), "gossip join")
 
     def _run_tasks(self) -> None:
-        """Start the tasks that run as long as the peer."""
+        """Start the peer's background tasks."""
         parts, directory = self._parts, self._directory
         spawn = parts.env.spawn
         spawn(self._confirm(), "identity")
@@ -252,7 +254,7 @@ class Peer:
     def _forget(self, reason: str) -> None:
         """Handle a damaged database: end the peer with Forgot, so that it comes back under a new id. Do so at once if
         the database can no longer commit. Otherwise record the damage for the status, and start `_leave_when_safe`,
-        once."""
+        once. Does nothing if the constructor has failed."""
         if not self._built:
             return
         if self._parts.rows.dead:

@@ -117,7 +117,7 @@ class DiskThreads:
         self, buffer: Buffer, length: int, name: bytes, done: Callable[[Extent | AtollError], None]
     ) -> None:
         """Write the payload to a segment. `done` gets its extent once it is synced, or else Full, ReadOnly or
-        Unavailable."""
+        Unavailable. The caller must pass the extent to `named` or `abandon`. A failed sync ends the process."""
         if length > SMALL_BYTES:
             self._run(lambda: self._files.append(buffer, length, name), done, self._appending)
             return
@@ -193,8 +193,8 @@ class DiskThreads:
         self._run(work, done)
 
     def waste(self, done: Callable[[dict[int, int] | AtollError], None]) -> None:
-        """Pass the result of `ChunkFiles.waste` to `done`. It maps the ids of segments of earlier starts to an estimate
-        of the bytes that no row names."""
+        """Pass the result of `ChunkFiles.waste` to `done`, or an AtollError if that fails. The result maps ids of
+        adopted segments of earlier starts to an estimate of the bytes that no row names."""
         self._run(self._files.waste, done)
 
     def reclaim(

@@ -124,7 +124,8 @@ async def come_back(
     The task may be cancelled at any time; a later call continues from there.
 
     `key` is the cluster key, and `why` the reason for the return. With `keep`, the former database is kept after the
-    return. Raises StartupError if a seed refuses this peer, or if no address of another peer is known.
+    return. Raises StartupError if a seed refuses this peer, if no address is known, or if a JSON file of the directory
+    is damaged. Raises Invalid if the only known address is this peer's own.
     """
     back = _begin(directory, keep=keep)
     known = known_cluster(directory.path)
@@ -178,7 +179,8 @@ def _preserve(lost: Path) -> None:
 
 
 async def _admitted(config: PeerConfig, member: Any, peers: Peers, former: str) -> Epoch:
-    """Ask until a seed admits this peer. Return the epoch. Raises StartupError if a seed refuses it."""
+    """Ask until a seed admits this peer. Return the epoch. Raises StartupError if a seed refuses it, Invalid if the
+    only seed is this peer."""
     while True:
         try:
             return await join(config, member, peers, former)

@@ -57,14 +57,16 @@ default of 700, each burst of requests starts a search."""
 
 
 def run_peer(config: PeerConfig) -> None:
-    """Run one peer in the foreground until SIGTERM, SIGINT or, without TLS, SIGHUP, or until an operator removes it
-    from the ring. Raises StartupError and other AtollErrors."""
+    """Run one peer in the foreground until SIGTERM, SIGINT or, without TLS, SIGHUP, or until it has left the ring at an
+    operator's request. After any other removal it joins again under a new id, unless it was still joining. Raises
+    StartupError and other AtollErrors."""
     _run(config, _run_until_signal)
 
 
 def found(config: PeerConfig) -> None:
     """Found a cluster as `config` says, then stop; the peer can be started afterwards. If a founding was interrupted,
-    another call completes it. Raises an AtollError if the start fails, StartupError if a signal interrupts it."""
+    another call completes it. Prints the new root key to standard output. Raises an AtollError if the start fails,
+    StartupError if a signal interrupts it."""
     _run(config, _found_and_stop)
 
 
@@ -138,10 +140,11 @@ async def _run_until_signal(
     config: PeerConfig, directory: DataDir, stop: asyncio.Event, supervisor: Supervisor
 ) -> None:
     """Run a peer until a signal. If it has to end before, start it again: under a new id if it lost its database or its
-    place in the ring, or with another address if that of the machine has changed.
+    place in the ring, or with another address if that of the machine has changed. It takes a new id at most once in
+    RETURNS_EVERY_S.
 
-    If an operator has removed the peer, return without an error, so that the exit code is 0 and no supervisor restarts
-    it. Raises any other error.
+    If the peer was asked to leave, or was removed while it was still joining, return without an error, so that the exit
+    code is 0 and no supervisor restarts it. Raises any other error.
     """
     loop = asyncio.get_running_loop()
     returns_s = loop.time()
@@ -204,7 +207,7 @@ async def _run_once(
 
 async def _come_back(config: PeerConfig, directory: DataDir, why: AtollError, stop: asyncio.Event) -> bool:
     """Rejoin the ring under a new id. The peer keeps its chunks, and gets a new database. `why` is the error that ended
-    the peer. Return True once admitted, False if `stop` was set first. Raises StartupError."""
+    the peer. Return True once admitted, False if `stop` was set first. Raises as `rejoin.come_back`."""
     if isinstance(why, LeftOut):
         cluster_file.note_cluster(directory, "", why.epoch)
     key = identity_files.cluster_key(config, directory)

@@ -25,8 +25,8 @@ T = TypeVar("T")
 async def open_segments(
     env: Env, files: ChunkFiles, segments: Path, rows: RowStore, holder: ChunkStore
 ) -> bool:
-    """Open the segments and compare them with the rows. A chunk whose bytes are gone is durably marked as lost, and no
-    longer counts as a copy. The mark is removed from one whose bytes are there again.
+    """Open the segments and compare them with the rows. No chunk is read. A chunk whose segment is missing or too short
+    is durably marked as lost, and no longer counts as a copy. The mark is removed from one whose bytes are there again.
 
     Return whether there may be chunks without rows (`peer.replication.healing.adoption`). Raises StartupError, or Full
     if the result cannot be written.
@@ -37,7 +37,8 @@ async def open_segments(
     before: dict[bytes, Extent | None] = {}
 
     def named() -> Iterator[tuple[bytes, Extent]]:
-        """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`."""
+        """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`. Damaged rows
+        are skipped."""
         for name, extent in named_extents(
             rows, holder.found_damaged, lambda name: before.update({name: None})
         ):

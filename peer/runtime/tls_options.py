@@ -31,8 +31,8 @@ def certificates(
 ) -> Certificates | None:
     """The certificates that the options ask for; None without TLS.
 
-    For `--tls auto` this also writes the authority's certificate to DIR/ca.pem, which operators give to clients. Raises
-    StartupError.
+    For `--tls auto` this also writes the authority's certificate to DIR/ca.pem, which operators give to clients; if
+    that fails, it is only logged. Raises StartupError if the certificate is unusable.
     """
     if config.tls_cert is not None and config.tls_key is not None:
         return Certificates(Files(config.tls_cert, config.tls_key))
@@ -52,7 +52,8 @@ def certificates(
 
 
 def names_of(config: PeerConfig) -> list[str]:
-    """The host names and addresses by which clients may reach this peer, for its certificate."""
+    """The host names and addresses by which clients may reach this peer, for its certificate. The list may hold
+    duplicates and empty strings."""
     names = ["localhost", "127.0.0.1", "::1", config.advertised_host, config.name, socket.gethostname()]
     if not is_wildcard(config.host):
         names.append(config.host)
