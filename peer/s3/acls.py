@@ -35,8 +35,9 @@ EVERYBODY, SIGNED = f"{_GROUPS}AllUsers", f"{_GROUPS}AuthenticatedUsers"
 
 
 def canned(call: S3Call) -> str:
-    """Return the canned ACL in `x-amz-acl`; "" if there is none or a private one, which is not stored. Raises S3Error
-    if the ACL is unknown, or if the bucket's object ownership or public access block forbids it."""
+    """Return the canned ACL in `x-amz-acl`; "" if there is none or a private one (SAME included), which is not stored.
+    Raises S3Error if the ACL is unknown, or if the bucket's object ownership or public access block forbids it.
+    BucketOwnerEnforced forbids all but OWNER_ALONE, even `private`."""
     given = call.headers.get(HEADER)
     if given is None:
         return ""
@@ -139,7 +140,7 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 
 async def put(call: S3Call) -> web.StreamResponse:
-    """PutBucketAcl."""
+    """PutBucketAcl, only for grants that equal a canned ACL."""
     await call.context.objects.rights.change(call.bucket, {ACL: await _asked(call) or None})
     return web.Response()
 
@@ -153,7 +154,7 @@ async def get_of_object(call: S3Call) -> web.StreamResponse:
 
 
 async def put_of_object(call: S3Call) -> web.StreamResponse:
-    """PutObjectAcl."""
+    """PutObjectAcl, only for grants that equal a canned ACL."""
     acl = await _asked(call)
     head = await call.context.objects.set_acl(call.bucket, call.key, acl, version_of(call))
     return web.Response(headers=await version_header(call, head.version))

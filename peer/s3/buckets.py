@@ -26,7 +26,7 @@ _REGION = re.compile(r"[A-Za-z0-9-]{1,64}")
 
 
 async def list_buckets(call: S3Call) -> web.StreamResponse:
-    """ListBuckets."""
+    """ListBuckets: the buckets of the sender's tenant that the grants of its access key let it know of."""
     most = call.number("max-buckets", 0, 1, MAX_BUCKETS)
     prefix = call.query.get("prefix", "")
     token = call.query.get("continuation-token")

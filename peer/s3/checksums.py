@@ -117,7 +117,7 @@ class Algorithm(NamedTuple):
 
     def of_parts(self, parts: Iterable[tuple[str, int]], kind: str) -> str:
         """Return the checksum of an object, from those of its parts and their sizes, in order. `kind`: FULL_OBJECT or
-        COMPOSITE."""
+        COMPOSITE. A COMPOSITE checksum ends with `-` and the number of parts."""
         if kind == COMPOSITE:
             values = [base64.b64decode(value) for value, _ in parts]
             whole = self.new()

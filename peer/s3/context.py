@@ -83,8 +83,8 @@ class S3Call(context.Call[S3Context]):
 
     async def read_xml(self, root: str, *, checked: bool = True) -> Node:
         """Return the body as XML whose root has this name. Without `checked`, ignore the `x-amz-checksum-` headers,
-        because they are not about the body; Content-MD5 and the signed SHA-256 are still checked. Raises S3Error,
-        Invalid."""
+        because they are not about the body; Content-MD5 and the signed SHA-256 are still checked. Raises S3Error or
+        Invalid if the body is empty, malformed or larger than MAX_BYTES, and as `S3Body.read`."""
         text = await self._read(MAX_BYTES, checked)
         if not text:
             raise S3Error("MalformedXML")

@@ -71,8 +71,8 @@ def source_of(call: S3Call) -> Source:
 
 async def find_source(call: S3Call, named: Source) -> Found:
     """Return the object to copy. Raises Denied or S3Error if the sender may not read it; S3Error if a condition on the
-    source fails, or if the named version is a delete marker; NotFound, Unavailable. A missing object is
-    AccessDenied for a sender that may not list it (ACCESS-1)."""
+    source fails, or if the named version is a delete marker; NotFound, Unavailable. A missing object is AccessDenied
+    for a sender outside the bucket's tenant that may not list it (ACCESS-1)."""
     if call.signed.access_key is not None:
         call.principal.need(READ, named.bucket, named.key)
     action = "GetObject" if named.version is None else "GetObjectVersion"
@@ -98,7 +98,8 @@ async def find_source(call: S3Call, named: Source) -> Found:
 
 
 async def copy(call: S3Call) -> web.StreamResponse:
-    """CopyObject."""
+    """CopyObject, of at most LARGEST_COPY bytes. A copy onto itself must name a version, replace metadata or tags, or
+    set a lock or an ACL other than `private`. A checksum that the source lacks is not computed (NotImplemented)."""
     named = source_of(call)
     changes = _changes(call)
     itself = named == (call.bucket, call.key, None)

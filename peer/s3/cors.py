@@ -62,9 +62,10 @@ def _matches(patterns: list[str], text: str) -> bool:
 async def headers_for(
     context: S3Context, bucket: str, headers: Headers, method: str, *, asks: bool = False
 ) -> dict[str, str]:
-    """Return the CORS headers of an answer; {} without an Origin or a bucket, or if no rule of the bucket matches.
-    Access-Control-Request-Method, if present, replaces `method`. `asks`: whether this is a preflight request (OPTIONS),
-    which never uses cached rules. Raises NotFound, Unavailable."""
+    """Return the CORS headers of an answer; {} without an Origin or a bucket, if no rule of the bucket matches, or if
+    the origin or the requested headers are not printable ASCII. Access-Control-Request-Method, if present, replaces
+    `method`. `asks`: whether this is a preflight request (OPTIONS), which never uses cached rules. Raises NotFound,
+    Unavailable."""
     origin, asked = headers.get("Origin", ""), headers.get(WISHED_HEADERS, "")
     if not origin or not bucket or not _VISIBLE.fullmatch(origin + asked):
         return {}
@@ -92,7 +93,8 @@ async def headers_for(
 
 
 async def preflight(context: S3Context, bucket: str, headers: Headers) -> web.Response:
-    """Answer a preflight request (OPTIONS), which is never signed. Raises S3Error, NotFound, Unavailable."""
+    """Answer a preflight request (OPTIONS), which is never signed. Raises S3Error if it is incomplete or no rule allows
+    it; NotFound, Unavailable."""
     if not headers.get("Origin") or headers.get(WISHED_METHOD) not in METHODS:
         raise S3Error(
             "BadRequest", f"Insufficient information. Origin and {WISHED_METHOD} request headers needed."
