@@ -65,9 +65,9 @@ class RingAdmin:
         """Remove a peer from the ring.
 
         A living peer hands over its data first. A dead one is removed at once, and its data is copied from the other
-        replicas. A change under way that would wait for the dead peer is begun again without it, or given up if too few
-        peers would be left. If the peer is a suspect, this method first waits up to SUSPECT_S for gossip to decide,
-        even with `plan`.
+        replicas. That is refused if no majority is left to copy from. A change under way that would wait for the dead
+        peer is begun again without it, or given up if too few peers would be left. If the peer is a suspect, this
+        method first waits up to SUSPECT_S for gossip to decide, even with `plan`.
         """
         node = self._view.find(name)
         word = f"remove {node.name}"
@@ -121,8 +121,9 @@ class RingAdmin:
         self, word: str, change: Change, plan: bool, make: Callable[[Epoch], Awaitable[Epoch]] | None = None
     ) -> dict[str, Any]:
         """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and return the JSON answer.
-        `word` names the change there. `make(epoch)`, if given, makes the change instead of `Replica.change_ring`. A
-        ChangeRefused from planning is raised as RingRefused, or as NotFound for an unknown peer."""
+        `word` names the change there. Unless `plan`, `applied` is true even if nothing had to change. `make(epoch)`, if
+        given, makes the change instead of `Replica.change_ring`. A ChangeRefused from planning is raised as
+        RingRefused, or as NotFound for an unknown peer."""
         base = self._replica.epoch
         await self._view.refresh()
         try:
@@ -174,7 +175,8 @@ class RingAdmin:
 
     async def _lives(self, node: Member) -> bool:
         """Whether a peer is alive. For a suspect, wait up to SUSPECT_S for gossip to decide, so that a peer that was
-        just killed can be removed at once. A peer that is still a suspect then counts as alive."""
+        just killed can be removed at once. A peer that is still a suspect then counts as alive. One that gossip does
+        not know counts as dead."""
         env = self._replica.env
         until_s = env.now() + SUSPECT_S
         while self._view.state(node.id) == "suspect" and env.now() < until_s:

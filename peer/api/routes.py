@@ -294,7 +294,7 @@ def handler_of(call: Call, route: Route) -> Handler:
 
 def of_link(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     """Return the handler's awaitable for a path under /s/, which a share link opens. `raw` is the path as it was sent.
-    Raises MethodNotAllowed."""
+    Raises MethodNotAllowed, and Invalid for a malformed percent-encoding."""
     token, _, key = raw[len(LINKS) :].partition("/")
     return handler_of(call, ROUTES["/s/{token}"])(call, token, decode_segment(key))
 
@@ -302,7 +302,7 @@ def of_link(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
 def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     """Check the sender's grants for a path under /v1/buckets/, and return its handler's awaitable. `raw` is the path as
     it was sent. If the object's key in it is empty, the parameter KEY is the key, and is removed from `call.query`.
-    Raises Denied, NotFound, MethodNotAllowed."""
+    Raises Denied, NotFound, MethodNotAllowed, and Invalid for a malformed percent-encoding."""
     raw_name, slash, tail = raw[len(BUCKETS) + 1 :].partition("/")
     name = decode_name(raw_name)
     part, of_key, raw_key = tail.partition("/")
@@ -320,8 +320,8 @@ def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
 
 def answer_other_path(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     """Check the sender's rights for a path outside of buckets and share links, and return its handler's awaitable.
-    Raises NotFound, Denied, MethodNotAllowed. An unknown path is refused before rights are checked, so the answer is
-    the same for all users."""
+    Raises NotFound, Denied, MethodNotAllowed, and Invalid for a malformed percent-encoding. An unknown path is refused
+    before rights are checked, so the answer is the same for all users."""
     found = _route_of(raw)
     if found is None:
         raise NotFound(f"there is nothing at {raw[:200]!r}; see /openapi.json", code="NoSuchPath")
@@ -331,7 +331,8 @@ def answer_other_path(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
 
 
 def _route_of(raw: str) -> tuple[Route, tuple[str, ...]] | None:
-    """The route of a path outside of buckets, with the parameters of its handler. None if the path is unknown."""
+    """The route of a path outside of buckets, with the parameters of its handler. None if the path is unknown. Every
+    path below NODES or WORKERS has a route; its handler refuses unknown names."""
     if raw in _FIXED:
         return _FIXED[raw], ()
     if raw.startswith(NODES + "/"):

@@ -21,7 +21,8 @@ LIFE_S: Final = 7 * 86_400
 
 async def create_share(call: Call) -> web.StreamResponse:
     """Create a link with which anybody can read an object, or all objects below a prefix. It can have a password and a
-    limit of downloads, and by default ends after LIFE_S."""
+    limit of downloads, and by default ends after LIFE_S. A link made with an access key ends when that key expires, at
+    the latest. A shared object must exist; a shared prefix need not have objects."""
     call.only()
     user, accounts = _user(call), call.context.accounts
     asked = Fields(await read_json(call), "the share")
@@ -51,7 +52,7 @@ async def create_share(call: Call) -> web.StreamResponse:
 
 
 async def list_shares(call: Call) -> web.StreamResponse:
-    """List the sender's links, the newest first."""
+    """List the sender's links, the newest first, including those that expired within `links.KEPT_S`."""
     call.only()
     links = await call.context.accounts.links.of(_user(call))
     links.sort(key=lambda link: link.created_us, reverse=True)

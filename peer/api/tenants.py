@@ -67,7 +67,8 @@ async def change_tenant(call: Call, name: str) -> web.StreamResponse:
 
 
 async def delete_tenant(call: Call, name: str) -> web.StreamResponse:
-    """Delete a tenant that has no users and buckets."""
+    """Delete a tenant that has no users and buckets. Raises Conflict if it has any, and Denied for the operators'
+    tenant."""
     call.only()
     call.audit("tenant.delete", name)
     accounts = call.context.accounts

@@ -158,14 +158,15 @@ async def get_upload(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
 
 
 async def abort_upload(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Delete an upload and its parts."""
+    """Delete an upload; its parts are removed in the background. Raises Conflict while it is being completed."""
     call.only("upload")
     await call.context.objects.multipart.abort(bucket, key, _upload(call))
     return web.Response(status=204)
 
 
 async def _complete(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Make an object of the parts that the body lists, or of all parts."""
+    """Make an object of the parts that the body lists, or of all parts. `metadata` in the body replaces the user
+    metadata that the upload was begun with."""
     asked = Fields(await read_json(call, JSON_BYTES), "the body")
     listed, own = asked.objects("parts", PARTS_MOST), asked.texts("metadata")
     asked.end()

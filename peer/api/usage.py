@@ -14,8 +14,9 @@ from peer.objects.buckets import LIST_MOST
 
 
 async def get_usage(call: Call) -> web.StreamResponse:
-    """Answer with the usage of the sender, its tenant and a page of the tenant's buckets. An access key with grants
-    gets only the buckets that they cover. With `all`, operators get the usage of all tenants."""
+    """Answer with the usage of a page of the tenant's buckets; on the first page also with that of the sender and its
+    tenant. An access key with grants gets only the buckets that they cover. With `all`, operators get the buckets of
+    all tenants, and the `reports.TENANTS_MOST` largest tenants, but no users."""
     call.only("all", "after", "limit")
     reports = call.context.accounts.reports
     after = call.argument("after")

@@ -23,7 +23,8 @@ _SETTINGS = {VERSIONING[setting]: setting for setting in (ENABLED, SUSPENDED)}
 
 
 async def set_versioning(call: Call, name: str) -> web.StreamResponse:
-    """Set whether the bucket keeps the versions that writes replace."""
+    """Set whether the bucket keeps the versions that writes replace. Versions kept so far stay. Raises Conflict for
+    "suspended" in a bucket with object lock."""
     call.only()
     asked = Fields(await read_json(call), "the body")
     wanted = asked.need("versioning")
@@ -76,6 +77,7 @@ def version_header(head: Head) -> dict[str, str]:
 
 
 def deletion_headers(deleted: Deleted) -> dict[str, str]:
-    """Headers about the version that a deletion has made or removed, if versions are kept."""
+    """Headers about the delete marker that a deletion has made, or the version that it named, even if that did not
+    exist; {} if there is neither."""
     headers = {} if deleted.version is None else {VERSION: deleted.version}
     return headers | ({MARKER: "true"} if deleted.marker else {})
