@@ -45,6 +45,7 @@ class Buffer:
     __slots__ = ("_map", "lent", "record")
 
     def __init__(self, chunk_bytes: int = DEFAULT_CHUNK_BYTES) -> None:
+        """Raises ValueError unless `chunk_bytes` is a positive multiple of PAGE_BYTES."""
         if chunk_bytes <= 0 or chunk_bytes % PAGE_BYTES:
             raise ValueError(f"chunk_bytes must be a positive multiple of {PAGE_BYTES}, not {chunk_bytes}")
         self._map = mmap.mmap(-1, chunk_bytes + PAGE_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
