@@ -173,9 +173,9 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         """Store an object: bytes, a path, a binary file, or an iterable of blocks, which may be asynchronous.
         `Client.put` describes the options and the errors.
 
-        Files are read in threads. A synchronous iterable is read on the event loop, or with `parts` in threads. If the
-        connection breaks while a stream is waiting for its next block, the request is not repeated: it raises
-        Unavailable.
+        Files are read in threads. A synchronous iterable is read on the event loop, or with `parts` in threads. Without
+        `parts`, if the connection breaks while a stream is waiting for its next block, the request is not repeated: it
+        raises Unavailable.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
@@ -251,8 +251,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
     async def versions(
         self, bucket: str, prefix: str = "", *, page_limit: int | None = None
     ) -> AsyncIterator[VersionInfo]:
-        """Every version of the objects whose keys begin with `prefix`, with delete markers. Sorted by key, then the newest
-        first."""
+        """Every version of the objects whose keys begin with `prefix`, with delete markers. Sorted by key, then the
+        newest first. `page_limit`: the most versions in one request."""
         after: tuple[str, str | None] | None = None
         while True:
             page = await self._run(objects.versions_page(bucket, prefix, after, page_limit))
@@ -309,7 +309,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
     # cluster
 
     async def cluster(self) -> ClusterInfo:
-        """The state of the cluster, as one peer sees it. For operators. Also updates the client's list of peers."""
+        """The state of the cluster, as one peer sees it. For operators and viewers. Also updates the client's list of
+        peers."""
         info = await self._run(cluster.cluster(), learn=False)
         self._core.learn(info)
         return info
@@ -323,10 +324,11 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         return await self._run(cluster.ready(), learn=False)
 
     def events(self, types: Collection[str] = ()) -> AsyncIterator[Event]:
-        """Follow the events of the cluster, without end.
+        """Follow the events of the cluster, without end. For operators and viewers.
 
-        If a peer dies, the events of another one follow within two seconds (following.py). `types`: the types of events
-        to follow; all by default. Raises Denied if the credentials are refused.
+        If a peer dies, the events of another known one follow within about two seconds (following.py). `types`: the
+        types of events to follow; all by default. Raises Denied if the credentials are refused, and Invalid for an
+        unknown type.
         """
         book, request = self._core.book, events_request(types)
         return Following(

@@ -59,8 +59,9 @@ class AsyncDownload(DownloadBase):
     async def save(self, path: str | os.PathLike[str], *, overwrite: bool = True) -> int:
         """Save all remaining bytes to a file. Returns their number.
 
-        The file appears at `path` only after all bytes were received and, if possible, compared with the ETag. With
-        `overwrite` False, raises FileExistsError if something is at `path` by then.
+        The file appears at `path` only after all bytes were received and, if possible, compared with the ETag. A device
+        or a pipe gets the bytes at once. With `overwrite` False, raises FileExistsError if something is at `path` by
+        then.
         """
         total = 0
         with ExitStack() as stack:
@@ -196,7 +197,8 @@ class AsyncMetered(Metered):
 
     async def stream(self, alive: Any) -> AsyncIterator[Bytes]:
         """Begin a new attempt, and yield the blocks of the body, counted and hashed. Calls `alive()` after the
-        connection has taken a block. An error of the source is kept in `error`, and raised."""
+        connection has taken a block. An error of the source is kept in `error`, and raised. The same holds for
+        Unavailable if the body cannot be read again."""
         self.restart()
         try:
             if not self.can_repeat():  # the last attempt may have read on after the retry was decided

@@ -39,7 +39,7 @@ async def stream(
 
 
 def _in_short(problem: Exception) -> str:
-    """The reason why a connection failed or broke, in a few words."""
+    """The reason why a connection failed or broke, in a few words; for an unusual error its own text, cut to WHY_MOST."""
     cause = getattr(problem, "os_error", problem)
     if isinstance(cause, ConnectionRefusedError):
         return "connection refused"

@@ -42,8 +42,9 @@ class AsyncUploading(UploadBase):
         self._run_steps = run_steps
 
     async def run(self) -> Stored | Source | AsyncSource:
-        """Send the body, and return what was stored. Returns a source instead if the body has to be put with one
-        request: it is a short stream, or the peers are too old to take parts."""
+        """Send the body, and return what was stored. If the upload cannot be used any more (`is_gone`), it is begun
+        anew once, unless the body is a stream. Returns a source instead if the body has to be put with one request: it
+        is a short stream, or the peers are too old to take parts."""
         pieces = self._every()
         first = await anext(pieces, None)
         if first is None:

@@ -63,7 +63,7 @@ class AsyncWatcher:
             self.wake()
 
     async def _probe(self, url: str) -> None:
-        """Probe one peer, and report the result to the pulse."""
+        """Probe one peer, and report the result to the pulse. Any answer below 500 within PROBE_S counts as alive."""
         alive = False
         try:
             async with asyncio.timeout(PROBE_S):

@@ -107,7 +107,8 @@ class Assembly:
         return Call(request, parse)
 
     def begin(self) -> Call[str]:
-        """The call that begins a new upload. Its result is the id, to be passed to `adopt`."""
+        """The call that begins a new upload. Its result is the id, to be passed to `adopt`. After a lost answer the
+        retry begins a second upload, and the first may stay unfinished."""
         request = self._request("POST", {}, headers=self._kept | {CUT: RULE})
         return Call(request, lambda status, headers, body: str(parse_json(body, self.what)["upload"]))
 
@@ -124,7 +125,8 @@ class Assembly:
 
     def complete(self) -> Call[Stored]:
         """The call that makes the object from the parts recorded by `has` and `stored`. If the request is repeated,
-        peers give the same answer again, even if it has conditions."""
+        peers give the same answer again, even if it has conditions, as long as they still find the version that it
+        made."""
         parts = [{"number": number, "etag": f'"{etag}"'} for number, etag in sorted(self._etags.items())]
         fields: dict[str, object] = {"parts": parts}
         if self._renamed:
@@ -170,10 +172,11 @@ class Assembly:
         self, first: Piece, pieces: Callable[[], Iterator[Piece] | None], tell: Callable[[str], None]
     ) -> Steps[bool]:
         """Look for an unfinished upload to this key that can be resumed, and adopt it. Returns whether there is one; if
-        not, the caller must `adopt` a new one. Rejected uploads are counted for `leftover_message`.
+        not, the caller must `adopt` a new one. Only the `candidates` on the listing's first page are compared. Rejected
+        uploads are counted for `leftover_message`.
 
         An upload can be resumed if its headers match, and its first or last part has the bytes of the body. One without
-        parts can if it was begun for a file and the body is no stream.
+        parts can if it was begun for a file and the body is no stream. Of a stream, only part 1 is compared.
 
         `first` is the first part of the body. `pieces()` returns all parts again, and None for a stream.
         `tell(sentence)` is called if parts of an earlier attempt are used.
@@ -222,7 +225,8 @@ class Assembly:
         self._leftover_bytes += sum(part.size for part in parts)
 
     def leftover_message(self) -> str:
-        """A message for the user about unfinished uploads with other content, for after the upload; "" if there are none."""
+        """A message for the user about the unfinished uploads that `find` has rejected, for after the upload; "" if
+        they hold no bytes."""
         if not self._leftover_bytes:
             return ""
         place = f"{self.bucket}/{self.key}"
@@ -232,7 +236,7 @@ class Assembly:
         )
 
     def kept_message(self) -> str:
-        """A message for the user if the upload fails because no peer can be reached; "" if no part was stored."""
+        """A message for the user if the upload fails with Unavailable; "" if no part was stored."""
         return (
             f"{self.what}: the parts sent so far are kept; repeat the put to resume it" if self._etags else ""
         )

@@ -141,8 +141,8 @@ class Attempts:
         self._doubt = False
 
     def raise_if_in_doubt(self, error: Exception) -> None:
-        """Called with the error that ends the request. If that is an AtollError which says that nothing changed, but
-        the request is `in_doubt`, raise UnknownOutcome in its place."""
+        """Called with the error that ends the request. If that is an AtollError other than UnknownOutcome, and the
+        request is `in_doubt`, raise UnknownOutcome in its place."""
         if self._doubt and isinstance(error, AtollError) and not isinstance(error, UnknownOutcome):
             raise still_unknown(self._request.what, error)
 
@@ -156,9 +156,10 @@ class Attempts:
     def failed(self, failure: AttemptError, *, can_repeat: bool = True) -> float:
         """End the attempt with a failure. Returns the seconds to wait before the next `pick`.
 
-        Raises the final error instead if the patience is used up, or the body cannot be read again (`can_repeat`
-        False), or a request with Repeat.NEVER may have been applied. That error is UnknownOutcome for a write that any
-        attempt may have applied.
+        Raises the final error instead if the patience is used up (`_exhausted`, which first lets untried peers have
+        their turn), or the body cannot be read again (`can_repeat` False), or a request with Repeat.NEVER may have been
+        applied. That error is UnknownOutcome for a write that any attempt may have applied, unless it has
+        Repeat.FREELY.
         """
         peer = self._peer
         assert peer is not None
@@ -213,8 +214,8 @@ class Attempts:
     def _pause_s(self, failure: AttemptError) -> float:
         """Return the seconds until the next attempt: 0 while a peer that may be alive is untried in this round.
 
-        Otherwise begin a new round, and return a jittered back-off that doubles with each round, or the peer's
-        Retry-After if that is longer. The pause is cut to the patience that is left, if any is.
+        Otherwise begin a new round, and return a jittered back-off that doubles with each round up to LONGEST_PAUSE_S,
+        or the peer's Retry-After if that is longer. The pause is cut to the patience that is left, if any is.
         """
         if not self._tried.issuperset(self._book.promising()):
             return 0.0
@@ -226,7 +227,7 @@ class Attempts:
         return min(pause_s, left_s) if left_s > 0 else pause_s  # a last attempt when patience ends
 
     def _unknown(self, peer: str, failure: AttemptError) -> AtollError:
-        """The error of a request that must not be repeated, after its answer was lost."""
+        """The error of a request that must not be repeated, after its answer was lost or was UnknownOutcome."""
         return UnknownOutcome(
             f"{self._request.what}: the answer of {peer} was lost ({failure}), "
             "so it is not known whether the write was done; check before you try again"

@@ -105,7 +105,8 @@ class Beginning:
 
 
 def _has_size(file: IO[bytes]) -> bool:
-    """Whether seeking to the end of an open file gives its size. A device may be able to seek, but has no end."""
+    """Whether seeking to the end of an open file gives its size. A device may be able to seek, but has no end. True for
+    an object without a file descriptor."""
     try:
         return stat.S_ISREG(os.fstat(file.fileno()).st_mode)
     except OSError:  # an object without a file descriptor, such as io.BytesIO
@@ -131,7 +132,8 @@ class FileSource:
         return self._seekable or self._beginning.whole
 
     def blocks(self) -> Iterator[Bytes]:
-        """Yield the bytes from the file's initial position: seek back to it, or else first replay the kept blocks."""
+        """Yield the bytes from the file's initial position: seek back to it, or else first replay the kept blocks. This
+        is the whole body only if `can_repeat` was True."""
         name = str(getattr(self._file, "name", "the file"))
         if self._seekable:
             self._file.seek(self._start)
@@ -236,7 +238,7 @@ def _read_into(file: Any, room: memoryview) -> int | None:
 
 def source_of(data: Data) -> Source:
     """The source for the data given to `put`. Raises TypeError for other types, and for str, which could be text or a
-    path."""
+    path. For a path, raises OSError, or Invalid if it is not a regular file."""
     if isinstance(data, bytes | bytearray | memoryview):
         return MemorySource(data)
     if isinstance(data, str):

@@ -17,15 +17,16 @@ class BucketOperations:
 
     @Operation
     def buckets(self, *, tenant: str | None = None) -> Steps[list[BucketInfo]]:
-        """All buckets that you may see, sorted by name. Operators can ask for those of another tenant."""
+        """The buckets of your tenant, sorted by name; for an access key with grants, only those that it has a grant
+        for. Operators can ask for those of another tenant."""
         return (
             yield from every("/v1/buckets", "list buckets", "buckets", BucketInfo.from_json, tenant=tenant)
         )
 
     @Operation
     def usage(self, *, everybody: bool = False) -> Steps[list[UsageInfo]]:
-        """How much your tenant, your user and your buckets hold, and their limits. `everybody`: all tenants, for
-        operators."""
+        """How much your tenant, your user and your buckets hold, and their limits. An access key with grants gets only
+        its buckets. `everybody`, for operators: all buckets and the 1,000 largest tenants, but no users."""
         found: list[UsageInfo] = []
         after = None
         while True:
@@ -42,7 +43,7 @@ class BucketOperations:
 
     @Operation
     def bucket(self, name: str) -> Call[BucketInfo]:
-        """One bucket. Raises NotFound if there is no bucket of this name."""
+        """One bucket. Raises NotFound if your tenant has no bucket of this name. Operators find those of all tenants."""
         return read(wire.bucket_path(name), f"bucket {name}", BucketInfo.from_json)
 
     @Operation
@@ -62,7 +63,8 @@ class BucketOperations:
 
     @Operation
     def set_versioning(self, name: str, *, enabled: bool) -> Call[BucketInfo]:
-        """Have a bucket keep the versions that writes replace, or stop keeping them. Versions kept so far stay."""
+        """Have a bucket keep the versions that writes replace, or stop keeping them. Versions kept so far stay. A
+        bucket with object lock cannot stop: that raises Conflict."""
         body = {"versioning": "enabled" if enabled else "suspended"}
         return _change(name, "versioning", f"set the versioning of {name}", body)
 
@@ -70,8 +72,9 @@ class BucketOperations:
     def set_lock(self, name: str, *, mode: str = "", days: int = 0, years: int = 0) -> Call[BucketInfo]:
         """Allow versions in a bucket to be locked. This cannot be undone.
 
-        If `mode` is "governance" or "compliance", each new version is locked for `days` or `years`. Raises Conflict if
-        the bucket does not keep versions.
+        If `mode` is "governance" or "compliance", each new version is locked for `days` or `years`, unless its writer
+        names another retention. Without `mode`, an earlier default is removed. Raises Conflict if the bucket does not
+        keep versions.
         """
         body = {"mode": mode, "days": days, "years": years}
         return _change(name, "lock", f"set the object lock of {name}", body)
@@ -79,12 +82,14 @@ class BucketOperations:
     @Operation
     def encrypt_bucket(self, name: str) -> Call[BucketInfo]:
         """Encrypt a bucket: new objects from now on, and the objects that it has, in the background. This cannot be
-        undone. Raises Conflict if a peer does not have the master key."""
+        undone. Raises Conflict if a peer that answers lacks the newest master key, and Unavailable if no peer has
+        any."""
         return _change(name, "encryption", f"encrypt {name}", {"encrypted": True})
 
     @Operation
     def delete_bucket(self, name: str) -> Call[None]:
-        """Remove an empty bucket. Raises NotFound, and Conflict if it holds objects."""
+        """Remove an empty bucket; its unfinished uploads are lost. Raises NotFound, and Conflict if it holds objects,
+        old versions or delete markers."""
         path, what = wire.bucket_path(name), f"delete bucket {name}"
         request = json_request("DELETE", path, what, None, silence_s=wire.STREAM_SILENCE_S)
         return Call(request, nothing, ok=(200, 204), done_if=NotFound)

@@ -25,7 +25,7 @@ class ClusterOperations:
 
     @Operation
     def nodes(self) -> Call[Sequence[NodeInfo]]:
-        """Every peer with all details in the view of the cluster. For operators."""
+        """Every peer with all details in the view of the cluster. For operators and viewers."""
 
         def parse(answer: Mapping[str, Any]) -> list[NodeInfo]:
             return [NodeInfo.from_json(entry) for entry in answer.get("nodes", ())]
@@ -47,7 +47,8 @@ class ClusterOperations:
         self, bucket: str, key: str | None = None, *, chunks: bool = False, after: int = 0
     ) -> Call[dict[str, Any]]:
         """The partition and the owners of a key, in the JSON of the API; without `key`, those of the bucket's first
-        shard. With `chunks`, also those of the object's chunks, beginning with the chunk of number `after`."""
+        shard. With `chunks`, also those of up to 100 of the object's chunks, beginning with the chunk of number
+        `after`."""
         return lookup(bucket, key, chunks_from=after if chunks else None)
 
     @Operation
@@ -60,8 +61,8 @@ class ClusterOperations:
         """Whether new buckets are encrypted, with which master key, and which peers have that key, in the JSON of the
         API.
 
-        If `new_buckets` is given, that setting is changed first. Turning it on raises Conflict if a peer does not have
-        the master key.
+        If `new_buckets` is given, that setting is changed first. Turning it on raises Conflict if a peer that answers
+        lacks the newest master key. Any change raises Unavailable if no peer has a master key.
         """
         path, what = "/v1/cluster/encryption", "encryption"
         if new_buckets is None:
@@ -71,7 +72,8 @@ class ClusterOperations:
     @Operation
     def rotate_master(self) -> Call[int]:
         """Encrypt the keys of all buckets with the newest master key. Older master keys are not needed after that.
-        Returns the number of keys that were changed. Raises Conflict if a peer does not have the newest master key."""
+        Returns the number of keys that were changed. Raises Conflict if a peer that answers lacks the newest master
+        key, and Unavailable if no peer has any."""
         path, what = "/v1/cluster/encryption/rotate", "rotate the master key"
         return send(
             "POST", path, what, None, lambda answer: int(answer["sealed"]), silence_s=wire.STREAM_SILENCE_S
@@ -79,7 +81,7 @@ class ClusterOperations:
 
     @Operation
     def workers(self) -> Call[dict[str, Any]]:
-        """The background workers of all peers, in the JSON of the API."""
+        """The background workers of the peers that answer, in the JSON of the API."""
         return read("/v1/cluster/workers", "workers", dict[str, Any])
 
     @Operation
@@ -122,7 +124,7 @@ class ClusterOperations:
 
         `verb` is "kill", "freeze", "cut", "fill", "corrupt" or "start" for one peer, "add" for a new one, or "reset"
         for all. Returns what was done, in words. Raises NotFound in any other cluster, and Conflict if this cannot be
-        done to the peer.
+        done to the peer. After a lost answer it raises UnknownOutcome instead of retrying.
         """
         path, what = f"/v1/dev/{quote(verb, safe='')}", f"{verb} {peer or ''}"
         return send("POST", path, what, given(peer=peer), lambda answer: str(answer["said"]), Repeat.NEVER)
@@ -132,21 +134,21 @@ class ClusterOperations:
         self, name: str, action: str, body: Mapping[str, Any] | None = None, *, plan: bool = False
     ) -> Call[dict[str, Any]]:
         """Change a peer in the ring. `action` is "drain", "undrain", "remove" or "set"; for "set", `body` has
-        `capacity_bytes`, `zone` or both. With `plan` nothing changes, and the result has the partitions and bytes that
-        would move. Raises NotFound, Conflict."""
+        `capacity_bytes`, `zone` or both. Returns before the data has moved. With `plan` nothing changes, and the result
+        has the partitions and bytes that would move. Raises NotFound, Conflict."""
         return _change_ring(f"nodes/{quote(name, safe='')}/{action}", f"{action} {name}", body, plan=plan)
 
     @Operation
     def set_replicas(self, replicas: int, *, plan: bool = False) -> Call[dict[str, Any]]:
-        """Set the number of copies that the cluster keeps of everything. With `plan` nothing changes, and the result
-        has the partitions and bytes that would move. Raises Conflict."""
+        """Set the number of copies that the cluster keeps of everything. Returns before the data has moved. With `plan`
+        nothing changes, and the result has the partitions and bytes that would move. Raises Conflict."""
         return _change_ring("ring/replicas", "set replicas", {"replicas": replicas}, plan=plan)
 
     @Operation
     def upgrade_ring(self, *, plan: bool = False) -> Call[dict[str, Any]]:
-        """Raise the ring's format level. After that no peer can go back to an older version. With `plan` nothing
-        changes, and the result says whether it is possible. Raises Conflict unless every peer can read the higher
-        level."""
+        """Raise the ring's format level. After that no peer can go back to a version that cannot read it. With `plan`
+        nothing changes. Raises Conflict, also with `plan`, during another change of the ring, or unless every peer is
+        known to read the higher level."""
         return _change_ring("ring/upgrade", "upgrade the ring", None, plan=plan)
 
     @Operation
@@ -158,8 +160,8 @@ class ClusterOperations:
 
 
 def cluster(patience_s: float | None = None) -> Call[ClusterInfo]:
-    """The call for the state of the cluster, for operators. `patience_s`: how long it is retried; None: the client's
-    default."""
+    """The call for the state of the cluster, for operators and viewers. `patience_s`: how long it is retried; None: the
+    client's default."""
     return read("/v1/cluster", "cluster", ClusterInfo.from_json, patience_s)
 
 
