@@ -31,7 +31,8 @@ def families(replica: Replica, membership: Membership | None, view: ClusterView)
 
 
 def _gossip(replica: Replica, membership: Membership | None) -> Families:
-    """Metrics of the members' states and flags; with `membership`, also of the failure detector."""
+    """Metrics of the states of the ring's members, and of the flags of all members that gossip knows, even dead ones.
+    Those of the failure detector come only with `membership`."""
     epoch = replica.epochs.current
     views = membership.members() if membership is not None else []
     heard = {view.id: view.state for view in views} | {replica.me: "alive"}

@@ -12,7 +12,7 @@ DATAGRAM_DROPS = ("receive_errors", "strangers", "malformed", "send_drops", "unr
 
 
 def families(peers: Peers, membership: Membership | None, lag: LoopLag) -> Families:
-    """Metrics of the peer port, gossip datagrams and the event loop."""
+    """Metrics of the peer port and the event loop; with `membership`, also of gossip datagrams."""
     yield from of_peer_port(peers.stats)
     yield gauge("atoll_rpc_calls_in_flight", "Calls to other peers without an answer now.", peers.in_flight())
     if membership is not None:

@@ -50,7 +50,7 @@ class Metrics:
 
     async def render(self, accept: str) -> tuple[bytes, str]:
         """The page and its Content-Type: OpenMetrics if the Accept header `accept` asks for it, else Prometheus' text
-        format 0.0.4. The other peers are polled first, which takes a second if one is silent."""
+        format 0.0.4. The living peers are polled first, unless they just were. That takes a second if one is silent."""
         try:
             await self._view.refresh()
         except Unavailable:

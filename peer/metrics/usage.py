@@ -7,7 +7,8 @@ from peer.metrics.families import Families, counter, counters, each, gauge
 
 
 def families(accounts: Accounts) -> Families:
-    """Metrics of usage and quota refusals. Usage covers only the partitions that have this peer as first owner."""
+    """Metrics of usage and quota refusals. Usage covers only the partitions that have this peer as first owner, as far
+    as they are counted yet."""
     held = accounts.usage.first()
     yield gauge(
         "atoll_usage_bytes",
