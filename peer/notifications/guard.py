@@ -44,7 +44,8 @@ RESOLVE_S: Final = 5.0
 
 def refusal(address: str, local: bool) -> str:
     """Return why no target may have this IP address; "" if it is allowed. Public and private addresses of machines are
-    allowed, loopback and link-local ones only with `local`, and those in METADATA never."""
+    allowed, loopback and link-local ones only with `local`, and those in METADATA never. An IPv6 address that embeds an
+    IPv4 address is judged as that one."""
     try:
         ip = _plain(ipaddress.ip_address(address.partition("%")[0]))
     except ValueError:

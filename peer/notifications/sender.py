@@ -215,7 +215,8 @@ class Sender(Worker):
         return max(0.0, (self.env.wall_us() - min(since)) / 1e6) if since else None
 
     def rest_s(self) -> float:
-        """Return the pause before the next step in seconds; it is shorter while there are events that can be sent."""
+        """Return the pause before the next step in seconds; it is shorter while a target with waiting events may get
+        one (`TargetState.may_send`)."""
         return SOON_S if any(line.may_send(self.env.now()) for line in self._lines.values()) else self.every_s
 
     def info(self) -> dict[str, dict[str, Any]]:
@@ -233,8 +234,9 @@ class Sender(Worker):
         return told
 
     async def step(self) -> bool:
-        """Look once for events in the lanes that this peer serves, and start sending them, or settle or drop them. Does
-        nothing below format level LEVEL. Always returns False: the next look is due after the worker's pause."""
+        """Look once for events in the lanes that this peer serves, and start sending them, or settle or drop them. An
+        AtollError in serving one lane goes to `last_error`, and the others are still served. Does nothing below format
+        level LEVEL. Always returns False: the next look is due after the worker's pause."""
         epoch, now_s = self._replica.epoch, self.env.now()
         if epoch.format_level < LEVEL:
             return False
@@ -312,8 +314,8 @@ class Sender(Worker):
 
     async def _count(self, prefix: bytes, known: int, least: int) -> int:
         """Estimate how many events wait in the queue `prefix`. `least`: how many were just read; below PAGE, that is
-        the exact result. A longer queue is counted in this peer's own rows, at most every WHOLE_S. In between, `known`,
-        the previous result, is used. The result is never below `least`."""
+        the result. A longer queue is counted in this peer's own rows, at most every WHOLE_S. In between, `known`, the
+        previous result, is used. The result is never below `least`."""
         if least < PAGE:
             return least
         if self.env.now() < self._counted.get(prefix, 0.0) + WHOLE_S:
@@ -380,8 +382,8 @@ class Sender(Worker):
         self.detail["dropped"] += 1
 
     async def _settle(self, one: Waiting) -> None:
-        """Find out whether an announced change happened. If so, mark its event as done, else delete it (EVENT-3). Then
-        wake the worker."""
+        """Find out whether an announced change happened. If so, mark its event as done, else delete it (EVENT-3). A row
+        that has changed meanwhile stays. Then wake the worker."""
         done = await happened(self._replica, self._objects, one.event, place_in_row(one.row))
         wanted = one.event._replace(state=DONE).encode() if done else None
         await self._replica.registers.change(one.row, judges.replace(one.event.encode(), wanted))
@@ -442,7 +444,7 @@ class Sender(Worker):
 
     def _refused(self, line: TargetState, problem: str) -> None:
         """Count a refusal. Unless the target is in a back-off already, keep `problem` and start one, which is jittered
-        and doubles each time (NOTIFY-4)."""
+        and doubles each time, up to RETRY_MOST_S (NOTIFY-4)."""
         self.detail["refused"] += 1
         now_s = self.env.now()
         if now_s < line.next_s:

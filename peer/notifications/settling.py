@@ -10,15 +10,15 @@ from peer.replication.replica import Replica
 
 
 async def happened(replica: Replica, objects: Objects, event: Event, place: bytes) -> bool:
-    """Return whether the change of an announced event happened. `place`: the event's ballot (EVENT-2). Raises
-    Unavailable.
+    """Return whether the change of an announced event happened. `place`: the event's ballot (EVENT-2). Raises as
+    `Registers.change`.
 
     For a change of the head this also writes: the head is accepted again above `place`, so that the change cannot
-    happen afterwards.
+    happen afterwards. The removal of a version counts as done if that version does not exist now.
 
     Returns True if the outcome cannot be known: the bucket is gone, the change was to tags or other settings of a
-    version, or the head was changed so often since that its history has dropped the change. An event too many does less
-    harm than a missing one.
+    version, or the head's history may have lost the change, through many later changes or a purge of tombstones. An
+    event too many does less harm than a missing one.
     """
     try:
         known = await objects.buckets.find(event.bucket, fresh=True)

@@ -55,9 +55,9 @@ class Targets:
     async def create(
         self, name: str, url: str, *, local: bool = False, tenant: bytes | None = None
     ) -> tuple[Target, str]:
-        """Create a target. Return it and its secret, which is never shown again. Raises Invalid, Conflict if the name
-        is taken, Unavailable, and 501 below format level 3. `local` allows a URL with a loopback or link-local address.
-        `tenant`: the id of the only tenant that may use it; None: all may."""
+        """Create a target. Return it and its secret, which is never shown again. Raises Invalid for a malformed name or
+        as `check_target`, Conflict if the name is taken, Unavailable, and 501 below format level 3. `local` allows a
+        URL with a loopback or link-local address. `tenant`: the id of the only tenant that may use it; None: all may."""
         if TARGET.fullmatch(name) is None:
             raise Invalid(
                 f"{name[:80]!r} is not a valid target name; use up to 63 lower-case letters, digits and dashes",
@@ -82,18 +82,19 @@ class Targets:
         return target
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[Target]:
-        """Return a page of the targets, in no particular order. `start`: the `next` of the page before. Raises
-        Unavailable."""
+        """Return a page of the targets, in no particular order. `start`: the `next` of the page before. A page may be
+        short or empty although more follow. Raises Unavailable."""
         return await self._table.page(b"", start, limit)
 
     async def delete(self, name: str) -> None:
-        """Delete a target. Events that wait for it are dropped. Raises NotFound, Unavailable."""
+        """Delete a target. Senders may still use it for a moment (`known`). Then they drop the events that wait for it,
+        unless it was created again. Raises NotFound, Unavailable."""
         await self.find(name)
         await self._table.delete(name.encode())
 
     async def check(self, rules: Sequence[Rule], tenant: bytes) -> None:
-        """Raises Invalid if a rule names a target that does not exist, or that the buckets of this tenant may not
-        use."""
+        """Raises Invalid if a rule names a target that does not exist, or that the buckets of this tenant may not use.
+        Raises Unavailable if a target cannot be read."""
         for name in {rule.target for rule in rules}:
             target = await self._table.get(name.encode())
             if target is None or not target.serves(tenant):
@@ -120,7 +121,7 @@ class Targets:
 
     async def send(self, target: Target, id: str, body: bytes) -> str:
         """Sign and send a body once, with `id` as its `webhook-id`. Return "" if the target accepted it, otherwise the
-        problem."""
+        problem. Raises Corrupt if the target's secret cannot be unsealed."""
         secret = self._sealer.open(target.sealed, _about(target.name)).decode()
         time_s = self._env.wall_us() // 1_000_000
         return await self._webhooks.send(target.url, secret, id, time_s, body, local=target.local)

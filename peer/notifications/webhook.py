@@ -53,8 +53,8 @@ def signature(secret: str, id: str, time_s: int, body: bytes) -> str:
 
 
 def id_of(event: Event, place: bytes) -> str:
-    """Return the value of the header `webhook-id`. If a client repeated a request because peers died, and each attempt
-    left an event of the same change, these events have the same id."""
+    """Return the value of the header `webhook-id`. If a client repeated a request with the same operation id, and each
+    attempt left an event of the same change, these events have the same id."""
     about = event.operation and event.operation + event.bucket_id + event.kind.encode() + event.key
     return f"evt_{hashlib.sha256(about or place).hexdigest()[:32]}"
 
@@ -111,8 +111,9 @@ class Webhooks:
 
     async def send(self, url: str, secret: str, id: str, time_s: int, body: bytes, *, local: bool) -> str:
         """POST one signed body, without retries. `id` and `time_s` (seconds since 1970) become `webhook-id` and
-        `webhook-timestamp`. Return "" if the webhook accepted it (2xx), otherwise the problem. `local` allows loopback
-        and link-local addresses (GUARD-2). Redirects are not followed, as they could lead to any address."""
+        `webhook-timestamp`. Return "" if the webhook accepted it (2xx) within DEADLINE_S, otherwise the problem.
+        `local` allows loopback and link-local addresses (GUARD-2). Redirects are not followed, as they could lead to
+        any address."""
         headers = {
             "Content-Type": "application/json",
             "User-Agent": f"Atoll/{__version__}",
