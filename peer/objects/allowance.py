@@ -17,8 +17,8 @@ class Allowance(Protocol):
     accepted, or the request has failed."""
 
     async def need(self, size: int, objects: int = 0) -> None:
-        """Reserve room for `size` more bytes and `objects` more objects. Raises Denied (QuotaExceeded),
-        Unavailable."""
+        """Reserve room for `size` more bytes and `objects` more objects. Raises Denied (QuotaExceeded), NotFound if the
+        bucket turns out to be gone, Unavailable."""
 
     def __enter__(self) -> Allowance: ...
     def __exit__(
@@ -61,7 +61,7 @@ class Metered:
         self._allowance = allowance
 
     async def read(self, *, few: bool = False) -> bytes:
-        """Return the next bytes after reserving quota for them. Raises Denied (QuotaExceeded), Unavailable."""
+        """Return the next bytes after reserving quota for them. Raises as `Body.read` and `Allowance.need`."""
         piece = await self._body.read(few=few)
         await self._allowance.need(len(piece))
         return piece

@@ -136,7 +136,7 @@ class BucketKeys:
 
     async def cipher(self, key: KeyId) -> BucketCipher | None:
         """Return the cipher of a key, and cache it; None for number 0. Raises MissingMaster, NotFound if the key was
-        removed with its bucket, Unavailable, Corrupt."""
+        removed with its bucket and is not cached here, Unavailable, Corrupt."""
         if not key.number:
             return None
         known = self._opened.get(key)
@@ -181,8 +181,8 @@ class BucketKeys:
         }
 
     async def watch(self) -> NoReturn:
-        """Read the master keys again from time to time, and check whether the one that the cluster uses is among them. Never
-        returns."""
+        """Every LOOK_EVERY_S, check whether this peer has the master key that the cluster uses. First read the master
+        keys again if `Masters.every_s` has passed. An AtollError is only logged. Never returns."""
         env = self._replica.env
         while True:
             try:
@@ -202,7 +202,8 @@ class BucketKeys:
         return None if current.payload is None else Policy.decode(current.payload)
 
     async def check_master(self) -> None:
-        """Check whether this peer has the master key that the cluster uses, and update `lacking`. Raises Unavailable."""
+        """Check whether this peer has the master key that the cluster uses, and update `lacking`; a missing one raises
+        no error. Does nothing without a policy, or below LEVEL. Raises Unavailable."""
         if self._replica.epoch.format_level < LEVEL or (policy := await self.policy()) is None:
             return
         with suppress(MissingMaster):
@@ -242,8 +243,8 @@ class BucketKeys:
     # --- making keys
 
     async def number_for_new(self, bucket: bytes) -> int:
-        """Make the key of a bucket that is being created, if the policy says so. Return the key's number, 0 if the bucket is
-        not encrypted. Raises MissingMaster, Unavailable."""
+        """Make the key of a bucket that is being created, if the policy says so. Return the key's number, 0 if the
+        bucket is not encrypted. Raises MissingMaster, Unavailable, Full."""
         if self._replica.epoch.format_level < LEVEL:
             return 0
         policy = await self.policy()
@@ -314,9 +315,9 @@ class BucketKeys:
 
     async def rotate(self, master: bytes) -> int:
         """Make the master of this fingerprint the policy's, and seal the keys of all buckets with it. All peers must
-        have it. Return how many keys had been sealed with another master. Objects are not touched. If this fails, run
-        it again: the older masters are needed until it has succeeded. Raises MissingMaster, Unavailable, and 501 below
-        LEVEL."""
+        have it, which is not checked before the policy changes. Return how many keys had been sealed with another
+        master. Objects are not touched. If this fails, run it again: the older masters are needed until it has
+        succeeded. Raises MissingMaster, Unavailable, and 501 below LEVEL."""
         need(self._replica.epoch, LEVEL)
         await self._change_policy(lambda old: old._replace(master=master))
         sealed, start = 0, b""
@@ -332,7 +333,8 @@ class BucketKeys:
     # --- removing keys
 
     async def remove(self, bucket: Bucket) -> None:
-        """Remove the keys of a deleted bucket. Raises Unavailable; then `upkeep` removes the rest."""
+        """Remove the keys of a deleted bucket. Other peers may keep them in their caches. Raises Unavailable; then
+        `upkeep` removes the rest."""
         for number in range(1, bucket.key_number + 1):
             key = KeyId(bucket.id, number)
             self._opened.pop(key, None)

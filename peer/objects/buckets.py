@@ -86,7 +86,8 @@ class Buckets:
         return self._replica.epoch.partition_power
 
     def known(self, name: str) -> Bucket | None:
-        """Return the bucket of this name, of any tenant, from this peer's cache; None if it is not there."""
+        """Return the bucket of this name, of any tenant, from this peer's cache, which may be outdated; None if it is
+        not there."""
         return self._cache.get(name)
 
     async def find(self, name: str, *, fresh: bool = False) -> Bucket:
@@ -125,10 +126,10 @@ class Buckets:
         more: dict[str, Any] | None = None,
     ) -> tuple[Bucket, bool]:
         """Create a bucket. Return it, and whether it was created. A bucket that the caller's tenant has already is
-        returned as it is; it counts as created if this `operation` created it before, through any peer. `more`: the
-        optional fields of its record. It gets an encryption key if the cluster's policy says so. Raises Invalid,
-        Unavailable (also while a bucket of this name is being deleted), and Conflict (BucketAlreadyExists) if another
-        tenant has the name."""
+        returned as it is; it counts as created if this `operation` created it before, through any peer. If that bucket
+        was deleted since, a record is returned as created, but none is stored. `more`: the optional fields of its
+        record. It gets an encryption key if the cluster's policy says so. Raises Invalid, Unavailable (also while a
+        bucket of this name is being deleted), and Conflict (BucketAlreadyExists) if another tenant has the name."""
         check_bucket_name(name)
         if not 1 <= shards <= MAX_SHARDS:
             raise Invalid(f"a bucket has 1 to {MAX_SHARDS} shards, not {shards}", code="InvalidArgument")
@@ -159,7 +160,7 @@ class Buckets:
         return self._own(winner), stands.done
 
     def _own(self, bucket: Bucket) -> Bucket:
-        """Cache and return the bucket if it belongs to the caller's tenant. Raises Conflict otherwise."""
+        """Cache and return the bucket. Raises Conflict instead if there is a caller, and the bucket is another tenant's."""
         caller = CALLER.get()
         if caller is not None and caller.tenant != bucket.tenant:
             raise Conflict(
@@ -176,7 +177,8 @@ class Buckets:
 
     async def delete(self, name: str) -> None:
         """Delete a bucket that has no versions, not even delete markers. Unfinished uploads do not prevent it. Raises
-        NotFound, Conflict (BucketNotEmpty), Unavailable."""
+        NotFound, Conflict (BucketNotEmpty), Unavailable. After Unavailable the bucket may stay marked DELETING; a later
+        `find` or `create` then finishes the deletion (`_settle`)."""
         bucket = await self.find(name, fresh=True)
         if await self._surely_holds(bucket):
             raise _not_empty(name)
@@ -208,7 +210,8 @@ class Buckets:
 
     async def set_tenant(self, name: str, tenant: bytes) -> Bucket:
         """Give a bucket to another tenant. The caller must be able to see the bucket (`callers.unrestricted`). When
-        this returns, no peer shows it to the former one. Raises NotFound, Unavailable, and 501 below format level 3."""
+        this returns, the former one cannot reach its objects, even through a peer that has the old record cached.
+        Raises NotFound, Unavailable, and 501 below format level 3."""
         need(self._replica.epoch, 3)
         bucket = await self.find(name, fresh=True)
         if bucket.tenant == tenant:
@@ -221,8 +224,8 @@ class Buckets:
 
     async def encrypt(self, name: str) -> Bucket:
         """Encrypt what is written to a bucket from now on; `upkeep` encrypts what it holds already. When this returns,
-        no peer stores plain bytes as an object of the bucket. Raises NotFound, MissingMaster, Unavailable, and 501
-        below format level 3."""
+        no peer stores plain bytes as an object of the bucket. Does nothing if it is encrypted already, or if this
+        instance has no `keys`. Raises NotFound, MissingMaster, Unavailable, and 501 below format level 3."""
         need(self._replica.epoch, 3)
         bucket = await self.find(name, fresh=True)
         if bucket.key_number or self._keys is None:
@@ -248,7 +251,8 @@ class Buckets:
     async def reconfigure(self, bucket: Bucket, changed: Callable[[Bucket], Bucket]) -> Bucket:
         """Change a setting that every request must obey, and return the new record. First the record changes, then all
         gates open at its new generation, so that owners refuse requests that act by the old setting (BUCKET-3). Raises
-        BucketChanged if the stored record is no longer `bucket`, Unavailable, NotFound."""
+        BucketChanged if the stored record is no longer `bucket`, Unavailable, NotFound. After Unavailable the record
+        may have changed; `find` then opens the gates when it reads it."""
         before = bucket.gates or bucket.generation  # so that an interrupted change shows (`is_changing`)
         wanted = replace(changed(bucket), generation=bucket.generation + 1, gates=before)
         stands = await self._registers.change(
@@ -356,7 +360,8 @@ class Buckets:
         return found, None if page.bound is None else page.bound.decode()
 
     async def heal_gates(self, bucket: Bucket) -> None:
-        """Open all gates at the generation of the bucket's record (BUCKET-1), in case a peer died while it set them."""
+        """Open the gates that are behind the generation of the bucket's record, at that generation (BUCKET-1), in case
+        a peer died while it set them."""
         await self._set_gates(bucket, OPEN, bucket.generation)
 
     def forget(self, name: str) -> None:

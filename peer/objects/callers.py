@@ -58,8 +58,8 @@ class _Acting:
 
 
 def unrestricted() -> AbstractContextManager[None]:
-    """Within a `with` block, see the buckets of all tenants. For what operators do with buckets, never for access to the
-    objects in them."""
+    """Within a `with` block, see the buckets of all tenants. For what operators do with buckets, never for access to
+    the objects in them. The block counts as this peer's own work: it has no user and no quotas."""
     return _Acting(None)
 
 

@@ -60,9 +60,9 @@ Refer = Callable[[Head, bytes, bytes], Awaitable[None]]
 class HeadChange:
     """The new value of a key. Without `head` the key is deleted.
 
-    `operation`: the id of the change. If it was done already, through any peer, it is not done again. `follows`: see
-    `Registers.change`. `unless`: the id of another operation; if that was done, Cancelled is raised. `how`: how the
-    object is created, in the words of S3's events.
+    `operation`: the id of the change. It is not done again, through any peer, while it is among the key's last 16
+    changes. `follows`: see `Registers.change`. `unless`: the id of another operation; if that is among them, Cancelled
+    is raised. `how`: how the object is created, in the words of S3's events.
     """
 
     head: Head | None
@@ -91,9 +91,11 @@ class Done:
     """The result of a commit."""
 
     head: Head | None
-    """The accepted head, which may be a delete marker; None for a deletion that leaves none."""
+    """The accepted head, which may be a delete marker; None for a deletion that leaves none. If `accepted` is False,
+    the head that this request had prepared."""
     found: Head | None
-    """The object that was current before, if any. None also if the operation was done before."""
+    """The object that was current before, if any. None also if the operation was done before, or if it is not certain
+    what it replaced."""
     accepted: bool = True
     """False if the operation was done, but its result is not current any more."""
 
@@ -124,7 +126,8 @@ class Commit:
         self._announcement: Announcement | None = None
 
     async def run(self, known: Bucket, attempts: contextlib.ExitStack) -> Done:
-        """Have the head accepted in this bucket. The attempts that this issues stay open until `attempts` closes.
+        """Have the head accepted in this bucket, and queue its event if a notification rule matches. The attempts that
+        this issues stay open until `attempts` closes.
 
         If an owner's gate refuses (GateRefused), call it again with a newer record of the bucket. Raises Conflict or
         NotFound if a condition does not hold, Cancelled, Invalid for a lock in a bucket without locks, and as
@@ -273,8 +276,8 @@ class Commit:
 
     def _done(self, stands: Current, head: Head | None, kept: bytes | None) -> Done:
         """Return the result of an operation that is done. `stands`: the register's value afterwards. The replaced
-        version is reported as garbage, unless history keeps it or the new head has its chunks. If an earlier request
-        did the operation, the event of this one is dropped."""
+        version, if it is known, is reported as garbage, unless history keeps it or the new head has its chunks. If an
+        earlier request did the operation, the event of this one is dropped."""
         if self._announcement is not None and not self._sent:
             self._announcement.done_before()
         if stands.payload != (None if head is None else head.encode()):

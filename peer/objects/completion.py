@@ -110,7 +110,8 @@ class Completion:
 
     async def run(self, wanted: Sequence[RequestedPart] | None) -> Head:
         """Complete the upload with these parts, None for all. Return the object's head, even if an earlier request made
-        it. The caller removes the upload's rows afterwards. Raises as `Multipart.complete`, and what `seal` raises."""
+        it; if the upload's row is gone, `wanted` is ignored and `made_by` must still find the object. The caller
+        removes the upload's rows afterwards. Raises as `Multipart.complete`, and what `seal` raises."""
         claimed = await self._writes.in_bucket(self._bucket, self._claim)
         if isinstance(claimed, Head):
             return claimed
@@ -134,7 +135,7 @@ class Completion:
 
     async def _claim(self, known: Bucket) -> Bucket | Head:
         """Begin the completion, or join one that has begun (COMPLETE-1). Return the bucket, or the object's head if the
-        upload's row is gone because it was completed. Raises NotFound if there is no such upload."""
+        upload's row is gone because it was completed. Raises NotFound if there is no row and `made_by` finds no object."""
         rows = self._rows(known)
         while True:
             record = await rows.read()
@@ -194,7 +195,8 @@ class Completion:
         self, known: Bucket, wanted: Sequence[RequestedPart] | None
     ) -> list[tuple[int, PartRecord]]:
         """Return (number, record) of the parts that the object will have; all stored parts if `wanted` is None. Raises
-        Invalid if they are missing, too small or in the wrong order."""
+        Invalid if there are none, or if they are missing, have other ETags or checksums, are too small or in the wrong
+        order."""
         there: dict[int, PartRecord] = {}
         after, more = 0, True
         while more:
@@ -221,8 +223,9 @@ class Completion:
 
     async def _make(self, known: Bucket, chosen: Sequence[tuple[int, PartRecord]]) -> Head:
         """Add references to the chunks of the parts, commit the head, and return it. If another request has completed
-        the upload, return the head that it made. Raises Invalid if the object would be too large, Denied
-        (QuotaExceeded), Cancelled, and what `seal` and the commit raise."""
+        the upload, return the head that it made, or, if `made_by` no longer finds that, the one prepared here. Raises
+        Invalid if the object would be too large, Denied (QuotaExceeded), Cancelled, and what `seal` and the commit
+        raise."""
         writes, chunk_bytes = self._writes, self._uploads.chunk_bytes
         parts = [Part.of(number, record) for number, record in chosen]
         sealed = Sealed() if self._seal is None else self._seal(parts)

@@ -42,7 +42,8 @@ UNCHANGED = Changes()
 
 
 class Moved(NamedTuple):
-    """The result of a move. `removed`: whether the source was deleted. It stays if it was replaced or changed meanwhile."""
+    """The result of a move. `removed`: whether the source was deleted. It stays if it was replaced or changed
+    meanwhile, or if other requests keep changing its key."""
 
     head: Head
     removed: bool
@@ -59,10 +60,10 @@ class Copies:
         conditions: Conditions | None = None, operation: bytes = b"", moves: bool = False,
     ) -> Head:  # fmt: skip
         """Copy `source` to `bucket` and `key`, which may be its own name. Return the head of the copy. `source` must
-        have its inline bytes. `conditions` apply to the target. `operation`: the id of this copy; if it was done
-        already, it is not done again. `moves`: the caller deletes the source afterwards, so within one bucket that
-        never kept versions no quota is needed. Raises as `Objects.put`, and Unavailable or Corrupt if the source's
-        bytes are gone."""
+        have its inline bytes. `conditions` apply to the target. `operation`: the id of this copy, so that it is not
+        done twice (`HeadChange`). `moves`: the caller deletes the source afterwards, so within one bucket that never
+        kept versions no quota is needed. Raises as `Objects.put`, and Unavailable or Corrupt if the source's bytes are
+        gone."""
         check_key(key)
         writes = self._writes
         known = await writes.buckets.find(bucket)
@@ -96,9 +97,10 @@ class Copies:
     async def move(
         self, source: Found, bucket: str, key: bytes, *, conditions: Conditions | None = None, operation: bytes = b""
     ) -> Moved:  # fmt: skip
-        """Copy `source`, a current version, then delete it unless it has changed. `conditions` apply to the target.
-        Raises Invalid if source and target are the same, and as `copy`; the source is untouched then. The copy stays
-        even if the deletion raises."""
+        """Copy `source`, a current version, then delete it unless it has changed. In a bucket with versions, a delete
+        marker only hides it. The copy gets neither its ACL nor its lock. `conditions` apply to the target. Raises
+        Invalid if source and target are the same, and as `copy`; the source is untouched then. The copy stays even if
+        the deletion raises."""
         if (source.bucket, source.key) == (bucket, key):
             raise Invalid("source and target of a move are the same object", code="InvalidArgument")
         head = await self.copy(source, bucket, key, conditions=conditions, operation=operation, moves=True)
@@ -113,8 +115,9 @@ class Copies:
         return Moved(head, True)
 
     async def made_by(self, bucket: str, key: bytes, operation: bytes) -> Head | None:
-        """Return the object of this name if `operation` is among the last that changed it, else None. This recognizes a move
-        that a client repeats because the answer was lost: its source is already gone."""
+        """Return the object of this name if `operation` is among the last 16 that changed the key, else None. The
+        object may stem from a later operation. This recognizes a move that a client repeats because the answer was
+        lost: its source is already gone."""
         if not operation:
             return None
 

@@ -34,11 +34,11 @@ class Deletions:
         self, bucket: str, unwanted: Sequence[Deletion], operation: bytes = b""
     ) -> list[Deleted | AtollError]:
         """Delete these objects. Return the result of each, in the same order. `operation`: the id of this call; a
-        deletion without a version is not done again if it was done under this id.
+        deletion without a version is not done twice under this id (`HeadChange`).
 
-        Once CALL_AT_ONCE deletions in a row have failed with Unavailable, the rest get that error without being tried.
-        So a call ends within some seconds while peers are missing. Raises NotFound if there is no such bucket, and
-        Unavailable if its record cannot be read."""
+        Once CALL_AT_ONCE deletions in a row have failed with Unavailable, the rest get Unavailable without being tried.
+        So a call ends within some seconds while peers are missing. Raises Invalid for a malformed bucket name, NotFound
+        if there is no such bucket, and Unavailable if its record cannot be read."""
         await self._objects.buckets.find(bucket, fresh=True)
         call = _Call(self._objects, bucket, operation, len(unwanted))
         left = iter(enumerate(unwanted))

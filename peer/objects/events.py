@@ -142,8 +142,9 @@ class Events:
         self, known: Bucket, key: bytes, kind: str, version: str, change: Callable[[], Awaitable[Version | None]]
     ) -> Version | None:  # fmt: skip
         """Change the tags or another property of a version by calling `change`, which returns the changed version or
-        None. Return that result. If a version was changed and a rule matches, an event of this `kind` is queued.
-        `version` is "" for the current one. With `kind` "" nothing is reported."""
+        None. Return that result. If it is a version other than a delete marker, and a rule matches, an event of this
+        `kind` is queued, even if no value differs. `version` is "" for the current one. With `kind` "" nothing is
+        reported."""
         return await self._around(known, key, kind, version, change, _described)
 
     async def _around(
@@ -151,7 +152,8 @@ class Events:
         changed: Callable[[T], Head | None],
     ) -> T:  # fmt: skip
         """Make a change that commits no new head, queue its event if a rule matches, and return the result of `change`.
-        `changed` takes the result of `change` and returns the version that was changed, or None if none was."""
+        `changed` takes the result of `change` and returns the version that was changed, or None if none was. If the
+        event cannot be stored, the change is not made, and the error of `Announcement.announce_change` is raised."""
         announcement = self.of(known, key)
         if announcement is None or not announcement.fits(kind):
             return await change()
@@ -237,7 +239,8 @@ class Announcement:
         return await self._write(kind, self.operation, version, facts)
 
     async def announce_change(self, kind: str, version: str, above: bytes) -> None:
-        """Announce a change that commits no new head. `above`: the ballot of the present head."""
+        """Announce a change that commits no new head. `above`: the ballot of the present head. A rule must match
+        `kind`. Raises as `_write`."""
         self._above = above
         await self._write(kind, b"", version, (0, "", ""))
 
@@ -282,7 +285,7 @@ class Announcement:
     def is_late(self, current: Current, wanted: Assign) -> bool:
         """Whether the event must be announced again, at a higher place, before `wanted` replaces `current` (EVENT-2).
         If so, note the ballot that the new place must exceed. If not, note whether there is anything to report: the
-        deletion of a missing object has no event."""
+        deletion of a missing object has no event, unless it leaves a delete marker."""
         if self._event is None:
             return False
         newest = max(current.ballot, current.floor)
@@ -299,7 +302,7 @@ class Announcement:
     async def close(self, happened: bool, *, anew: bool = False) -> None:
         """Record whether the change happened: the row is marked as done, or deleted. Does nothing if no event is
         announced. The update runs in the background, unless CLOSING_MOST are under way. If it fails, the row is settled
-        later. `anew`: wait for it, and write the row even if it was settled meanwhile."""
+        later. `anew`: wait for it, and if the change happened, write the row even if it was settled meanwhile."""
         event, row = self._event, self._row
         if event is None:
             return

@@ -61,8 +61,9 @@ class Excerpt:
         return await self._uploads.store_encrypted(buffer, len(data), self._seals, self._attempt, self._back)
 
     async def run(self) -> Stored:
-        """Store the range. All chunks have their references when this returns. Raises as `Chunks.refer_all` and
-        `Chunks.put`."""
+        """Store the range. All chunks have their references when this returns. Raises as `Chunks.get`,
+        `Chunks.refer_all`, `Chunks.put` and `Lists.add`, and Corrupt if the source's chunks do not fit its head or
+        cannot be decrypted."""
         etag = EtagOfDigests()
         if self._source.head.kind == INLINE:
             data = (self._source.inline or b"")[self._start : self._stop]
@@ -112,5 +113,6 @@ class Excerpt:
         self._names.clear()
 
     def names(self) -> list[tuple[bytes, int]]:
-        """Return what was stored so far, for garbage collection in case no part will name it."""
+        """Return what was stored or reused so far, as `Lists.names`, for garbage collection in case no part will name
+        it."""
         return self._lists.names()

@@ -134,7 +134,7 @@ class Head(NamedTuple):
 
     @property
     def is_marker(self) -> bool:
-        """Whether this is a delete marker: the key has no current object."""
+        """Whether this is a delete marker. While it is the newest version, the key has no current object."""
         return bool(self.flags & DELETE_MARKER)
 
     @property
@@ -148,7 +148,7 @@ _PLAIN = (NULL_VERSION, None, b"", 0, b"", None)
 
 
 class Found(NamedTuple):
-    """An object that is there: its head, and its bytes if they are inline."""
+    """An object that is there: its head, and its bytes if they are inline and were asked for."""
 
     head: Head
     inline: bytes | None
@@ -217,8 +217,8 @@ class Bucket:
     deleting_us: int = 0
     versioning: int = NEVER
     gates: int = 0
-    """The generation at which all gates were open after the last change of a setting; 0 if no setting ever changed. If it is
-    behind `generation`, a change was interrupted."""
+    """The generation at which all gates were open after the last change of a setting; 0 if the bucket was created
+    unencrypted and no setting ever changed. If it is behind `generation`, some gates may lag (`buckets.is_changing`)."""
     tenant: bytes = b""
     key_number: int = 0
     """The number of the key that encrypts new data; 0 if the bucket is not encrypted."""
