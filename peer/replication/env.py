@@ -60,8 +60,8 @@ class Cluster(Ring, Protocol):
         """These members in the order in which to ask them: those expected to answer soonest come first."""
 
     def send(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-        """Send a message to a member, or to this peer itself. `done` is called once, with the reply or an AtollError.
-        Never raises."""
+        """Send a message to a member, or to this peer itself. `done` is called once, with the reply or an AtollError;
+        for this peer itself perhaps before this returns, and without a deadline. Never raises."""
 
 
 class Chance(Protocol):
@@ -84,7 +84,7 @@ class Env(Protocol):
     def call_later(self, delay_s: float, callback: Callable[[], None]) -> Cancellable: ...
     def future(self) -> Awaited: ...
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
-        """Run a task. A failure is logged, and the task is cancelled when the peer closes."""
+        """Run a task. A failure that nothing awaits is logged. The task is cancelled when the peer closes."""
 
     async def sleep(self, delay_s: float) -> None: ...
     def failed(self, what: str, error: Exception) -> AtollError:
@@ -99,8 +99,8 @@ class Network(Protocol):
         member may or may not have acted on the message."""
 
     def may_be_alive(self, member_id: str) -> bool:
-        """False if gossip believes the member dead; True for an unknown member. It only decides which members are asked
-        first; a quorum is needed in any case."""
+        """False if gossip believes the member dead; True for an unknown member. It only decides which members are
+        asked, and in which order; a quorum is needed in any case."""
 
 
 class RowStore(Protocol):
@@ -130,7 +130,7 @@ class RowStore(Protocol):
 
     def get(self, table: str, key: Any) -> bytes | None: ...
     def scan(self, table: str, start: Any, end: Any, limit: int) -> list[tuple[Any, bytes]]:
-        """At most `limit` rows (key, value) with start <= key < end, in key order. Raises Corrupt."""
+        """At most `limit` rows (key, value) with start <= key < end, in key order. Raises Corrupt or Unavailable."""
 
     def heads(
         self, table: str, start: Any, end: Any, limit: int, head_bytes: int
@@ -138,13 +138,14 @@ class RowStore(Protocol):
         """As `scan`, but each row is (key, first `head_bytes` of the value, length of the whole value)."""
 
     def last(self, table: str) -> Any | None:
-        """The greatest committed key of the table; None if it is empty. Raises Corrupt."""
+        """The greatest committed key of the table; None if it is empty. Raises as `scan`."""
 
     def commit(
         self, writes: Sequence[Write], done: Callable[[AtollError | None], None], least_format: int = 0
     ) -> None:
         """Queue an atomic batch, which also raises the database's format to at least `least_format`. `done` is called
-        later: with None once the batch is durable, or with Full, ReadOnly or Unavailable."""
+        later: with None once the batch is durable, or with Full, ReadOnly or Unavailable. A store that is closed or has
+        failed for good raises instead."""
 
 
 async def durable(env: Env, commit: Callable[[Callable[[AtollError | None], None]], None]) -> None:
@@ -173,7 +174,7 @@ def answer_later(
     env: Env, work: Callable[[Reply], Coroutine[Any, Any, None]], reply: Reply, name: str
 ) -> None:
     """Run `work(reply)` in a new task called `name`; `work` must answer the message. If it raises before it has
-    answered, its error is the answer."""
+    answered, its AtollError is the answer. Any other exception is first turned into one by `Env.failed`."""
     answer = once(reply)
 
     async def run() -> None:

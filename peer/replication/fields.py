@@ -187,9 +187,9 @@ class Decoder(Generic[R]):
         return self._checked(message[1:])
 
     def _compiled(self, reads: Sequence[Plain]) -> Callable[..., R | None]:
-        """Compile a function that takes a message's elements and returns the record, or None if a test fails. It takes
-        a fifth of the time of `_checked`. This matters because every read and every change of an object sends several
-        messages."""
+        """Compile a function that takes a message's elements and returns the record, or None if a test fails. The
+        function raises TypeError for a wrong number of elements. It takes a fifth of the time of `_checked`. This
+        matters because every read and every change of an object sends several messages."""
         names = ", ".join(self._names)
         tests = " and ".join(read.test.format(name) for read, name in zip(reads, self._names, strict=True))
         known = {"new": _new, "record": self._record, "member_id": _MEMBER_ID}
@@ -210,8 +210,8 @@ class Decoder(Generic[R]):
 
     def own(self, message: tuple[Any, ...]) -> R:
         """Make the record of a message from this peer itself, if possible without checks. A message is checked, and may
-        raise ProtocolError, only if it omits an optional field or its type has a field that must be converted, such as
-        a list."""
+        raise ProtocolError, only if it omits an optional field or its type has a field whose reader is not `Plain`,
+        such as a list or an epoch."""
         if self._quick is None or len(message) <= self._most:
             return self(message)
         record: R = _new(self._record, message[1:])

@@ -55,7 +55,8 @@ class RegisterDataset:
         acceptor.on_damage = lambda key: self.digests.drop(partition_in(key))
 
     def _scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
-        """The rows in this range with their committed ballots, for the digests."""
+        """Up to `limit` rows in this range with their committed ballots (`Acceptor.committed_ballot`), for the
+        digests."""
         found = self._rows.scan("rows", start, end, limit)
         return [(key, self._acceptor.committed_ballot(key, row)) for key, row in found]
 
@@ -68,7 +69,7 @@ class RegisterDataset:
 
     def lacks(self, key: bytes, version: bytes) -> bool:
         """Whether this peer should fetch this version: it is newer than the accepted one, and its row was not purged
-        here (FLOOR-3)."""
+        here (FLOOR-3). A row that proves damaged here counts as absent."""
         held = self._acceptor.ballot_of(key)
         return version > held and not (held == NONE and version <= self._acceptor.floors.floor(key))
 
@@ -101,6 +102,7 @@ class RegisterDataset:
         merged_all = self._env.future()
 
         def merged(key: bytes, answer: tuple[Any, ...]) -> None:
+            """Note how the merge of one row ended. After the last row, let `apply` go on."""
             nonlocal waiting
             waiting -= 1
             if answer[0] == OK:
@@ -136,8 +138,9 @@ class RegisterDataset:
 
     async def learn(self, found: Sequence[Any], chosen: Mapping[bytes, bytes], pulled: Pulled) -> list[bytes]:
         """Store fetched rows whose values are known to be chosen, whatever this peer has promised, and wait until they
-        are durable. `chosen` maps each key to its chosen ballot. Return the keys of rows with another ballot; these are
-        not stored. Raises Unavailable if the disk cannot store some."""
+        are durable. A row is skipped if this peer has accepted a ballot as high. `chosen` maps each key to its chosen
+        ballot. Return the keys of rows with another ballot; these are not stored. Raises Unavailable if the disk cannot
+        store some."""
         changed = [key for key, ballot, _, _ in found if ballot != chosen[key]]
         rows = [row for row in found if row[1] == chosen[row[0]]]
         waiting = len(rows)
@@ -145,6 +148,7 @@ class RegisterDataset:
         all_durable = self._env.future()
 
         def learnt(answer: Any) -> None:
+            """Note how the storing of one row ended. After the last row, let `learn` go on."""
             nonlocal waiting, refused
             waiting -= 1
             refused = refused or answer[0] not in (OK, CONFLICT)

@@ -47,7 +47,7 @@ class CopyFailed(Unavailable):
 @dataclass(slots=True)
 class Pulled:
     """What a pull did. `rows` were stored. `settled` is the number of rows that could not be stored as they were,
-    `missing` that of chunks that no member could send. `bytes` were transferred, in both directions."""
+    `missing` that of chunks that no member could send. `bytes` estimates the traffic in both directions."""
 
     partitions: int = 0
     rows: int = 0
@@ -76,7 +76,8 @@ class Dataset(Protocol):
         send, only the first rows are returned, but at least one."""
 
     async def apply(self, found: Sequence[Any], pulled: Pulled) -> list[bytes]:
-        """Store fetched rows durably. Return the keys of those that have to be settled."""
+        """Store durably those of the fetched rows that this peer needs. Return the keys of those that have to be
+        settled."""
 
     async def settle(self, key: bytes, pulled: Pulled) -> None:
         """Repair a row that cannot be stored as it is. Raises an AtollError if that fails; then try again later."""
@@ -126,7 +127,8 @@ class Copies:
         return dataset
 
     def on_digests(self, message: messages.CopyDigests, reply: Reply) -> None:
-        """(COPY_DIGESTS, tag, dataset, [partition]) -> OK, [root, 8 bytes]."""
+        """(COPY_DIGESTS, tag, dataset, [partition]) -> OK, [root, 8 bytes, for each of the first PARTITIONS_MOST].
+        Missing digests are built first; STALE if the ring changes meanwhile."""
         dataset, partitions = self._asked(message.dataset), message.partitions[:PARTITIONS_MOST]
         if all(dataset.digests.ready(partition) for partition in partitions):
             return reply((OK, [dataset.digests.root(partition) for partition in partitions]))
@@ -148,7 +150,8 @@ class Copies:
         reply((OK, roots) if self._ring.tag == tag else (STALE, self._ring.tag))
 
     def on_leaves(self, message: messages.CopyLeaves, reply: Reply) -> None:
-        """(COPY_LEAVES, tag, dataset, partition) -> OK, 16 leaves of 8 bytes."""
+        """(COPY_LEAVES, tag, dataset, partition) -> OK, 16 leaves of 8 bytes. A missing digest is built first; STALE if
+        the ring changes meanwhile."""
         dataset, partition = self._asked(message.dataset), message.partition
         if dataset.digests.ready(partition):
             return reply((OK, dataset.digests.leaves(partition)))
@@ -162,7 +165,8 @@ class Copies:
         reply((OK, dataset.digests.leaves(partition)) if self._ring.tag == tag else (STALE, self._ring.tag))
 
     def on_list(self, message: messages.CopyList, reply: Reply) -> None:
-        """(COPY_LIST, tag, dataset, partition, [leaf], after key) -> OK, [[key, version | None]], next key | None."""
+        """(COPY_LIST, tag, dataset, partition, [leaf], first key) -> OK, [[key, version | None]], next key | None, as
+        `page` returns them."""
         self._asked(message.dataset)
         reply((OK, *self.page(message.dataset, message.partition, message.leaves, message.after)))
 
@@ -177,8 +181,8 @@ class Copies:
         return [row for row in rows if leaf_of(row[0]) in wanted], following
 
     def on_fetch(self, message: messages.CopyFetch, reply: Reply) -> None:
-        """(COPY_FETCH, tag, dataset, [key]) -> OK, [[key, ...]]: the rows in the order of the keys. A long answer is
-        cut off, but not before its first row."""
+        """(COPY_FETCH, tag, dataset, [key]) -> OK, [[key, ...]]: the rows of the first FETCH_KEYS_MOST keys, in their
+        order. A long answer is cut off, but not before its first row."""
         reply((OK, self._asked(message.dataset).fetch(message.keys[:FETCH_KEYS_MOST])))
 
     # --- this peer pulls
@@ -217,8 +221,9 @@ class Copies:
     async def _pull_partition(
         self, number: int, member: str, tag: int, partition: int, pulled: Pulled
     ) -> None:
-        """Compare one partition with `member`, and fetch what this peer lacks. If the digests differ but nothing is
-        lacking, drop this peer's digest, so that it is built anew. Adds to `pulled`. Raises as `pull`."""
+        """Compare one partition with `member`, and fetch what this peer lacks. Rows that `member` cannot read are
+        settled (COPY-3). If the digests differ but nothing is lacking, drop this peer's digest, so that it is built
+        anew. Adds to `pulled`. Raises as `pull`."""
         dataset = self._datasets[number]
         theirs = await self.leaves(number, member, tag, partition)
         await self._ready(dataset, partition)

@@ -249,7 +249,7 @@ class AttemptStates:
         """Whether a row to which the record may have moved (`Naming.elsewhere`) names the attempt, by quorum reads. The
         caller must have read the head (`Naming.first_row`) before, or a record that moves meanwhile is missed
         (VERSION-8). If the back pointer is among these rows, an accept in flight may still write the attempt there, so
-        an identity change settles that row, too (STATE-2)."""
+        an identity change settles that row, too (STATE-2). Raises as `Registers.read` and `Registers.settle`."""
         for row in self._elsewhere(*pair):
             if row == pair[0]:
                 current = await self._registers.settle(row, gate=gate, above=b"")

@@ -100,7 +100,8 @@ class _Failed:
 
 
 class Garbage(Worker):
-    """One peer's garbage collector. `grace_s`: how long bytes stay after their last reference was dropped."""
+    """One peer's garbage collector. `grace_s`: how long bytes stay after their last reference was dropped.
+    `pass_every_s`: the longest pause between two passes of the walk."""
 
     name = "garbage"
     every_s = 0.5
@@ -139,14 +140,15 @@ class Garbage(Worker):
         """Note that an attempt is dead, because this peer has replaced its head as coordinator (STATE-1), and queue its
         references to be deleted. `names` are concatenated chunk names, 32 bytes each. With `kind` 0 these are all its
         chunks. Otherwise they are the manifests of a head of that kind, and the references to the chunks that they list
-        are deleted, too."""
+        are deleted, too. If REPLACED_MOST are queued, the references are left to the walk."""
         self._states.learn(attempt)
         self._drop_all(attempt, names, kind)
 
     def failed(self, attempt: bytes, back: bytes, names: bytes, kind: int) -> None:
         """Called when a put ended without knowing whether its head was accepted. Its references are deleted once the
         attempt proves to be dead. `back` is the head's row key. `names` are the concatenated names of its chunks if
-        `kind` is 0, else those of the manifests of a head of that kind."""
+        `kind` is 0, else those of the manifests of a head of that kind. If FAILED_MOST are queued, the references are
+        left to the walk."""
         if len(self._failed) >= FAILED_MOST:
             self._forgotten += 1  # the walk finds them
             return
@@ -179,8 +181,9 @@ class Garbage(Worker):
             self.wake()
 
     def on_drop(self, message: messages.Drop, reply: Reply) -> None:
-        """(DROP, tag, [key of a reference]) -> OK, once these references, whose attempts are dead, are deleted here.
-        The attempts are remembered as dead, and the chunks are queued to be checked as orphans."""
+        """(DROP, tag, [key of a reference]) -> OK, once the first KEYS_A_MESSAGE of these references, whose attempts
+        are dead, are deleted here. The attempts are remembered as dead, and the chunks are queued to be checked as
+        orphans. A failed commit is answered with its status."""
         keys = message.references[:KEYS_A_MESSAGE]
         for key in keys:
             self._states.learn(key[NAME_END:])
@@ -366,7 +369,8 @@ class Garbage(Worker):
         return False
 
     async def _check_page(self, page: Sequence[tuple[bytes, bytes]]) -> None:
-        """Queue the references or chunks of a page that may be garbage. They are checked again before they are deleted."""
+        """Queue the references or chunks of a page that may be garbage. They are checked again before they are deleted.
+        Scrub handles damaged references."""
         if self._table == 1:
             for chunk, _ in page:
                 if not self.orphans.owns(chunk) or not self._store.referenced(chunk):

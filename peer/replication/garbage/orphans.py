@@ -38,8 +38,8 @@ def live_sets(epoch: Epoch, key: bytes) -> tuple[tuple[str, ...], ...]:
 
 class Orphans:
     """A bounded queue of chunks that may be orphans. Each is checked at its time, and deleted if it is an orphan.
-    `drop(references)` deletes these references on all owners. `check_reference(reference, back pointer)` has the garbage
-    collector check whether a reference is still needed.
+    `drop(references)` tries to delete these references on all owners. `check_reference(reference, back pointer)` has
+    the garbage collector check whether a reference is still needed.
     """
 
     def __init__(
@@ -167,7 +167,7 @@ class Orphans:
     async def _held_by_owners(self, chunks: Sequence[bytes]) -> dict[bytes, list[bytes]]:
         """Of these chunks, which this peer does not own, return those of which no owner needs a copy
         (`ChunkStore.needs_no_copy`). Every owner must say so, in a joint epoch the old ones, too. The result maps a
-        chunk to the attempts of its references here. Other chunks are checked again later."""
+        chunk to the attempts of its first REFERENCES_MOST references here. Other chunks are checked again later."""
         tag = self._cluster.tag
         references = {
             chunk: [attempt for attempt, _ in self._store.references_of(chunk, REFERENCES_MOST)] for chunk in chunks
@@ -213,8 +213,8 @@ class Orphans:
         reply((OK, [self._store.references_of(chunk, REFERENCES_MOST) for chunk in chunks]))
 
     def on_held(self, message: messages.Held, reply: Reply) -> None:
-        """(HELD, tag, [[chunk's key, [attempt]]]) -> OK, [for each chunk, whether this peer needs nothing of the
-        sender's copy and references (`ChunkStore.needs_no_copy`)]."""
+        """(HELD, tag, [[chunk's key, [attempt]]]) -> OK, [for each of the first CHUNKS_A_STEP chunks, whether this peer
+        needs nothing of the sender's copy and references (`ChunkStore.needs_no_copy`)]."""
         reply(
             (
                 OK,

@@ -64,8 +64,8 @@ class Purge(Worker):
     """Purges tombstones on one peer. It coordinates the partitions whose first owner it is, and answers the
     coordinators of the others.
 
-    A tombstone stays for at least `age_s`, or `early_s` in a crowded partition. `on_purged(partition)` is called after
-    rows of a partition were deleted.
+    A tombstone stays for at least `age_s`, or `early_s` in a crowded partition, unless an operator starts a pass
+    (`start`). `on_purged(partition)` is called after each commit that purges a partition, also a failed one.
     """
 
     name = "tombstones"
@@ -180,8 +180,8 @@ class Purge(Worker):
     async def _floor_for(self, partition: int) -> bytes:
         """The floor to propose for a partition in this pass; NONE if the partition has no tombstone at or below it.
 
-        If a clock ran ahead, tombstones have ballots in the future. A full pass notes the newest in `_ahead`, and the
-        next full pass raises its floor to that ballot.
+        If a clock ran ahead, tombstones have ballots in the future. A full pass notes the newest that it reads in
+        `_ahead`, and the next full pass raises its floor to that ballot.
         """
         floor = self._floor if self._early else max(self._floor, self._ahead.pop(partition, NONE))
         newest, count, old = NONE, 0, False
@@ -198,8 +198,9 @@ class Purge(Worker):
 
     async def _agree(self, owners: Sequence[str], partitions: list[int], floor: bytes) -> int:
         """Have all owners agree on a floor for these partitions (FLOOR-1, FLOOR-2) and purge them (FLOOR-3). Returns in
-        how many partitions they agreed. Where rows differ or an owner has a higher floor, the highest existing floor is
-        sent to all instead (PURGE-1)."""
+        how many partitions they agreed; 0 if an owner fails or refuses. Where rows differ or an owner has a higher
+        floor, the highest existing floor is sent to all instead (PURGE-1). No floor is sent if the ring has changed
+        meanwhile."""
         tag = self._cluster.tag
         promised = await self._ask(owners, (PURGE_PROMISE, tag, partitions, floor))
         if promised is None:
@@ -222,7 +223,7 @@ class Purge(Worker):
 
     async def _tell(self, owners: Sequence[str], floors: list[tuple[int, bytes]]) -> None:
         """Have all owners adopt these floors, each (partition, floor), and delete their tombstones up to them. If one
-        does not answer, they are sent again in the next pass."""
+        fails or refuses, a later pass sends the floors again."""
         if await self._ask(owners, (PURGE, self._cluster.tag, floors), REMOVE_S) is not None:
             self._reported.update((partition, (floor, tuple(owners))) for partition, floor in floors)
 
@@ -255,7 +256,7 @@ class Purge(Worker):
 
     def on_promise(self, message: messages.PurgePromise, reply: Reply) -> None:
         """(PURGE_PROMISE, tag, [partition], ballot) -> OK, [floor of each partition], once the promise is durable
-        (FLOOR-1)."""
+        (FLOOR-1). Only the first PARTITIONS_A_STEP partitions count. A failed commit is answered with its status."""
         partitions = message.partitions[:PARTITIONS_A_STEP]
         floors = self._acceptor.floors
 
@@ -267,12 +268,13 @@ class Purge(Worker):
         floors.promise(partitions, message.ballot, durable)
 
     def on_purge(self, message: messages.Purge, reply: Reply) -> None:
-        """(PURGE, tag, [[partition, floor]]) -> OK, once the floors are durable and the tombstones deleted (FLOOR-3)."""
+        """(PURGE, tag, [[partition, floor]]) -> OK, once the floors are durable and the tombstones deleted (FLOOR-3).
+        Only the first PARTITIONS_A_STEP partitions count. `_purge` lists the other answers."""
         answer_later(self.env, partial(self._purge, message), reply, "purge")
 
     async def _purge(self, message: messages.Purge, reply: Reply) -> None:
-        """Purge the partitions of a PURGE message, and answer it: OK, FAILED if the ring changes, or the status of a
-        failed commit. What was purged until then stays purged."""
+        """Purge the first PARTITIONS_A_STEP partitions of a PURGE message, and answer it: OK, FAILED if the ring
+        changes, or the status of a failed commit. What was purged until then stays purged."""
         answer: tuple[Any, ...] = (FAILED, "ServiceUnavailable", "the ring changed during the purge")
         try:
             for partition, floor in message.floors[:PARTITIONS_A_STEP]:
@@ -305,8 +307,8 @@ class Purge(Worker):
         return True
 
     async def _remove(self, partition: int, floor: bytes, keys: list[tuple[bytes, bytes]]) -> None:
-        """Delete these tombstones, each (row key, ballot), and adopt the floor, in one commit. Raises the error if that
-        fails. `on_purged` is called in either case."""
+        """Delete these tombstones, each (row key, ballot), and adopt the floor, in one commit. Tombstones that were
+        replaced meanwhile stay. Raises the error if the commit fails. `on_purged` is called in either case."""
         done = self.env.future()
         removed = self._acceptor.purge(partition, floor, keys, done.set_result)
         error = await done

@@ -36,7 +36,7 @@ def is_adopting(rows: RowStore) -> bool:
 
 
 class Adoption(Worker):
-    """Adopts the chunks of one peer. `ended()` is called once, when every chunk in the segments has a row."""
+    """Adopts the chunks of one peer. `ended()` is called once, when every intact chunk in the segments has a row."""
 
     name = "adoption"
     every_s = 1.0
@@ -54,12 +54,12 @@ class Adoption(Worker):
         self.detail = {"adopted": 0, "known": 0}
 
     def queue(self) -> int:
-        """How many segments are still to be adopted."""
+        """How many segments are still to be adopted; 0 before the first step."""
         return len(self._segments or ())
 
     async def step(self) -> bool:
-        """Adopt the next records, and return True. After the last segment, store that the adoption has ended, call
-        `ended`, and return False."""
+        """Adopt the next records, and return True. The first step stores that an adoption has begun (ADOPT-2). After
+        the last segment, store that the adoption has ended, call `ended`, and return False."""
         if self._segments is None:
             await durable(self.env, partial(self._rows.commit, [meta.write(_KEY, b"1")]))
             self._segments = self._disk.segments()
@@ -97,8 +97,8 @@ class Adoption(Worker):
             self._segments.pop(0)
 
     async def _adopt(self, name: bytes, extent: Extent) -> None:
-        """Make a row for one chunk, and wait until it is durable. A chunk that has a row already is only counted.
-        Raises the error of a failed commit."""
+        """Make a row for one chunk, and wait until it is durable. A chunk that has a row already is only counted,
+        unless that row is damaged or marks the bytes as lost. Raises the error of a failed commit."""
         named = self.env.future()
 
         def committed(result: bool | AtollError) -> None:

@@ -90,7 +90,8 @@ class AntiEntropy(Worker):
     # --- what happened
 
     def returned(self, member: str) -> None:
-        """Compare with this member first, because it is reachable again or was restarted."""
+        """End this member's back-off and compare with it first, because it is reachable again or was restarted. Only
+        gained partitions and those of `compare_soon` come before."""
         if member == self._me:
             return
         self._asked_not_before_s.pop(member, None)
@@ -105,8 +106,8 @@ class AntiEntropy(Worker):
         self.wake()
 
     def _beat(self) -> None:
-        """Check now, and every BEAT_S from now on, whether this process was suspended. If so, compare with all members
-        (`returned`): it has missed writes, although it saw no member go away."""
+        """Check now, and every BEAT_S from now on, whether this process was suspended for more than STOOD_STILL_S. If
+        so, compare with all members (`returned`): it has missed writes, although it saw no member go away."""
         now, epoch = self.env.now(), self._epoch()
         if now - self._beat_s > BEAT_S + STOOD_STILL_S and epoch is not None:
             for member in epoch.members:

@@ -33,8 +33,8 @@ _PRESENT = b""
 class ChunkDataset:
     """The references that one peer holds, as a dataset for `copying.sync.Copies`.
 
-    `check_reference(reference, back pointer)` is called for a reference that another owner holds but that no head names. The
-    garbage collector then checks it.
+    `check_reference(reference, back pointer)` is called for a reference that may be garbage: no head seems to name it,
+    or no member holds its chunk. The garbage collector then checks it.
     """
 
     def __init__(
@@ -56,7 +56,8 @@ class ChunkDataset:
         store.on_change = lambda key: self.digests.drop(chunk_partition(key))
 
     def _scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
-        """The reference rows in this range, for the digests. A row without good bytes counts as absent."""
+        """Up to `limit` reference rows in this range, for the digests. A row counts as absent if it is damaged, is
+        still being committed, or has no good bytes here."""
         found = self._store.references(start, end, limit)
         return [(key, _PRESENT if counts else None) for key, counts in found]
 
@@ -66,14 +67,14 @@ class ChunkDataset:
         return [(partition.to_bytes(2, "big"), after[1:] if after[0] == 0 else b"\xff" * 80)]
 
     def listed(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
-        """Up to `limit` reference rows in the range, each as (key, version). A row without good bytes here has the
-        version _ABSENT, which no owner fetches."""
+        """Up to `limit` reference rows in the range, each as (key, version). A row that is damaged, is still being
+        committed, or has no good bytes here gets the version _ABSENT, which no owner fetches."""
         found = self._store.references(start, end, limit)
         return [(key, _PRESENT if counts else _ABSENT) for key, counts in found]
 
     def lacks(self, key: bytes, version: bytes) -> bool:
-        """Whether this peer has no such reference, or no good bytes of its chunk. False if the other owner lacks the
-        bytes, too."""
+        """Whether this peer lacks an intact row of this reference, or good bytes of its chunk. False if the other owner
+        lists it as _ABSENT."""
         if version == _ABSENT:
             return False
         return self._store.back_of(key) is None or self._store.find(key[2:NAME_END]) is None

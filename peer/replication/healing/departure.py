@@ -20,7 +20,8 @@ class Removed(AtollError):
 
 
 class Evicted(Removed):
-    """The other members removed this peer automatically, because it had been dead for too long."""
+    """This peer was removed although it was not leaving: automatically, because it had been dead for too long, or by an
+    operator."""
 
 
 class Overruled(Removed):
@@ -31,6 +32,7 @@ class Departure:
     """Detects that the ring no longer includes this peer, and calls `on_removed` with the reason.
 
     First the newest epoch is sent to its voters. If the peer is admitted again meanwhile, `on_removed` is not called.
+    If another change is under way by then, the call waits for its final epoch.
     """
 
     def __init__(self, replica: Replica, on_removed: Callable[[Removed], None]) -> None:
@@ -61,7 +63,7 @@ class Departure:
 
     async def _leave(self) -> None:
         """Send the newest epoch to its voters until a majority has it, wait LEAVE_S, and report the removal, unless
-        this peer is a member again."""
+        this peer is a member again or the epoch is joint by then."""
         await self._replica.proposals.hand_on()
         await self._replica.env.sleep(LEAVE_S)
         epoch = self._replica.epoch

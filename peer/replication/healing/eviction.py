@@ -40,7 +40,7 @@ AGAIN_S = 10.0  # after a removal that failed
 
 class Eviction(Worker):
     """One peer's part in automatic removal. `seen(member)` says whether gossip has heard of the member and believes it
-    alive or suspect. `after_s` is how long a member must have been dead."""
+    alive or suspect. `after_s` is how long a member must have been dead; with 0 none is removed."""
 
     name = "eviction"
     every_s = LOOK_S
@@ -94,12 +94,14 @@ class Eviction(Worker):
         return len(self._prospects)
 
     def oldest_s(self) -> float | None:
-        """For how many seconds the longest dead member has been dead; None if no member is dead."""
+        """The longest time, in seconds, for which this peer has seen a member dead without a break (EVICT-1); None if
+        no member is dead."""
         return max((one.dead_s for one in self._prospects), default=None)
 
     async def step(self) -> bool:
-        """Update which members are dead, and start a removal that is due. The removal runs in a task of its own,
-        because this step must be repeated regularly (EVICT-1). Always returns False."""
+        """Update which members are dead, and start a removal that is due, if it is this peer's turn and none is running
+        or put off. The removal runs in a task of its own, because this step must be repeated regularly (EVICT-1).
+        Always returns False."""
         epoch = self._replica.epochs.current
         if epoch is None or not self._replica.is_member:
             return False
@@ -145,8 +147,8 @@ class Eviction(Worker):
         return one if wait_s is not None and one.dead_s >= self._after_s + wait_s else None
 
     async def _remove(self, epoch: Epoch, member: str) -> None:
-        """Remove a member from the ring, unless it answers a call (REMOVE-1). If it answers or the change fails, set
-        `last_error`, and let `step` start no removal for AGAIN_S."""
+        """Remove a member from the ring, unless it answers a call (REMOVE-1) or `epoch` is no longer in force
+        (REMOVE-2). If it answers or the change fails, set `last_error`, and let `step` start no removal for AGAIN_S."""
         name = _name(epoch, member)
         if not self._unchecked and await self._answers(member):
             self._sightings.answered(member)
@@ -173,7 +175,7 @@ class Eviction(Worker):
         self._not_before_s = self.env.now() + AGAIN_S
 
     async def _answers(self, member: str) -> bool:
-        """Whether the member answers a call (REMOVE-1)."""
+        """Whether the member answers a call with OK within CALL_S (REMOVE-1)."""
         return await Round(self.env, self._replica.send, (EPOCH_GET, 0), 1, CALL_S).start([member])
 
 

@@ -127,8 +127,9 @@ class Handoff(Worker):
         return True
 
     def _next(self, epoch: Epoch) -> str | None:
-        """The member to ask now, or None if none is due. This may be the peer itself. Also adds new members to the
-        schedule, and forgets those that have left, with the hints that they had reported."""
+        """The member to ask now, or None if none is due. Members believed dead are passed over. The result may be this
+        peer itself. Also adds new members to the schedule, and forgets those that have left, with the hints that they
+        had reported."""
         now = self.env.now()
         me = self._replica.me
         # There are hints here about this peer itself if its disk refused writes that a majority took.
@@ -148,8 +149,9 @@ class Handoff(Worker):
 
     async def _pull(self, member: str) -> None:
         """Request one page of the hints that `member` keeps for this peer, fetch what they name, and have `member`
-        delete those that are done. After the last page, set when to ask it again. Raises an AtollError if a request
-        fails, a row cannot be stored or settled, or the disk is full."""
+        delete those that are done. Chunks beyond STEP_BYTES are left to the next step. After the last page, set when to
+        ask `member` again. Raises an AtollError if a request fails, a row cannot be stored or settled, or the disk is
+        full."""
         me, tag = self._replica.me, self._replica.tag
         after = self._after.get(member, b"")
         _, found, left = await self._ask(member, (HINTS, tag, me, after, PAGE))

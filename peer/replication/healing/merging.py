@@ -56,7 +56,7 @@ class Merging:
 
     async def differing(self, tag: int, sources: Sequence[str], partitions: Sequence[int]) -> list[int]:
         """The partitions in which the digest of at least one source differs from this peer's. In the others nothing has
-        to be merged (MERGE-1). Raises CopyFailed."""
+        to be merged (MERGE-1). `partitions`: at most `sync.PARTITIONS_MOST`. Raises CopyFailed."""
         await self._copies.build(self._dataset, partitions)
         others = [source for source in sources if source != self._me]
         asked = [self._copies.roots(REGISTERS, source, tag, partitions) for source in others]
@@ -134,8 +134,8 @@ class Merging:
     async def _page(
         self, tag: int, sources: Sequence[str], partition: int, leaves: Sequence[int], after: bytes, pulled: Pulled
     ) -> tuple[Versions, bytes | None]:  # fmt: skip
-        """Return a page that begins at the key `after`: key -> the versions that the sources hold. Also return the key
-        at which the next page begins, or None."""
+        """Return a page of the rows in these digest leaves, from the key `after` on: key -> the versions that the
+        sources hold. Also return the key at which the next page begins, or None."""
         pages = await asyncio.gather(
             *(self._listed(source, tag, partition, leaves, after) for source in sources)
         )

@@ -45,7 +45,8 @@ class Recovery(Worker):
 
     async def step(self) -> bool:
         """Pull some partitions from one member. When all registers are merged, let the replica vote. Return False if
-        there is nothing to recover."""
+        there is nothing to recover. The error of a failed pull is raised, and that pull moves to the end of the
+        queue."""
         replica = self._replica
         if replica.epochs.current is None or not (replica.recovering or self._left):
             return False

@@ -141,8 +141,8 @@ class Scrub(Worker):
         self.wake()
 
     async def step(self) -> bool:
-        """Repair registers known to be damaged, then check the next page of rows, or the segments. Begin a pass if one
-        is due."""
+        """Try to repair some registers known to be damaged. Then, if the limit of bytes a second allows it, check the
+        next page of rows, or the segments. Begin a pass if one is due."""
         if self._bad_registers and self.env.now() >= self._settle_not_before_s:
             await self._repair_registers()
         if self.env.now() < self._not_before_s:
@@ -176,7 +176,8 @@ class Scrub(Worker):
         return CHUNKS_A_STEP if phase == "chunks" else ROWS_A_STEP
 
     async def _check_page(self, phase: str, page: Sequence[tuple[bytes, bytes]]) -> int:
-        """Check a page of rows, and try to repair those that are damaged. Return how many bytes were read."""
+        """Check a page of rows, and try to repair those that are damaged. Return the bytes to charge to the rate
+        limit."""
         if phase == "chunks":
             return sum([await self._check_chunk(key, row) for key, row in page])
         if phase == "rows":
@@ -192,8 +193,9 @@ class Scrub(Worker):
     # --- chunks
 
     async def _check_chunk(self, key: bytes, row: bytes) -> int:
-        """Check one chunk's row and bytes. Quarantine damaged bytes, and fetch good ones from another owner. Return the
-        bytes to charge to the rate limit: the size of the chunk's record, read or not, or of the row if that is damaged."""
+        """Check one chunk's row and bytes. Quarantine damaged bytes, and try to fetch good ones from another owner.
+        Return the bytes to charge to the rate limit: the size of the chunk's record, read or not, or of the row if that
+        is damaged."""
         self.detail["chunks"] += 1
         try:
             state, extent = decode_chunk_row(key, row)
@@ -225,7 +227,8 @@ class Scrub(Worker):
         return True
 
     async def _with_buffer(self, read: Callable[[Buffer, Done], None]) -> Any:
-        """Call `read(buffer, done)` with a buffer of the pool, and return what `done` gets."""
+        """Call `read(buffer, done)` with a buffer of the pool, and return what `done` gets. Raises Unavailable if no
+        buffer is free within TAKE_S."""
         buffer = await self._pool.take(TAKE_S)
         ended = self.env.future()
 
@@ -311,15 +314,16 @@ class Scrub(Worker):
     # --- known damage
 
     def _note_damaged(self, table: str, key: bytes) -> None:
-        """Note and log a damaged row of a chunk or a reference."""
+        """Note and log a damaged row of a chunk or a reference, unless it is noted already or BAD_MOST are."""
         if (table, key) not in self._bad_others and len(self._bad_others) < BAD_MOST:
             self._bad_others[table, key] = None
             log.warning("row %s of %s is damaged on this disk; it will be repaired", key.hex(), table)
 
     @property
     def damaged_rows(self) -> int:
-        """How many rows are known to be damaged and not yet repaired. Reads up to LOOKED_AT_ONCE of the noted rows of
-        chunks and references again, and forgets those that are intact or gone."""
+        """How many rows are known to be damaged and not yet repaired; at most BAD_MOST registers and as many other
+        rows. Reads up to LOOKED_AT_ONCE of the noted rows of chunks and references again, and forgets those that are
+        intact or gone."""
         for table, key in list(islice(self._bad_others, LOOKED_AT_ONCE)):
             row = self._rows.get(table, key)
             if row is None or _is_intact(decode_reference if table == "refs" else decode_chunk_row, key, row):
@@ -367,7 +371,7 @@ class Scrub(Worker):
 
     async def _delete_strays(self) -> None:
         """Delete records that no row names, from each segment of an earlier start in which they take more than
-        SLACK_BYTES."""
+        SLACK_BYTES. A segment that cannot be read is skipped, and sets `last_error`."""
         wasting = self.env.future()
         self._disk.waste(wasting.set_result)
         waste = await wasting
