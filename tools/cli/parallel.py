@@ -39,9 +39,9 @@ def run_parallel(
 
     Use it with `contextlib.closing`, so that no thread runs on after its client is closed.
 
-    An AtollError or OSError of `work` becomes the outcome of its job. Any other error, including an interruption, ends
-    the run: `stop` is called to abort the jobs in progress, and the error is raised when all threads have ended.
-    Closing the generator before its end calls `stop`, too.
+    An AtollError or OSError of `work` becomes the outcome of its job. Any other error, including an interruption and
+    any error from iterating `jobs`, ends the run: `stop` is called to abort the jobs in progress, and the error is
+    raised when all threads have ended. Closing the generator before its end calls `stop`, too.
     """
     pending: dict[Future[R], J] = {}
     pool = ThreadPoolExecutor(workers, thread_name_prefix="transfer")

@@ -176,7 +176,7 @@ peer_options = _options(
 @click.argument("more_seeds", nargs=-1, metavar="")
 @lists
 def peer(print_config: bool, more_seeds: tuple[str, ...], **options: Any) -> int | None:
-    """Run one peer in the foreground, until SIGTERM or Ctrl-C.
+    """Run one peer in the foreground, until SIGTERM or Ctrl-C, or until it has left the ring after `atoll node remove`.
 
     \b
     The first peer of a new cluster:   atoll peer --data DIR --found
@@ -219,7 +219,8 @@ class Choice:
     def __init__(self, options: dict[str, Any], more_seeds: tuple[str, ...]) -> None:
         """`options`: click's values of `peer_options`; some entries are removed from it. `more_seeds`: further
         addresses after --join. Reads the stored settings, and secrets from their files or stdin. Raises UsageError
-        without --data and for an empty value or a stray argument, Invalid for a value that cannot be parsed or read."""
+        without --data and for an empty value or a stray argument, Invalid for a value that cannot be parsed or read,
+        StartupError if the stored settings are unreadable or damaged."""
         if options["data"] is None:
             raise click.UsageError("give the peer's directory: --data DIR")
         self.sources: dict[str, str] = {}
@@ -296,7 +297,8 @@ class Choice:
         return given
 
     def show(self) -> None:
-        """Print every value and its source; secrets are hidden. Then raise Invalid if a value is not valid."""
+        """Print every value and its source; the root's secret key and passwords are hidden. Then raise Invalid if a
+        value is not valid."""
         rows = [
             {"option": name, "value": self._shown(name), "source": self.sources[name]} for name in self.values
         ]
@@ -309,7 +311,8 @@ class Choice:
         self.config()
 
     def _shown(self, name: str) -> Any:
-        """The value of an option for printing. Secrets are hidden."""
+        """The value of an option for printing. The root's secret key and passwords are hidden; commands and URLs are
+        not."""
         value = self.values[name]
         if name in ("root_secret_key", "smtp_password", "first_user_password"):
             return "(hidden)" if value else ""

@@ -61,7 +61,8 @@ def list_() -> None:
 )
 @connects
 def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_fingerprint: str | None) -> None:
-    """Create or replace a profile. Give --endpoint URL, and the keys with --credentials-file or similar options.
+    """Create or replace a profile. Give --endpoint URL, and the keys with --credentials-file or similar options. A
+    profile that is replaced loses its former keys and its session.
 
     For https with certificates that this machine does not trust, give --ca-file, or --ca-fingerprint, which a peer with
     --tls auto logs when it starts.
@@ -83,7 +84,7 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
 def _authority(name: str, url: str, file: str | None, fingerprint: str | None) -> str | None:
     """The absolute path of the CA certificates for the profile `name`; None without `file` and `fingerprint`. With
     `fingerprint`, fetch the authority from `url`, verify it, and store it beside the profiles. Raises UsageError if
-    both are given."""
+    both are given, Invalid if the file cannot be read or has no certificate."""
     from peer.client.trust import fetch_authority, trust
 
     if fingerprint is not None:
@@ -106,5 +107,5 @@ def use(name: str) -> None:
 @profile.command()
 @click.argument("name", shell_complete=profile_names)
 def remove(name: str) -> None:
-    """Remove a profile."""
+    """Remove a profile from this machine. Its keys and its session stay valid in the cluster."""
     profiles.remove_profile(name)

@@ -63,8 +63,8 @@ def write_profile(
 
 
 def set_token(name: str, token: str | None) -> None:
-    """Store the token of a session in a profile; None removes it. The profile's keys stay, and are used again once there is
-    no token. Raises NotFound if there is no such profile."""
+    """Store the token of a session in a profile; None removes it. The profile's keys stay, and are used again once
+    there is no token. Raises NotFound if there is no such profile, Invalid if the file cannot be edited safely."""
     with _editing() as (path, text):
         content = parse_config(path, text)
         if name not in content.get("profiles", {}):
@@ -85,7 +85,7 @@ def keep_file(name: str, content: bytes) -> Path:
 
 def remove_profile(name: str) -> None:
     """Remove a profile. If it was the default, the file's `default` entry is removed, too. Raises NotFound if there is
-    no such profile."""
+    no such profile, Invalid if the file cannot be edited safely."""
     with _editing() as (path, text):
         content = parse_config(path, text)
         profiles = content.get("profiles", {})
@@ -104,8 +104,8 @@ def set_default(name: str | None, *, only_if: str | None = None) -> bool:
     """Choose the default profile; None removes the default. With `only_if`, do so only if that profile is the default
     now.
 
-    Returns whether the file was changed. Raises NotFound if there is no profile of that name. With `only_if`, which
-    restores an earlier default, a missing profile is no error: the default is removed.
+    Returns whether the file was changed. Raises Invalid if it cannot be edited safely, NotFound if there is no profile of
+    that name. With `only_if`, which restores an earlier default, a missing profile is no error: the default is removed.
     """
     with _editing() as (path, text):
         content = parse_config(path, text)
@@ -123,8 +123,8 @@ def set_default(name: str | None, *, only_if: str | None = None) -> bool:
 
 
 def check_name(name: str) -> str:
-    """Return `name`. Raises Invalid unless it consists of letters, digits, `-` and `_`, as it then needs no quotes in the
-    file."""
+    """Return `name`. Raises Invalid unless it consists of ASCII letters, digits, `-` and `_`, as it then needs no
+    quotes in the file."""
     if not _BARE.fullmatch(name):
         raise Invalid(f"{name!r} is not a profile name; use letters, digits, - and _")
     return name
@@ -133,7 +133,7 @@ def check_name(name: str) -> str:
 @contextmanager
 def _editing() -> Iterator[tuple[Path, str]]:
     """Lock the profile file against other writers until the block ends, and yield its path and text. Creates its folder
-    if needed. Raises Invalid if the folder cannot be written."""
+    if needed. Raises Invalid if the folder cannot be written or the file cannot be read."""
     path = config_path()
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -61,7 +61,7 @@ class _Screen:
         return max(time.monotonic() - self._started, 1e-3)
 
     def say(self, text: str) -> None:
-        """Print a message above the bars."""
+        """Print a message on stderr, above the bars if there are any."""
         if self._bars is not None:
             self._bars.console.print(clean(text), markup=False, highlight=False)
         else:
@@ -166,7 +166,7 @@ class Transfers(_Screen):
         self.say(f"{self.verb} {files}, {size_text(self.moved)} in {self.took_s:.1f} s ({rate}){tail}")
 
     def _count(self) -> None:
-        """Show how many files are done."""
+        """Show how many files are done: in the bar of the total, or without bars in a line if one is due."""
         if self._bars is not None and self._total is not None:
             same = f", {self.same:,} unchanged" if self.same else ""
             text = f"total {self.done:,}/{self._files:,}{same}"

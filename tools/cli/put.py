@@ -112,8 +112,8 @@ def put(
 ) -> int:
     """Store files; `-` is stdin. Several files, or a KEY that ends in `/`, keep their names below KEY/.
 
-    The stored data is compared with what was read. The metadata entry `mtime` stores when a file was modified. Exit code 7
-    if only a part could be stored.
+    The stored data is compared with what was read. The metadata entry `mtime` stores when a file was modified, unless
+    --meta sets that entry or leaves no room for it. Exit code 7 if only a part could be stored.
     """
     if len(names) < 2:
         raise click.UsageError("give at least one PATH and then BUCKET[/KEY]")
@@ -160,7 +160,7 @@ def _has_no_bucket(error: Exception | None) -> bool:
 
 @contextmanager
 def _hint_if_interrupted(plan: _Plan) -> Iterator[None]:
-    """If the command is interrupted, say that a large file need not start again."""
+    """If the command is interrupted and `plan` has a file that is sent in parts, say that it need not start again."""
     try:
         yield
     except KeyboardInterrupt:
@@ -279,8 +279,8 @@ def _state(upload: Upload) -> tuple[int | None, int | None]:
 
 
 def _store(client: Client, bucket: str, upload: Upload, manner: Manner, transfers: Transfers) -> Stored:
-    """Put one object as `manner` says, and show its progress. Adds the metadata entry `mtime` for a file. Without a
-    content type in `manner`, guesses one from the key."""
+    """Put one object as `manner` says, and show its progress. For a file, adds the metadata entry `mtime` unless it is
+    given or has no room. Without a content type in `manner`, guesses one from the key."""
     given = manner.metadata
     item = transfers.begin(upload.key, upload.size)
     worked = False

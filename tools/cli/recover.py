@@ -46,11 +46,13 @@ def recover() -> None:
 @click.argument("out", type=click.Path(path_type=Path, file_okay=False))
 @lists
 def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
-    """Write every object on these disks to OUT/BUCKET/KEY. No cluster is needed.
+    """Write the current version of every object on these disks to OUT/BUCKET/KEY. Old versions are left out. No cluster
+    is needed.
 
-    OUT must be new or empty. OUT/objects.jsonl lists the objects with type and metadata. Objects whose keys cannot be file
-    names are written to OUT/_unnamed. A file gets the modification time that `put` stored, otherwise the time when the
-    object was stored. Nothing on the disks is changed. Exit code 7 if something was damaged or missing.
+    OUT must be new or empty. OUT/objects.jsonl lists the objects with type and metadata. Objects whose keys cannot be
+    file names are written to OUT/_unnamed. A file gets the modification time that `put` stored, otherwise the time when
+    the object was stored. Nothing on the disks is changed. Exit code 7 if something was damaged or missing, otherwise 3
+    if there is no object.
     """
     if out.exists() and any(out.iterdir()):
         raise Conflict(f"{out} is not empty; give a new directory", code="NotEmpty")
@@ -97,7 +99,8 @@ class _Written:
 
     def object(self, found: Found, export: Export) -> None:
         """Write one object completely or not at all, and add its line to the list; `file` is null there if it is lost.
-        An object whose key cannot be a path is written to UNNAMED under a number."""
+        An object whose key cannot be a path, or whose path is blocked by another object, is written to UNNAMED under a
+        number."""
         key = found.key.decode(errors="surrogateescape")
         try:
             if key.endswith("/") and not found.head.size:  # how S3 tools mark a folder

@@ -18,7 +18,8 @@ from tools.cli.session import confirm, connect, note
 
 
 def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool) -> int:
-    """Remove all keys below each BUCKET/KEY/, or the content of a whole bucket. Returns the exit code.
+    """Remove all keys below each BUCKET/KEY/, or the content of a whole bucket. Returns the exit code of the last target
+    that failed, otherwise 0. An error of a listing, as for a missing bucket, is raised, and the later targets are skipped.
 
     `force`: it is no error if there is nothing below a key. `versions`: also remove old versions, so that nothing can
     be restored. Asks for a confirmation for each target that is not empty, and raises UnsafeRefusal without one.
@@ -57,8 +58,8 @@ def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool
 def _remove_keys(
     client: Client, bucket: str, keys: Iterable[str | tuple[str, str]], steps: Steps, tally: Tally, jobs: int
 ) -> None:
-    """Remove `keys`, each a key or (key, version), in batches with `jobs` requests at once. Failures are counted in
-    `tally`, not raised. If `tally` gives up, the rest is skipped and `client` is closed."""
+    """Remove `keys`, each a key or (key, version), in batches with `jobs` requests at once. Failed deletions are counted in
+    `tally`; an error from iterating `keys` is raised. If `tally` gives up, the rest is skipped and `client` is closed."""
 
     def remove(page: Sequence[str | tuple[str, str]]) -> Sequence[Deleted]:
         return client.delete_many(bucket, page)

@@ -34,14 +34,17 @@ _NODE = click.option("--node", metavar="PEER", shell_complete=peers, help="Only 
 
 @click.group()
 def repair() -> None:
-    """Background workers that repair and move data."""
+    """Background workers that repair and move data.
+
+    These commands name the peers that do not answer or fail; the exit code is then 7.
+    """
 
 
 @repair.command("status")
 @lists
 @connects
 def repair_status() -> int:
-    """Show the workers of every peer: queue, rate, time left and last error."""
+    """Show the workers of every peer that answers: queue, rate, time left and last error."""
     with connect() as client:
         answer = client.workers()
         whole = redundancy(client.cluster().raw) if current().output == "table" else ""
@@ -67,7 +70,7 @@ def _show(answer: dict[str, Any]) -> int:
 @lists
 @connects
 def repair_start(worker: str, node: str | None) -> int:
-    """Start a worker, or all, now instead of at its next regular time."""
+    """Start a worker, or all, now instead of at its next regular time. A paused worker stays paused."""
     return _command("start", worker, node)
 
 
@@ -77,7 +80,8 @@ def repair_start(worker: str, node: str | None) -> int:
 @lists
 @connects
 def repair_pause(worker: str, node: str | None) -> int:
-    """Pause a worker, or all, until it is resumed, even if the peer restarts. Meanwhile it repairs nothing."""
+    """Pause a worker, or all, until it is resumed, even if the peer restarts. It finishes the step that it has begun,
+    and then repairs nothing."""
     return _command("pause", worker, node)
 
 

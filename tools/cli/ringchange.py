@@ -32,7 +32,7 @@ plan_option = click.option("--plan", is_flag=True, help="Only show what would mo
 @lists
 @connects
 def drain(name: str, plan: bool) -> None:
-    """Move all data off a peer. It stays a member and serves its data until then.
+    """Begin to move all data off a peer. It stays a member, and serves its data until that has moved.
 
     `atoll node list` shows "drained" when the peer is no longer needed. Then it can be stopped or removed.
     """
@@ -62,8 +62,8 @@ def undrain(name: str, plan: bool) -> None:
 def remove(name: str, typed: str | None, plan: bool) -> None:
     """Remove a peer from the ring for good.
 
-    A living peer first moves its data to others, and is removed when that is done. A dead peer is removed at once, and its
-    data is copied from other replicas.
+    A living peer first moves its data to others, and is removed when that is done. A dead peer is removed at once, and
+    its data is copied from other replicas. That is refused if the data has lost a majority of its replicas.
     """
     _change(
         lambda client, only: client.change_node(name, "remove", plan=only),
@@ -111,7 +111,8 @@ def set_replicas(replicas: int, plan: bool) -> None:
 @lists
 @connects
 def upgrade(plan: bool) -> None:
-    """Let the peers use a newer storage format, which is needed for old versions of objects, uploads in parts and tags.
+    """Let the peers use a newer storage format. It is needed for features such as old versions, uploads in parts, tags,
+    accounts, encryption and object lock.
 
     Run this when all peers run the new version. After that, no peer can go back to the earlier version.
     """

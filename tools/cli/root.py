@@ -126,8 +126,8 @@ def load(name: str, target: str) -> click.Command:
 
 
 def adopt(command: click.Command) -> click.Command:
-    """Add --config to a command, an ATOLL_<OPTION> variable to each of its options, and let choices ignore the case of
-    letters. Does the same for the commands of a group. Idempotent."""
+    """Add --config to a command, an ATOLL_<OPTION> variable to each long option that has no variable, and let choices
+    ignore the case of letters. Does the same for the commands of a group, except lazy ones. Idempotent."""
     if not any(param.name == "config" for param in command.params):
         command.params.append(config_option())
     for option in command.params:
@@ -227,8 +227,8 @@ def _all_keys(context: click.Context) -> Iterator[str]:
 def cli() -> None:
     """Atoll: a leaderless, self-healing object store.
 
-    Start with `atoll dev`. Every option can also be given as ATOLL_<OPTION>, or in the TOML file
-    that --config names.
+    Start with `atoll dev`. Every option can also be given as ATOLL_<OPTION>, or in the TOML file that --config names.
+    The variable for an object's --version is ATOLL_OBJECT_VERSION.
     """
 
 
@@ -247,7 +247,8 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
 
 
 def run(arguments: Sequence[str] | None = None) -> int:
-    """Run one command line and return its exit code. Errors go to stderr, data to stdout."""
+    """Run one command line and return its exit code. Errors go to stderr, data to stdout. Exceptions other than
+    click's, AtollError, OSError and KeyboardInterrupt are raised."""
     if shared.COMPLETE in os.environ:
         import_module("tools.cli.completing")  # replaces click's own completion classes
     try:
@@ -272,7 +273,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
 
 
 def tell(problem: BaseException) -> int:
-    """Print an error and what to do about it, and return the exit code."""
+    """Print an error on stderr, with its `remedy` if there is one, and return the exit code."""
     click.echo(f"atoll: {clean_lines(sentence(problem))}", err=True)
     advice = remedy(problem)
     if advice is not None:

@@ -51,9 +51,9 @@ class BucketName(click.ParamType):  # type: ignore[type-arg]  # not generic in a
 def connect(settings: Settings | None = None) -> Client:
     """A client for the cluster that the options name.
 
-    With `--endpoint` it uses only that peer; otherwise a profile says where the cluster is. Keys come from
-    the options (`given_keys`), or else from the profile. Raises NotFound (code NoSuchProfile) if there is neither an
-    endpoint nor a profile, Invalid for options that are not valid.
+    With `--endpoint` it uses only that peer; otherwise a profile says where the cluster is. Keys come from the options
+    (`given_keys`); otherwise the profile's session or keys are used (`resolve`). Raises NotFound (code NoSuchProfile)
+    if there is neither an endpoint nor a profile, Invalid for options that are not valid.
     """
     settings = settings or current()
     return client_of(resolve(settings), settings)
@@ -243,8 +243,8 @@ def confirm(question: str) -> None:
 
 
 def split_target(text: str) -> tuple[str, str]:
-    """Split BUCKET/KEY into (bucket, key). The key is "" if there is none. Raises UsageError if the bucket part is
-    empty."""
+    """Split BUCKET/KEY into (bucket, key), ignoring a leading s3:// or atoll://. The key is "" if there is none. Raises
+    UsageError if the bucket part is empty."""
     bucket, _, key = without_scheme(text).partition("/")
     if not bucket:
         raise click.UsageError(f"{text!r} names no bucket; write BUCKET/KEY")

@@ -65,8 +65,9 @@ def create(
 ) -> None:  # fmt: skip
     """Create a link to an object, to a folder (KEY/), or to a whole bucket. `atoll share TARGET` does the same.
 
-    The link reads with your rights, so it ends with your account. A link to a folder also shows objects that are stored
-    there later. A download that is interrupted and continued within an hour counts once.
+    The link reads with your rights, so it ends with your account. If an access key creates it, it expires with that key
+    at the latest. A link to a folder also shows objects that are stored there later. A download that is interrupted and
+    continued from the same network within an hour counts once.
     """
     bucket, key = split_target(target)
     secret = read_secret(password_file) if password_file is not None else None
@@ -133,7 +134,10 @@ def list_links() -> None:
 @click.argument("links", metavar="LINK...", nargs=-1, required=True)
 @connects
 def revoke(links: tuple[str, ...]) -> None:
-    """Revoke links, named by address or id. After at most 5 seconds, no peer opens them."""
+    """Revoke links, named by address or id. After at most 5 seconds, no peer opens them.
+
+    The command stops at the first error, so the links after that one stay valid.
+    """
     with connect() as client:
         for link in links:
             client.revoke_share(link)

@@ -78,7 +78,8 @@ def _show_table(info: ClusterInfo) -> None:
 
 
 def _watch_screen(client: Client, interval_s: float) -> None:
-    """Show the state again and again on a cleared screen, until Ctrl-C."""
+    """Show the state again and again on a cleared screen, until Ctrl-C. Unavailable is shown instead of the state;
+    other errors are raised."""
     while True:
         try:
             info: ClusterInfo | None = client.cluster()
@@ -105,8 +106,8 @@ def _watch_screen(client: Client, interval_s: float) -> None:
 def health(peer: str | None) -> int:
     """Print the verdict. Exit code 0 if healthy, 10 if degraded, 11 if unavailable or not reachable.
 
-    With --alive or --ready the exit code is 0 or 11, for health checks of containers. Without keys, only the verdict is
-    shown.
+    With --alive or --ready the exit code is 0 or 11, for health checks of containers. If the peer answers --ready with
+    an error, the exit code is that of the error. Without keys, only the verdict is shown.
     """
     if peer is not None and current().endpoint is None:
         raise click.UsageError(f"--{peer} checks a single peer: give it with --endpoint URL")

@@ -95,9 +95,9 @@ def sync(
       atoll sync backup/photos archive       # copy it within the cluster
       atoll sync --delete -n ./photos backup/photos
 
-    Files of the same size and modification time are assumed to be the same. Run an interrupted sync again to continue it.
-    Empty folders are left out. Nothing is ever written outside the folder: keys that cannot be files below it are listed,
-    and the exit code is 7.
+    What only TARGET has is removed only with --delete. Files of the same size and modification time are assumed to be
+    the same. Run an interrupted sync again to continue it. Empty local folders are not stored. Nothing is ever written
+    outside the folder: keys that cannot be files below it are listed, and the exit code is 7.
     """
     manner = Manner(delete, dry_run, checksum, exclude)
     with terminable(), connect() as client:
@@ -211,7 +211,8 @@ class _Sync:
     ) -> Iterator[_Step]:
         """Compare both sides by name, size and time, and yield the differences; with --checksum, also entries that look
         equal. Excluded entries are skipped. Names that only the target has are yielded only with --delete, and not if
-        the source has something unusable at or above them.
+        the source has something unusable at or above them. A folder marker is no difference if the other side has that
+        local folder.
 
         Calls `refused` for each source entry that cannot be transferred, and `unchanged` for each that need not be.
         Sets `_source_empty` before it yields the first difference.
@@ -290,8 +291,8 @@ class _Sync:
         return same if same is not None else same_time(step.new.modified_ns, step.old.modified_ns)
 
     def _delete(self) -> None:
-        """Delete from the target what the source does not have, many entries with each request. Raises UnsafeRefusal
-        if a new comparison finds the source empty, and deleting is not confirmed."""
+        """Delete from the target what the source does not have, many entries with each request. If the tally gives up, the
+        rest stays. Raises UnsafeRefusal if a new comparison finds the source empty, and deleting is not confirmed."""
 
         def surplus() -> Iterator[Sequence[_Step]]:
             for page in pages(step for step in self._steps() if step.new is None):

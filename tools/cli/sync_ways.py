@@ -53,7 +53,8 @@ class Way(Protocol):
         between buckets."""
 
     def same_bytes(self, new: Entry, old: Entry) -> bool | None:
-        """Whether both have the same content; None if that cannot be told without transferring it."""
+        """Whether both have the same content; None if that cannot be told without transferring it. Between buckets,
+        different ETags count as different content."""
 
     def adopt(self, new: Entry, old: Entry) -> None:
         """Give the target's entry `old` the modification time of the source's entry `new`, as both have the same
@@ -64,7 +65,8 @@ class Way(Protocol):
         the way."""
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
-        """Remove entries from the target. Returns the error of each, None if there was none."""
+        """Remove entries from the target. Returns the error of each, None if there was none. Raises AtollError if a
+        request fails as a whole; some entries may be gone then."""
 
 
 def objects_below(client: Client, place: Below) -> Iterator[Entry]:
@@ -146,7 +148,8 @@ class Up:
         store(self._client, self._place.bucket, upload, _PLAIN, transfers)
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
-        """Delete these objects from the target. Returns the error of each, None if there was none."""
+        """Delete these objects from the target. Returns the error of each, None if there was none. Raises AtollError if a
+        request fails as a whole."""
         return _remove(self._client, self._place, entries)
 
 
@@ -294,12 +297,14 @@ class Across:
             item.end(worked=worked)
 
     def remove(self, entries: Sequence[Entry]) -> Sequence[Exception | None]:
-        """Delete these objects from the target. Returns the error of each, None if there was none."""
+        """Delete these objects from the target. Returns the error of each, None if there was none. Raises AtollError if a
+        request fails as a whole."""
         return _remove(self._client, self._target, entries)
 
 
 def _remove(client: Client, place: Below, entries: Sequence[Entry]) -> Sequence[Exception | None]:
-    """Remove objects below a place. Returns the error of each, None if there was none."""
+    """Remove objects below a place. Returns the error of each, None if there was none. Raises AtollError if a request
+    fails as a whole."""
     keys = [place.prefix + entry.name for entry in entries]
     errors = {done.key: done.error for done in client.delete_many(place.bucket, keys)}
     return [errors[key] for key in keys]

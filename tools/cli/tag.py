@@ -21,6 +21,8 @@ from tools.cli.session import connect, need_key
 def tag(target: str, tags: tuple[str, ...], remove: bool, version: str | None) -> None:
     """Show, add or remove tags of an object. It can have up to 10, for lifecycle rules and your own programs.
 
+    A change reads and rewrites all tags, so it can undo a change that another client makes at the same moment.
+
     \b
       atoll tag photos/a.jpg                        # show them
       atoll tag photos/a.jpg class=draft by=ann     # add or change

@@ -22,8 +22,8 @@ from tools.cli.session import confirm, connect, note, split_target
 def uploads(target: str, abort: bool) -> int:
     """List large uploads that were interrupted or are still in progress.
 
-    `atoll put` of the same file to the same key continues an interrupted one. Until then, its parts use space that `atoll
-    du` does not count.
+    `atoll put` of the same file to the same key, with the same type, headers and tags, continues an interrupted one.
+    Until then, its parts use space that `atoll du` does not count.
     """
     bucket, prefix = split_target(target)
     with connect() as client:

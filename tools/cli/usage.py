@@ -15,7 +15,7 @@ from tools.cli.session import connect, note
 @lists
 @connects
 def usage(everybody: bool) -> None:
-    """Show how much is stored, and the limits.
+    """Show how much you, your tenant and its buckets store, and the limits.
 
     This includes old versions and the parts of unfinished uploads. To count the objects below a prefix, use `atoll du`.
     """

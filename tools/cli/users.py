@@ -119,7 +119,10 @@ def set_(
     name: str, email: str | None, phone: str | None, role: str | None, tenant: str | None, reset_factors: bool,
     end_sessions: bool, max_bytes: int | None, max_objects: int | None,
 ) -> None:  # fmt: skip
-    """Change a user."""
+    """Change a user.
+
+    A user of the operators' tenant who loses the role of operator moves to a new tenant, unless you give --tenant.
+    """
     asked: dict[str, Any] = {
         "email": email, "phone": phone, "role": role, "tenant": tenant, "max_bytes": max_bytes, "max_objects": max_objects,
     }  # fmt: skip
@@ -154,7 +157,7 @@ def passwd(name: str, password_file: str | None) -> None:
 def link(name: str) -> None:
     """Print a link that signs a user in, once.
 
-    It replaces the password for 15 minutes. A second factor is still asked for.
+    It works for 15 minutes, without the password. A second factor is still asked for.
     """
     with connect() as client:
         made = client.make_sign_in_link(name)
@@ -165,7 +168,10 @@ def link(name: str) -> None:
 @click.argument("names", metavar="USER...", nargs=-1, required=True, shell_complete=users)
 @connects
 def disable(names: tuple[str, ...]) -> None:
-    """Disable users. Their sessions and access keys stop working after at most 5 seconds. Nothing is deleted."""
+    """Disable users. Their sessions, access keys and share links stop working after at most 5 seconds. Nothing is deleted.
+
+    The command stops at the first error, so the users after that one are not disabled.
+    """
     _set_state(names, "disabled")
 
 
@@ -173,7 +179,7 @@ def disable(names: tuple[str, ...]) -> None:
 @click.argument("names", metavar="USER...", nargs=-1, required=True, shell_complete=users)
 @connects
 def enable(names: tuple[str, ...]) -> None:
-    """Enable disabled users again."""
+    """Enable disabled users again. Their access keys and share links work again; their former sessions do not."""
     _set_state(names, "active")
 
 
@@ -182,7 +188,10 @@ def enable(names: tuple[str, ...]) -> None:
 @confirms
 @connects
 def delete(names: tuple[str, ...]) -> None:
-    """Delete users with their access keys and links. Buckets belong to the tenant, so they stay."""
+    """Delete users with their access keys and links. Buckets belong to the tenant, so they stay.
+
+    A tenant that was created for the user is deleted, too, if it has neither buckets nor other users.
+    """
     with connect() as client:
         for name in names:
             confirm(f"Delete user {clean(client.user(name).name)}, with all access keys and links?")

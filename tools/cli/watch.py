@@ -32,7 +32,7 @@ def watch(settings: Settings, pace_s: float) -> None:
 
 
 async def _watch(settings: Settings, pace_s: float) -> None:
-    """Print events until the command is interrupted."""
+    """Print the cluster's state and then its changes, in the chosen output format, until an error or an interruption."""
     async with connect_async(settings) as client:
         form = {"table": as_text, "name": as_verdict}.get(settings.output, as_json)
         await tell(client.events(TYPES), Changes(pace_s), form)
