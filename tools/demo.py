@@ -74,7 +74,8 @@ def _layout(folder: Path, port: int | None) -> Layout:
 
 
 async def _run(layout: Layout, guide: Guide) -> bool:
-    """Give the tour and end every peer. Returns False if the user interrupted it."""
+    """Give the tour and end every peer. Returns False if a signal interrupted it. Raises DevError or AtollError if the
+    tour fails."""
     ended = asyncio.Event()
     with signals(ended.set):
         cluster = DevCluster(layout)
@@ -102,17 +103,18 @@ class Guide:
         self._step = 0
 
     async def explain(self, text: str) -> None:
-        """Print the next step, and pause for reading."""
+        """Unless quiet, print the next step with its number. Then pause for `pause_s`."""
         self._step += 1
         self._write(f"{self._step}. ", text)
         await asyncio.sleep(self._pause_s)
 
     def show(self, text: str) -> None:
-        """Print a result."""
+        """Unless quiet, print a result."""
         self._write("   > ", text)
 
     def _write(self, start: str, text: str) -> None:
-        """Print text, wrapped to the terminal. `start` stands before its first line."""
+        """Unless quiet, print text, wrapped to the terminal and to at most 100 columns. `start` stands before its first
+        line."""
         if not self._quiet:
             width = min(shutil.get_terminal_size().columns, 100)
             write(textwrap.fill(text, width, initial_indent=start, subsequent_indent=" " * len(start)))
@@ -172,7 +174,8 @@ class _Tour:
             raise DevError("bob can see ann's file")
 
     async def _failure(self, operator: AsyncClient, ann: AsyncClient, bob: AsyncClient, victim: Peer) -> None:
-        """Kill a peer, read and write without it, start it again, and wait until all copies are restored."""
+        """Kill a peer, read and write without it, start it again, and wait until all copies are restored. Raises
+        DevError if the file has changed, or if a wait runs out."""
         guide, name = self._guide, victim.place.name
         await guide.explain(f"{name} is killed, as by a power cut. The other peers are not told.")
         await self._cluster.kill(victim)
