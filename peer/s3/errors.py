@@ -166,7 +166,7 @@ class S3Error(AtollError):
     """An error with S3's code and message. `fields` are further elements of its XML, such as Key."""
 
     def __init__(self, code: str, message: str | None = None, /, **fields: str | int) -> None:
-        """Without `message`, the error has that of `CODES`."""
+        """`code` must be a key of `CODES`, which gives the status, and the message if `message` is missing."""
         status, usual = CODES[code]
         super().__init__(message or usual, code=code, status=status)
         self.fields = fields

@@ -110,7 +110,7 @@ async def _fields(reader: MultipartReader, body: Body) -> tuple[dict[str, str], 
 async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename: str) -> web.StreamResponse:
     """Check the sender's rights, store the form's file, and answer as the form asks. If the form has a policy, first
     check it and its signature; otherwise the upload is anonymous. Sets the sender, the key and the headers of `call`
-    from the fields."""
+    from the fields. `${filename}` in the key stands for `filename` without its directories."""
     if not fields.get("key"):
         raise S3Error(
             "InvalidArgument",
@@ -135,8 +135,8 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
 
 
 def _headers(fields: Mapping[str, str]) -> CIMultiDict[str]:
-    """Return the fields that stand for headers of a put, as headers; `acl` and `tagging` are converted. Raises S3Error,
-    and Invalid for malformed XML in `tagging`."""
+    """Return the fields that stand for headers of a put, as headers; `acl` and `tagging` are converted. Raises S3Error
+    for refused tags and for characters that no header may have, and Invalid for malformed XML in `tagging`."""
     headers: CIMultiDict[str] = CIMultiDict()
     for name, value in fields.items():
         if name == "acl":
@@ -159,8 +159,8 @@ def _headers(fields: Mapping[str, str]) -> CIMultiDict[str]:
 
 
 def _answer(call: S3Call, fields: Mapping[str, str], stored: web.Response) -> web.Response:
-    """The answer that the form asks for: a redirect (303), or the status 200 or 201; by default 204. `stored`: the
-    answer of PutObject."""
+    """The answer that the form asks for: a redirect (303) if it names an http or https URL, or the status 200 or 201;
+    by default 204. `stored`: the answer of PutObject."""
     etag = stored.headers["ETag"]
     target = fields.get(REDIRECT) or fields.get(OLD_REDIRECT)
     if target and target.isprintable() and target.startswith(("http://", "https://")):

@@ -76,7 +76,8 @@ def as_stored(etags: Iterable[str]) -> frozenset[str]:
 
 
 def write_conditions(headers: Any) -> Conditions | None:
-    """The conditions If-Match and If-None-Match of a write; None if there are none. Raises Invalid."""
+    """The conditions If-Match and If-None-Match of a write; None if there are none. Raises Invalid if one is malformed,
+    and for If-Unmodified-Since without If-Match (501)."""
     found = plain_conditions(headers)
     if found is None:
         return None

@@ -38,7 +38,8 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 
 async def put(call: S3Call) -> web.StreamResponse:
-    """PutBucketLifecycleConfiguration: replace all rules of the bucket."""
+    """PutBucketLifecycleConfiguration: replace all rules of the bucket. A rule with a transition is refused
+    (NotImplemented)."""
     asked = await call.read_xml("LifecycleConfiguration")
     asked.only("Rule")
     read = [_read(node) for node in asked.all("Rule")]
@@ -54,7 +55,8 @@ async def delete(call: S3Call) -> web.StreamResponse:
 
 
 def expiration(call: S3Call, head: Head) -> dict[str, str]:
-    """The header that says when an object expires, and by which rule; {} if it does not."""
+    """The header that says when an object expires, and by which rule; {} if it does not, or if the bucket's rights have
+    no copy of the rules (`Objects.set_lifecycle`)."""
     rules = "" if call.where is None else call.where.rights.get(SETTING, "")
     expiry = _rules(rules).expiry(call.key, head) if rules else None
     if expiry is None:
@@ -108,7 +110,8 @@ def _read(node: Node) -> tuple[dict[str, Any], str]:
 
 
 def _conditions(node: Node) -> dict[str, Any]:
-    """The conditions in a Filter, or in the And within it."""
+    """The conditions in a Filter, or in the And within it. Raises S3Error for a repeated tag key, Invalid if the
+    element is malformed."""
     if (several := node.one("And")) is not None:
         node.only("And")
         node = several

@@ -57,7 +57,8 @@ async def get_configuration(call: S3Call) -> web.StreamResponse:
 
 
 async def put_configuration(call: S3Call) -> web.StreamResponse:
-    """PutObjectLockConfiguration."""
+    """PutObjectLockConfiguration: enable object lock, which cannot be undone, and replace the default retention. A
+    request without a Rule removes the default."""
     asked = await call.read_xml("ObjectLockConfiguration")
     asked.only("ObjectLockEnabled", "Rule")
     if asked.get("ObjectLockEnabled") != "Enabled":
@@ -106,7 +107,7 @@ async def get_retention(call: S3Call) -> web.StreamResponse:
 
 
 async def put_retention(call: S3Call) -> web.StreamResponse:
-    """PutObjectRetention."""
+    """PutObjectRetention. An empty Retention asks to remove the retention. A legal hold stays."""
     asked = await call.read_xml("Retention")
     asked.only("Mode", "RetainUntilDate")
     mode, until = asked.get("Mode"), asked.get("RetainUntilDate")
@@ -128,7 +129,7 @@ async def put_retention(call: S3Call) -> web.StreamResponse:
 
 
 async def get_hold(call: S3Call) -> web.StreamResponse:
-    """GetObjectLegalHold."""
+    """GetObjectLegalHold. The status is OFF also if no hold was ever set."""
     lock = await _found(call)
     return xml_answer("LegalHold", element("Status", "ON" if lock.held else "OFF"))
 
@@ -145,7 +146,7 @@ async def put_hold(call: S3Call) -> web.StreamResponse:
 
 
 async def may_bypass(call: S3Call, key: bytes, version: str | None) -> bool:
-    """Whether the request may override a retention in governance mode. It must have the BYPASS header, and the sender
+    """Whether the request may override a retention in governance mode. Its BYPASS header must be `true`, and the sender
     needs BypassGovernanceRetention for this version of `key` (None: the current one)."""
     if call.headers.get(BYPASS, "").lower() != "true" or call.where is None:
         return False
@@ -172,7 +173,7 @@ def lock_in(call: S3Call) -> Lock:
 
 
 def headers_of(head: Head) -> dict[str, str]:
-    """The headers about the lock of a version."""
+    """The headers with a version's retention, if it has one, and with its legal hold, if that is on."""
     if not head.more or LOCK not in head.more:
         return {}
     lock = Lock.of(head.more)

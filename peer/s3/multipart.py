@@ -329,7 +329,8 @@ def _wanted(part: Node) -> RequestedPart:
 
 def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
     """Return a function that computes the object's checksum from those of its parts (`_sums_of_object`). That function
-    raises S3Error if the request's headers give another size, another checksum, or a checksum of another algorithm."""
+    raises S3Error if the request's headers give another size, another checksum, or a checksum of another algorithm.
+    `_seal` itself raises S3Error for a malformed size or an unknown algorithm."""
     size = call.number(SIZE, -1, 0, 2**63 - 1)
     given = {one.name: call.headers[one.header] for one in named_by(call.headers)}
 

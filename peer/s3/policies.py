@@ -43,7 +43,8 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 
 async def put(call: S3Call) -> web.StreamResponse:
-    """PutBucketPolicy."""
+    """PutBucketPolicy. Names of principals are resolved to ids now (`_id_of`). Under BlockPublicPolicy a public policy
+    is refused."""
     text = await call.read_text(MAX_BYTES)
     principals = json.dumps({name: await _id_of(call, name) for name in sorted(names_in(text))})
     policy = read_policy(text, call.bucket, principals)
@@ -65,8 +66,8 @@ async def delete(call: S3Call) -> web.StreamResponse:
 
 async def _id_of(call: S3Call, name: str) -> str:
     """Return the id of a principal in a policy, in the form of `rights.senders`. It remains that of this tenant or
-    user, even if another one gets the name later. A canonical id is returned unchecked. For any other name, raises
-    S3Error if there is no such tenant or user."""
+    user, even if another one gets the name later. Any 64 letters and digits count as a canonical id, and are returned
+    unchecked. For any other name, raises S3Error if there is no such tenant or user."""
     if len(name) == 64 and name.isalnum():
         return name  # a canonical id
     account, _, path = name.removeprefix("arn:aws:iam::").partition(":")
@@ -107,7 +108,7 @@ async def get_block(call: S3Call) -> web.StreamResponse:
 
 
 async def put_block(call: S3Call) -> web.StreamResponse:
-    """PutPublicAccessBlock."""
+    """PutPublicAccessBlock. A switch that the request leaves out is turned off."""
     asked = await call.read_xml("PublicAccessBlockConfiguration")
     asked.only(*SWITCHES)
     given = {name: (asked.get(name) or "false").lower() for name in SWITCHES}

@@ -114,7 +114,8 @@ class Pattern:
 
 
 def _unix_time(text: str) -> float:
-    """Seconds since 1970, from such a number or from an ISO 8601 date."""
+    """Seconds since 1970, from such a number or from an ISO 8601 date (UTC unless it has a zone). Raises ValueError for
+    other text."""
     if re.fullmatch(r"[0-9]+(\.[0-9]+)?", text):
         return float(text)
     told = datetime.fromisoformat(text)
@@ -286,7 +287,8 @@ class Policy:
     @staticmethod
     def parse(text: str, bucket: str, principals: Mapping[str, str]) -> Policy:
         """Parse the policy of this bucket. `principals` maps each name from `names_in` to its id in
-        `RequestedAction.sender`. Raises S3Error if the policy is malformed or uses a feature that Atoll lacks."""
+        `RequestedAction.sender`. Raises S3Error if the policy is malformed or uses a feature that Atoll lacks. Whether
+        its actions exist is left to `check_actions`."""
         found = _document(text)
         return Policy(tuple(_statement(one, bucket, principals) for one in _statements(found)))
 

@@ -111,8 +111,8 @@ def enter_own(call: S3Call) -> bool:
 
 async def find_where(call: S3Call, name: str, *, fresh: bool) -> Where:
     """Return the bucket `name`, of any tenant, with its rights, without checking what the sender may do. Records the
-    rights in JUDGED, so that the request fails if they change. `fresh` bypasses the cache. Raises NotFound,
-    Unavailable."""
+    rights in JUDGED, if that is set, so that the request fails if they change. `fresh` bypasses the cache. Raises
+    NotFound, Unavailable."""
     judged = JUDGED.get()
     if judged is not None:
         judged.pop(name, None)
@@ -156,9 +156,9 @@ async def may(
     """Whether the sender may do `action` (without `s3:`) on `key`; b"" stands for the bucket. The grants of the access
     key are not checked.
 
-    The policy decides first. If no statement applies, the bucket's tenant is allowed, and others need an ACL. There are
-    two exceptions: the tenant may always get, put and delete the policy, and RestrictPublicBuckets with a public policy
-    refuses all others.
+    The policy decides first. If no statement applies, the bucket's tenant is allowed, and others need an ACL, which
+    never allows LOCKING. There are two exceptions: the tenant may always get, put and delete the policy, and
+    RestrictPublicBuckets with a public policy refuses all others.
 
     `part_of`: the operation to which the action belongs; the ACLs are checked for it instead. `name`: the value for
     `s3:prefix`, to ask whether the sender could list that key. `version`: None for the current one. May read the object's
@@ -229,8 +229,8 @@ async def _head(call: S3Call, where: Where, key: bytes, version: str | None) -> 
 
 async def _by_acl(call: S3Call, where: Where, action: str, key: bytes, version: str | None) -> bool:
     """Whether an ACL allows `action` to a sender outside the bucket's tenant. The object's ACL decides on
-    BY_OBJECT_ACL, the bucket's on other actions. Reading a missing object is allowed if the sender may list its key, so
-    that the answer is 404."""
+    BY_OBJECT_ACL, the bucket's on other actions; neither counts unless `obeys_acls`. Reading a missing object is
+    allowed if the sender may list its key, so that the answer is 404."""
     rights = where.rights
     if action in BY_OBJECT_ACL:
         head = await _head(call, where, key, version)
@@ -249,7 +249,7 @@ def obeys_acls(rights: Mapping[str, str]) -> bool:
 
 
 def acl_of(head: Head) -> str:
-    """The ACL of an object: a key of CANNED."""
+    """The ACL of an object: a key of CANNED; `private` if none or an unknown one is stored."""
     kept = (head.more or {}).get(ACL, "private")
     return kept if kept in CANNED else "private"
 

@@ -30,6 +30,7 @@ async def known_sender(call: Call[S3Context], check: Callable[[SecretOf], T]) ->
     asked = False
 
     def secret_of(access_key: str) -> str | None:
+        """The secret of an access key; None if it cannot be used. Raises _NotCached if its owners must be asked first."""
         nonlocal holder
         if not asked:
             holder = credentials.known(access_key)

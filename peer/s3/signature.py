@@ -115,7 +115,8 @@ class Signed:
 
 
 def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: str = "") -> Signed:
-    """Check a request's signature; for an unsigned request, the result's `access_key` is None. Raises S3Error.
+    """Check a request's signature; for an unsigned request, the result's `access_key` is None. Version 2 is accepted
+    only in a presigned URL. The body is not read or checked. Raises S3Error.
 
     `now`: seconds since 1970. `host_bucket`: the bucket that the Host header names; "" if it names none.
     """
@@ -381,7 +382,7 @@ def _payload(headers: Headers, said: str, seed: Seed | None = None) -> Payload:
 
 @lru_cache(1024)
 def _signing_key(secret: str, day: str, region: str) -> hmac.HMAC:
-    """The key of version 4 for a day and a region."""
+    """An HMAC keyed with the signing key of version 4 for a day and a region. It is cached, so copy it before use."""
     key = _bytes("AWS4" + secret)
     for part in (day, region, "s3", "aws4_request"):
         key = hmac.digest(key, _bytes(part), "sha256")
@@ -441,7 +442,8 @@ def _by_old_url(
     signed: _SignedRequest, given: Mapping[str, str], secret_of: SecretOf, now: float, host_bucket: str
 ) -> Signed:
     """Check the signature and the expiry of a URL that was presigned with version 2, which is boto3's default. `given`:
-    its query parameters; only SUBRESOURCES and some that stand for headers are signed. Raises S3Error."""
+    its query parameters; only SUBRESOURCES and some that stand for headers are signed. MAX_EXPIRES_S does not apply.
+    Raises S3Error."""
     access_key, expires = given.get("AWSAccessKeyId"), given.get("Expires")
     if not access_key or not expires:
         raise S3Error(
@@ -588,7 +590,7 @@ _SHA256 = re.compile(r"[0-9a-fA-F]{64}")
 
 @lru_cache(256)
 def _date_of(header: str) -> tuple[str, float]:
-    """The date of a request's signature, in the format of version 4, and as seconds since 1970. Raises S3Error."""
+    """The date in an x-amz-date or Date header, in the format of version 4, and as seconds since 1970. Raises S3Error."""
     if _DATE.fullmatch(header):
         return header, _seconds(header)
     try:

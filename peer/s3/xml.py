@@ -78,7 +78,7 @@ def _text(one: str | int | bool) -> str:
 
 
 def document(name: str, *content: str | int | bool | None, namespace: str = NAMESPACE) -> bytes:
-    """A whole answer, whose root has this name."""
+    """The XML document of an answer, in UTF-8, whose root has this name. With `namespace` "", the root declares none."""
     root = element(name, *(content or ("",)), attributes={"xmlns": namespace} if namespace else None)
     return b'<?xml version="1.0" encoding="UTF-8"?>\n' + root.encode()
 
@@ -87,7 +87,8 @@ def document(name: str, *content: str | int | bool | None, namespace: str = NAME
 
 
 def read(body: bytes, root: str) -> Node:
-    """Parse the XML of a request, and return its root element. Raises Invalid (MalformedXML).
+    """Parse the XML of a request, and return its root element. Raises Invalid (MalformedXML), also if the root is not
+    named `root`, or if the XML exceeds MAX_BYTES or MAX_TAGS.
 
     It must be UTF-8 without a document type, so only the five entities of XML exist. Namespaces are ignored, because half
     of the clients send none.
