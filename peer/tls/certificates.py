@@ -182,10 +182,10 @@ class Certificates:
         """Load the certificate and use it, if the source's stamp has changed or the user `asked` for it (SIGHUP). Any
         thread may call this, but only one at a time.
 
-        If the certificate is unusable, the former one stays in use. The reason is logged and stored in `problem` at the
-        second failure with the same stamp, or at once if `asked`. An unusable certificate is tried again at each call.
-        It may become usable without a new stamp: when a file's mode is changed, or when a certificate's validity
-        begins.
+        If the certificate is unusable, the former one stays in use. Its dates make it unusable only while the former
+        one is valid. The reason is logged and stored in `problem` at the second failure with the same stamp, or at once
+        if `asked`. An unusable certificate is tried again at each call. It may become usable without a new stamp: when
+        a file's mode is changed, or when a certificate's validity begins.
         """
         stamp = self._source.stamp()
         if stamp == self._stamp and not asked and not self.problem:
@@ -222,7 +222,8 @@ class Certificates:
 
 
 def context_of(pair: Pair) -> tuple[ssl.SSLContext, x509.Certificate]:
-    """Return a TLS context that presents this certificate, and the parsed certificate. Raises Unusable."""
+    """Return a TLS context that presents this certificate, and the parsed certificate. Raises Unusable; the
+    certificate's dates are not checked."""
     try:
         leaf = x509.load_pem_x509_certificates(pair.chain)[0]
     except ValueError:
