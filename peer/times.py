@@ -13,17 +13,17 @@ _MILLISECONDS = tuple(f".{number:03d}Z" for number in range(1000))
 
 
 def iso_time(us: int) -> str:
-    """Microseconds since 1970 as 2026-11-21T01:02:03.456789Z."""
+    """Microseconds since 1970 as 2026-11-21T01:02:03.456789Z. The seconds are capped at LAST_SECOND."""
     return f"{_iso_second(us // 1_000_000)}.{us % 1_000_000:06d}Z"
 
 
 def iso_millisecond(us: int) -> str:
-    """Microseconds since 1970 as 2026-11-21T01:02:03.456Z."""
+    """Microseconds since 1970 as 2026-11-21T01:02:03.456Z. The seconds are capped at LAST_SECOND."""
     return _iso_second(us // 1_000_000) + _MILLISECONDS[us // 1000 % 1000]
 
 
 @lru_cache(4096)
 def _iso_second(second: int) -> str:
-    """Unix time as 2026-11-21T01:02:03, in UTC. Cached, because many objects in a listing were stored within the same
-    few seconds."""
+    """Unix time as 2026-11-21T01:02:03, in UTC, capped at LAST_SECOND. Cached, because many objects in a listing were
+    stored within the same few seconds."""
     return datetime.fromtimestamp(min(second, LAST_SECOND), UTC).strftime("%Y-%m-%dT%H:%M:%S")
