@@ -136,8 +136,14 @@ peer_options = _options(
     ("--form-fields", _text("N", "The most fields of an uploaded form.  [1000]", type=int)),
     ("--garbage-after", _text("TIME", "Keep data that no object uses, for reads in progress.  [5m]")),
     ("--erase-after", _text("TIME", "After that, erase it from the disk within this time.  [6h]")),
-    ("--evict-after", _text("TIME", "Remove a peer that was dead for this time; 0: never.  [15m]")),
-    ("--scrub-every", _text("TIME", "Read and verify all stored data once in this time.  [24h]")),
+    (
+        "--evict-after",
+        _text("TIME", "Remove a peer that was dead for this time, if that is safe; 0: never.  [15m]"),
+    ),
+    (
+        "--scrub-every",
+        _text("TIME", "Read and verify all stored data once in this time, if --scrub-rate allows.  [24h]"),
+    ),
     ("--scrub-rate", _text("SIZE", "Bytes per second for that, at most.  [20MiB]")),
     ("--upkeep-every", _text("TIME", "Time between two searches for expired objects.  [1h]")),
     ("--session-idle", _text("TIME", "Users sign in again after so long without a request.  [7d]")),

@@ -52,7 +52,7 @@ def list_() -> None:
 
 @profile.command()
 @click.argument("name")
-@click.option("--default/--no-default", default=None, help="Make it the default (the first one always is).")
+@click.option("--default/--no-default", default=None, help="Make it the default.  [if it is the first]")
 @click.option("--add-endpoint", metavar="URL", multiple=True, help="Another peer of the same cluster.")
 @click.option(
     "--ca-fingerprint",

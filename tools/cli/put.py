@@ -84,7 +84,7 @@ class Manner:
     help="Continue an interrupted upload of a large file.",
 )
 @click.option("--jobs", type=click.IntRange(1, 256), default=8, show_default=True, help="Files at a time.")
-@click.option("--content-type", metavar="TYPE", help="[default: guessed from the file's name]")
+@click.option("--content-type", metavar="TYPE", help="[default: guessed from the key]")
 @click.option("--meta", metavar="NAME=VALUE", multiple=True, help="User metadata.")
 @click.option(
     "--header",

@@ -50,7 +50,9 @@ def share() -> None:
     metavar="TIME",
     help="How long it works, as in 12h or 30d.  [7d]",
 )
-@click.option("--forever", is_flag=True, help="Until it is revoked.")
+@click.option(
+    "--forever", is_flag=True, help="Until it is revoked, or the access key that creates it expires."
+)
 @click.option("--downloads", type=click.IntRange(1, 1_000_000), metavar="N", help="The most downloads.")
 @click.option(
     "--ask-password", "ask", is_flag=True, help="Ask for a password, which will be needed to open the link."

@@ -24,7 +24,9 @@ _HEALTH = {"healthy": 0, "degraded": DEGRADED}
 
 @click.command()
 @click.option(
-    "--watch", is_flag=True, help="Keep showing it until Ctrl-C; if the peer dies, ask another one."
+    "--watch",
+    is_flag=True,
+    help="Keep showing it until Ctrl-C. Without --endpoint, ask another peer if this one dies.",
 )
 @click.option(
     "--interval",

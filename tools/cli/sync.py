@@ -58,7 +58,11 @@ def _matches(path: str, pattern: str) -> bool:
 @click.argument("target", shell_complete=files_or_objects)
 @click.option("--delete", is_flag=True, help="Remove from TARGET what SOURCE does not have.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only show what would be done.")
-@click.option("--checksum", is_flag=True, help="Compare contents even if size and time are the same.")
+@click.option(
+    "--checksum",
+    is_flag=True,
+    help="Compare contents even if size and time are the same, where the object's ETag allows it.",
+)
 @click.option(
     "--exclude",
     metavar="PATTERN",

@@ -68,7 +68,12 @@ def show(name: str) -> None:
 
 @tenant.command("set")
 @click.argument("name", metavar="TENANT", shell_complete=tenants)
-@click.option("--enable/--disable", "enabled", default=None, help="Allow its users to sign in, or not.")
+@click.option(
+    "--enable/--disable",
+    "enabled",
+    default=None,
+    help="Allow or refuse its users, with their sessions, access keys and share links.",
+)
 @limits
 @lists
 @connects

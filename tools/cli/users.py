@@ -43,7 +43,7 @@ def user() -> None:
     "--tenant", metavar="NAME", shell_complete=tenants, help="Share the buckets of this tenant.  [a new one]"
 )
 @click.option("--password-file", metavar="FILE", help="File with the password; `-` reads stdin.")
-@click.option("--no-password", is_flag=True, help="The user cannot sign in, but access keys work.")
+@click.option("--no-password", is_flag=True, help="Set none; access keys and `atoll user link` still work.")
 @limits
 @confirms
 @lists
