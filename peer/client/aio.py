@@ -273,6 +273,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         metadata: bool = False,
     ) -> Page:
         """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
+        A page may be short or empty although more follow.
 
         With `metadata`, objects have their user metadata. Peers of older versions leave it out.
         """

@@ -169,8 +169,9 @@ class Connections:
     ) -> Answer:  # fmt: skip
         """Send one request to the peer at `url`, and wait for the head of its answer.
 
-        If the client has too many connections, it first waits for a free one. `waiting` watches the peer meanwhile, and
-        may give the request up. `connect_s` is the deadline for making a connection.
+        If the client has too many connections, it first waits for a free one; if all are stuck, it opens one more
+        (`Slots.take`). `waiting` watches the peer meanwhile, and may give the request up. `connect_s` is the deadline
+        for making a connection.
 
         Raises AttemptError, which says whether the peer may have seen the request, and BodyError if reading `body`
         failed. In that case the peer gets a body that is cut off, and discards it. Raises RuntimeError if the client is
@@ -293,7 +294,8 @@ class Connections:
             min(kept, key=lambda idle: idle[0][1]).popleft()[0].close()
 
     def unconnected(self, url: str) -> http.client.HTTPConnection:
-        """A new connection to the peer that is not connected yet, and is not one of this object's connections."""
+        """A new connection to the peer that is not connected yet, and is not one of this object's connections. For
+        https without a TLS context, raises Invalid if the file in ATOLL_CA_FILE cannot be used."""
         parts = urlsplit(url)
         assert parts.hostname is not None
         connection: http.client.HTTPConnection

@@ -54,6 +54,8 @@ class Core:
         clock: Callable[[], float] = time.monotonic,
         rng: random.Random | None = None,
     ) -> None:
+        """Raises Invalid for a missing or malformed endpoint, a negative patience, half of a key pair, a key together
+        with a token, or credentials that are not printable ASCII."""
         urls = [endpoints] if isinstance(endpoints, str) else list(endpoints)
         if not patience_s >= 0:  # also refuses nan, with which retries would never end
             raise Invalid(f"patience_s is {patience_s}; give seconds, 0 or more")
@@ -131,7 +133,8 @@ class Core:
 
     def tell(self, request: Request, attempts: Attempts, pause_s: float) -> None:
         """Tell the user (`on_trouble`) why a request is retried, if it has to pause (`pause_s`) or is in doubt. At most
-        one message every TELL_EVERY_S, and none for the client's own lookups of peers and owners."""
+        one message every TELL_EVERY_S, and none for a request with a patience of its own, such as the client's lookups
+        of peers and owners."""
         now = self._clock()
         if (
             request.patience_s is None
@@ -148,8 +151,8 @@ class Core:
         return self._learned
 
     def learn(self, cluster: ClusterInfo) -> None:
-        """Take over the peers, the chunk size and the number of replicas from an answer about the cluster. The next
-        refresh is due after LEARN_EVERY_S."""
+        """Take over the chunk size, the number of replicas and, unless pinned, the peers from an answer about the
+        cluster. The next refresh is due after LEARN_EVERY_S."""
         self.book.learn(cluster.nodes)
         self.chunk_bytes = cluster.chunk_bytes or self.chunk_bytes
         self.replicas = cluster.replicas
@@ -170,7 +173,8 @@ class Core:
 
     @staticmethod
     def owners_in(lookup: dict[str, Any]) -> list[str]:
-        """The API addresses of the owners in an answer of /v1/cluster/ring/lookup."""
+        """The API addresses of the owners in an answer of /v1/cluster/ring/lookup. Owners without a valid address are
+        left out."""
         found = []
         for owner in lookup.get("owners", ()):
             try:
@@ -215,7 +219,8 @@ class Core:
         """Return the result in an answer. Raises AttemptError if a retry may help, else the AtollError of the answer.
 
         If an earlier attempt may have been applied (`attempts.in_doubt`), the refusal `call.done_if` counts as success.
-        An answer with one of the statuses in `call.ok` ends that doubt.
+        An answer with one of the statuses in `call.ok` ends that doubt, except a 5xx without JSON, which is a proxy's
+        error.
         """
         in_doubt = attempts.in_doubt
         if status in call.ok and (status < 500 or body.startswith(b"{")):  # a 503 without JSON is a proxy's

@@ -17,7 +17,8 @@ MOST_LINKS = 40
 
 @contextmanager
 def output_file(path: Path, *, overwrite: bool = True) -> Iterator[BinaryIO]:
-    """Open an unbuffered file that appears at `path` when the `with` block ends, and not at all after an exception.
+    """Open an unbuffered file that appears at `path` when the `with` block ends, and not at all after an exception. It
+    is not synced to disk.
 
     Links are followed, and a file that is replaced keeps its mode. A device or a pipe gets the bytes at once. With
     `overwrite` False the file must be new: raises FileExistsError if anything is at `path` when the block ends, even a
@@ -114,7 +115,7 @@ def _publish(part: Path, target: Path, *, overwrite: bool) -> None:
 
 def _umask() -> int:
     """The process's umask, from /proc, because os.umask can read it only by changing it. 0o022 if the kernel does not
-    show it."""
+    show it. Raises OSError without /proc."""
     with open("/proc/self/status", encoding="ascii", errors="replace") as status:
         for line in status:
             if line.startswith("Umask:"):

@@ -70,8 +70,8 @@ class Parser:
 
     @staticmethod
     def _event(block: bytes) -> Event | None:
-        """The event in one block of the stream; None if the block has no data. Raises Corrupt if the data is not
-        JSON."""
+        """The event in one block of the stream; None if the block has no data. Data that is no JSON object becomes
+        {"value": data}. Raises Corrupt if the data is not JSON."""
         kind, data = "message", b""
         for line in block.split(b"\n"):
             name, _, value = line.partition(b":")
@@ -147,7 +147,8 @@ class Following:
                 await self._pause(AGAIN_S)
 
     def _order(self) -> list[str]:
-        """The addresses in the order in which to try them: living peers first, and last the peer that has just failed."""
+        """The addresses in the order in which to try them: living peers first, and last the peer that was followed most
+        recently."""
         return sorted(self._urls, key=lambda url: (url == self._last, url in self._doubtful))
 
     def _learn(self, event: Event) -> None:

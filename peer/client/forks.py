@@ -24,7 +24,7 @@ _begin_anew: weakref.WeakKeyDictionary[Any, Callable[[Any], None]] = weakref.Wea
 
 def in_child(owner: T, begin_anew: Callable[[T], None]) -> None:
     """Call `begin_anew(owner)` in every process that is forked while `owner` exists, before other code runs there. It
-    must not wait for a lock that existed before the fork."""
+    must not wait for a lock that existed before the fork. A second call for the same owner replaces the first."""
     _begin_anew[owner] = begin_anew
 
 

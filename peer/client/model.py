@@ -71,7 +71,7 @@ class ObjectInfo:
     @classmethod
     def from_headers(cls, bucket: str, key: str, headers: Mapping[str, str], size: int) -> ObjectInfo:
         """Make it from the headers of an answer to HEAD or GET, with names in lower case. `size` is that of the whole
-        object."""
+        object. A Content-Disposition that looks like the peers' default becomes None (`_is_made`)."""
         metadata = {
             name.removeprefix(META_PREFIX): value
             for name, value in headers.items()
@@ -197,7 +197,7 @@ class VersionInfo:
     bucket: str
     key: str
     version: str
-    """Its id. "null" if it was stored before the bucket kept versions."""
+    """Its id. "null" if it was stored while versioning was off or suspended."""
     latest: bool
     """Whether it is the newest one, which reads of the key return. If that is a delete marker, they find no object."""
     marker: bool
@@ -233,7 +233,7 @@ class VersionInfo:
 
 @dataclass(frozen=True, slots=True)
 class Challenge:
-    """A sign-in that needs a code of a second factor. `factors`: the kinds of factors that the user has."""
+    """A sign-in that needs a code of a second factor. `factors`: the kinds of factors whose codes are accepted."""
 
     ticket: str
     factors: tuple[str, ...]
@@ -511,7 +511,8 @@ def unquoted(etag: str) -> str:
 
 
 def parse_time(text: object) -> datetime:
-    """Parse an ISO 8601 time of the API. A malformed time becomes 1970, so that a listing does not fail because of it."""
+    """Parse an ISO 8601 time of the API; one without a zone is in UTC. A malformed time becomes 1970, so that a listing
+    does not fail because of it."""
     try:
         moment = datetime.fromisoformat(str(text))
     except ValueError:
@@ -528,5 +529,5 @@ def parse_http_date(text: str) -> datetime:
 
 
 def format_time(moment: datetime) -> str:
-    """Format a time as the API does: in UTC, with microseconds and a Z."""
+    """Format a time as the API does: in UTC, with microseconds and a Z. A time without a zone is taken as local time."""
     return moment.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")

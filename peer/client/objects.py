@@ -47,11 +47,12 @@ class ObjectOperations:
     def delete(
         self, bucket: str, key: str, *, if_match: str | None = None, version: str | None = None
     ) -> Call[Deleted]:
-        """Remove an object. It is no error if there is none. With `if_match`, raises Conflict unless the object exists
-        and has this ETag.
+        """Remove an object. It is no error if there is none. With `if_match`, raises NotFound if there is none, and
+        Conflict if it has another ETag.
 
-        In a bucket that keeps versions, the object stays as an older version behind a delete marker. With `version`,
-        that version is removed for good. The result does not say whether the object existed (`existed` is None).
+        In a bucket that keeps versions, the object stays as an older version behind a delete marker. While versioning
+        is suspended, the "null" version is lost instead. With `version`, that version is removed for good; a locked one
+        raises Denied. The result does not say whether the object existed (`existed` is None).
         """
         conditions = wire.conditions(if_match, None)
         repeat = Repeat.NEVER if conditions else Repeat.SAME_RESULT
@@ -70,8 +71,8 @@ class ObjectOperations:
 
         An object that could not be removed has an `error` in its result. A pair of a key and a version's id removes
         that version for good. If the peers are too old for this request, plain keys are removed one by one, and pairs
-        raise the peer's error. Raises NotFound if there is no such bucket. After an error, objects that were deleted
-        before stay deleted.
+        raise the peer's error. Raises NotFound if there is no such bucket, Invalid for a malformed key, and Denied for
+        a key that your grants do not cover. After an error, objects that were deleted before stay deleted.
         """
         found: list[Deleted] = []
         for page in pages(bucket, keys):
@@ -138,8 +139,8 @@ class ObjectOperations:
         """Move an object to another key or bucket. It is copied, then removed; after a crash in between, both are
         there.
 
-        A source that was replaced meanwhile stays (`Moved.removed` is False). Conditions and errors are those of
-        `copy`.
+        A source that was replaced or changed meanwhile, even in its tags, stays (`Moved.removed` is False). Conditions
+        and errors are those of `copy`. Raises Invalid if source and target are the same.
         """
 
         def parse(answer: Mapping[str, Any]) -> Moved:
@@ -180,9 +181,9 @@ class ObjectOperations:
     ) -> Call[ShareInfo]:
         """Create a link with which people without an account can read an object, or all with a `prefix`.
 
-        The link expires after `life`; None: never. `password`: visitors have to enter it. `downloads`: the most
-        downloads, counted over all peers. Raises NotFound, Invalid, and Denied if your access key has only some of your
-        rights.
+        The link expires after `life`; None: never. If your access key expires earlier, the link expires with it.
+        `password`: visitors have to enter it. `downloads`: the most downloads, counted over all peers. Raises NotFound,
+        Invalid, and Denied if your access key has only some of your rights.
         """
         asked = given(key=key, prefix=prefix, version=version, password=password, downloads=downloads)
         if life is None:
@@ -200,7 +201,7 @@ class ObjectOperations:
 
     @Operation
     def shares(self) -> Call[Sequence[ShareInfo]]:
-        """Your share links, the newest first."""
+        """Your share links, the newest first, including those that expired in the last 30 days."""
 
         def parse(answer: Mapping[str, Any]) -> list[ShareInfo]:
             return [ShareInfo.from_json(entry) for entry in answer.get("shares", ())]
@@ -225,7 +226,8 @@ class ObjectOperations:
 
     @Operation
     def abort_upload(self, bucket: str, key: str, upload: str) -> Call[None]:
-        """Remove an unfinished upload and its parts. `upload` is its id. Raises NotFound if there is no such upload."""
+        """Remove an unfinished upload and its parts. `upload` is its id. Raises NotFound if there is no such upload,
+        and Conflict while it is being completed."""
         path = wire.object_path(bucket, key, route="uploads") + wire.query({"upload": upload})
         return remove(path, f"abort the upload of {bucket}/{key}")
 

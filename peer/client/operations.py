@@ -71,9 +71,9 @@ class ClientBase:
 
     @classmethod
     def from_profile(cls, name: str | Profile | None = None, **options: Any) -> Self:
-        """A client for a profile in ~/.config/atoll/config.toml; without a name, for the default profile. `name` may
-        also be a Profile. `options`: further arguments of the client, such as `pin`. Raises NotFound if there is no
-        such profile, and Invalid for a mistake in it or in the file."""
+        """A client for a profile in config.toml, which is in ~/.config/atoll by default; without a name, for the
+        default profile, or the only one. `name` may also be a Profile. `options`: further arguments of the client, such
+        as `pin`. Raises NotFound if there is no such profile, and Invalid for a mistake in it or in the file."""
         profile = name if isinstance(name, Profile) else load_profile(name)
         return cls(
             profile.endpoints,

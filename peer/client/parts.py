@@ -38,7 +38,8 @@ def worth_parts(size: int | None) -> bool:
 
 
 def part_bytes(number: int) -> int:
-    """The size in bytes of the part of this number, counted from 1. An object's last part may be shorter."""
+    """The size in bytes of the part of this number, counted from 1. An object's last part may be shorter. Raises
+    Invalid for a number that no part has."""
     return next(cut.size for cut in cuts() if cut.number == number)
 
 

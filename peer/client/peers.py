@@ -142,8 +142,9 @@ class PeerBook:
                     peer.failures, peer.not_before = 0, 0.0
 
     def learn(self, nodes: Iterable[NodeInfo]) -> None:
-        """Replace the learned peers by `nodes`, and note which are alive. Configured endpoints stay. If they all use
-        TLS, addresses without TLS are ignored. Does nothing if pinned."""
+        """Replace the learned peers by `nodes`, up to MAX_PEERS in all, and note which are alive. Nodes without a valid
+        address are skipped. Configured endpoints stay. If they all use TLS, addresses without TLS are ignored. Does
+        nothing if pinned."""
         if self.pinned:
             return
         reported: dict[str, bool] = {}

@@ -37,7 +37,7 @@ class UserInfo:
     email: str
     phone: str
     role: str
-    """user or operator."""
+    """user, viewer or operator."""
     tenant: str
     """The tenant whose buckets the user shares."""
     state: str
@@ -246,9 +246,10 @@ class AccountOperations:
         """Sign a user in, and act for this user from now on. Returns the session's token, for `token=` of other
         clients.
 
-        If the user needs a second factor, `code(factors)` is called. It gets the kinds of factors that the user has,
-        and returns a code of one of them. Raises Denied for a wrong name, password or code, and if a second factor is
-        needed but `code` is None.
+        If a code is needed as well, `code(factors)` is called. It gets the kinds of factors that are accepted, and
+        returns a code of one of them. After many wrong passwords, even a user without a second factor may need a mailed
+        code. Raises Denied for a wrong name, password or code, for a disabled account, and if a code is needed but
+        `code` is None. Raises Unavailable (TooManyTries) after too many wrong tries.
         """
         request = json_request("POST", "/v1/auth/login", "sign in", {"user": user, "password": password})
         found = yield Call(request, _signed_in, ok=(200, 401))
@@ -265,7 +266,7 @@ class AccountOperations:
     @Operation
     def sign_out(self, *, everywhere: bool = False) -> Call[None]:
         """End the session of this client, or with `everywhere` all sessions of its user. The client goes on sending the
-        ended token until the next `sign_in`."""
+        ended token until the next `sign_in`. With an access key and without `everywhere`, nothing ends."""
         path = "/v1/auth/logout" + wire.query({"everywhere": "true" if everywhere else None})
         request = json_request("POST", path, "sign out", {})
         return Call(request, nothing, ok=(204,), done_if=None if everywhere else Denied)
@@ -280,7 +281,8 @@ class AccountOperations:
         kind: str | None = None,
         after: str | None = None,
     ) -> Call[tuple[list[dict[str, Any]], str | None]]:
-        """One page of the audit log, for operators, and the `after` for the next page, None at the end.
+        """One page of the audit log, for operators, and the `after` for the next page, None at the end. A page may be
+        empty although more follow.
 
         The oldest entry comes first. `user`: only entries about what this user did, or what was done to the user.
         `kind`: only kinds that begin with this text, as in "session". Times without a time zone are local times.
@@ -295,7 +297,7 @@ class AccountOperations:
     @Operation
     def users(self, *, tenant: str | None = None, search: str | None = None) -> Steps[Sequence[UserInfo]]:
         """All users, by name. `tenant`: only its users. `search`: only users with this text in their name or e-mail
-        address. For operators, like all methods that change users and tenants."""
+        address. Giving both raises Invalid. For operators, like all methods that change users and tenants."""
         found = yield from every(
             "/v1/users", "users", "users", UserInfo.from_json, tenant=tenant, search=search
         )
@@ -319,10 +321,11 @@ class AccountOperations:
         max_bytes: int | None = None,
         max_objects: int | None = None,
     ) -> Call[UserInfo]:
-        """Create a user, who can sign in if a password is given. `role` is "user" or "operator".
+        """Create a user, who can sign in if a password is given. `role` is "user", "viewer" or "operator".
 
-        Without `tenant`, a new tenant is created for a user, and an operator belongs to the tenant of the operators.
-        Raises Invalid, and Conflict if the name or the e-mail address is taken.
+        Without `tenant`, a new tenant is created for a user or viewer, and an operator belongs to the tenant of the
+        operators. Raises Invalid, NotFound for an unknown tenant, Conflict if the name or the e-mail address is taken,
+        and UnknownOutcome after a lost answer.
         """
         body = given(name=name, password=password, email=email, phone=phone, role=role, tenant=tenant)
         body |= limits(max_bytes, max_objects)
@@ -343,10 +346,12 @@ class AccountOperations:
         reset_factors: bool = False,
         end_sessions: bool = False,
     ) -> Call[UserInfo]:
-        """Change a user. What is not given stays as it is.
+        """Change a user. What is not given stays as it is, except that a demoted operator moves from the operators'
+        tenant to a new one. A tenant that was made for the user is deleted if the user leaves it empty.
 
         `state` is "active" or "disabled". A limit of 0 means no limit. `reset_factors` removes the second factors of a
-        user who has lost them. `end_sessions` signs the user out everywhere. Raises NotFound, Conflict, Invalid.
+        user who has lost them. `end_sessions` signs the user out everywhere. Raises NotFound, Conflict, Invalid. After
+        an error, some changes may have been made.
         """
         body = given(
             email=email, phone=phone, role=role, tenant=tenant, state=state,
@@ -357,14 +362,15 @@ class AccountOperations:
 
     @Operation
     def set_user_password(self, name: str, password: str) -> Call[None]:
-        """Set a user's password. All sessions of the user end within 5 seconds. Raises NotFound, Invalid."""
+        """Set a user's password. All sessions of the user end within 5 seconds; access keys and share links stay valid.
+        Raises NotFound, Invalid."""
         path, what = f"{_path('users', name)}/password", f"set the password of {name}"
         return Call(json_request("PUT", path, what, {"password": password}), nothing, ok=(204,))
 
     @Operation
     def make_sign_in_link(self, name: str) -> Call[SignInLink]:
         """Create a link that signs a user in without the password, once, within 15 minutes. The user still needs the
-        second factor, if there is one. Raises NotFound, and Denied if the account is disabled."""
+        second factor, if there is one. Raises NotFound, and Denied if the account is disabled or not confirmed yet."""
         # A repeated request makes a second link. The first is harmless, because its address was lost with the answer.
         return send(
             "POST", f"{_path('users', name)}/link", f"make a link for {name}", {}, SignInLink.from_json
@@ -372,7 +378,9 @@ class AccountOperations:
 
     @Operation
     def delete_user(self, name: str) -> Call[None]:
-        """Remove a user with all access keys. Buckets stay, because they belong to the tenant. Raises NotFound."""
+        """Remove a user with all access keys, sessions and share links. Buckets stay, because they belong to the
+        tenant. A tenant that was made for the user is removed if it is empty. Raises NotFound, and Conflict for your
+        own account."""
         return remove(_path("users", name), f"delete user {name}")
 
     @Operation
@@ -390,7 +398,8 @@ class AccountOperations:
     def create_tenant(
         self, name: str, *, max_bytes: int | None = None, max_objects: int | None = None
     ) -> Call[TenantInfo]:
-        """Create a tenant, whose users share buckets. Raises Invalid, and Conflict if the name is taken."""
+        """Create a tenant, whose users share buckets. Raises Invalid, Conflict if the name is taken, and UnknownOutcome
+        after a lost answer."""
         body = {"name": name} | limits(max_bytes, max_objects)
         return send("POST", "/v1/tenants", f"create tenant {name}", body, TenantInfo.from_json, Repeat.NEVER)
 
@@ -404,18 +413,19 @@ class AccountOperations:
         max_objects: int | None = None,
     ) -> Call[TenantInfo]:
         """Change a tenant. What is not given stays as it is. `state` is "active", or "disabled" to lock its users out.
-        A limit of 0 means no limit."""
+        A limit of 0 means no limit. Raises Conflict if you would disable your own tenant."""
         body = given(state=state) | limits(max_bytes, max_objects)
         return send("PATCH", _path("tenants", name), f"change tenant {name}", body, TenantInfo.from_json)
 
     @Operation
     def delete_tenant(self, name: str) -> Call[None]:
-        """Remove a tenant. Raises Conflict if it still has users or buckets."""
+        """Remove a tenant. Raises Conflict if it still has users or buckets, and Denied for the operators' tenant."""
         return remove(_path("tenants", name), f"delete tenant {name}")
 
     @Operation
     def access_keys(self, *, user: str | None = None, everybody: bool = False) -> Steps[Sequence[KeyInfo]]:
-        """Your access keys, the oldest first. Operators can ask for those of another user, or of all users (`everybody`)."""
+        """Your access keys, the oldest first, including those that expired in the last week. Operators can ask for
+        those of another user, or of all users (`everybody`)."""
         asked = {"user": user, "all": "true" if everybody else None}
         found = yield from every("/v1/keys", "access keys", "keys", KeyInfo.from_json, **asked)
         return sorted(found, key=lambda key: key.created)
@@ -431,8 +441,10 @@ class AccountOperations:
     ) -> Call[KeyInfo]:
         """Create an access key, with which a program can act for you. Only this result has its secret.
 
-        `grants`: all that the key allows; None: everything that you may do. `expires` needs a time zone. Operators can
-        create a key for another user. Raises Invalid, Conflict.
+        `grants`: all that the key allows; None: everything that you may do. `expires` needs a time zone. If you act
+        with a key that expires, the new one expires with it by default, and a later time raises Denied. Operators can
+        create a key for another user. Raises Invalid, Conflict if the user has 100 keys, and Denied if your key has
+        grants.
         """
         if expires is not None and expires.tzinfo is None:
             raise Invalid("expires needs a time zone, as in datetime.now(UTC) + timedelta(days=90)")
@@ -464,7 +476,7 @@ class AccountOperations:
         """Allow a webhook as a target of notifications. Only this result has its secret. For operators.
 
         `local`: its address may be a loopback or link-local one. `tenant`: only buckets of this tenant may use it.
-        Raises Invalid, Conflict.
+        Raises Invalid, Conflict, and UnknownOutcome after a lost answer.
         """
         body = {"name": name, "url": url, "local": local} | given(tenant=tenant)
         return send("POST", "/v1/targets", f"create target {name}", body, TargetInfo.from_json, Repeat.NEVER)

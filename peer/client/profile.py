@@ -44,7 +44,8 @@ class Profile:
     """The token of a session, which is used instead of the keys."""
 
     def tls_context(self) -> ssl.SSLContext | None:
-        """The TLS context that trusts `ca_file`; None if `ca_file` is None, so that the client's default applies.
+        """The TLS context that trusts only the authorities in `ca_file`; None if `ca_file` is None, so that the
+        client's default applies.
 
         Raises Invalid if the file cannot be read, or has no certificates in it.
         """
@@ -124,8 +125,8 @@ def parse_config(path: Path, text: str) -> dict[str, Any]:
 
 
 def load_profiles(path: Path | None = None) -> tuple[dict[str, Profile], str | None]:
-    """All profiles keyed by name, and the name of the default one; ({}, None) without a file. Raises Invalid if the
-    file or any one profile has a mistake."""
+    """All profiles keyed by name, and the name of the default one; ({}, None) without a file. Unlike in `load_profile`,
+    ATOLL_CA_FILE does not replace their `ca_file`. Raises Invalid if the file or any one profile has a mistake."""
     found = read_profiles(path)
     for problem in found.broken.values():
         raise problem
@@ -154,7 +155,8 @@ def load_profile(name: str | None = None, path: Path | None = None) -> Profile:
 
 
 def _profile(path: Path, name: str, table: Any) -> Profile:
-    """The profile in a table of the file. Raises Invalid for the first mistake in it."""
+    """The profile in a table of the file; if it has a token, without its keys. Raises Invalid for the first mistake in
+    it."""
 
     def wrong(what: str) -> Invalid:
         return Invalid(f"{path}, [profiles.{name}]: {what}", code="InvalidProfile")

@@ -134,20 +134,22 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         """Store an object: bytes, a path, a binary file, or an iterable of blocks of unknown total length.
 
         `if_none_match="*"` stores it only if there is no object of this key, `if_match=ETAG` only if there is one with
-        this ETag. Raises Conflict otherwise. The client checks that the peer has stored the bytes that were sent, and
-        raises Corrupt if not. After other errors than UnknownOutcome and Corrupt the object is unchanged, with two
-        exceptions. An older peer may store it without its `tags` (AtollError, status 501). And an exception of `data` or
-        `progress` may come during a retry, after an attempt whose answer was lost has stored it. A pipe, or an iterable
-        that is no sequence, can be sent again after a failure only if at most 4 MiB were read.
+        this ETag. Raises Conflict otherwise; `if_match` without an object may raise NotFound instead. The client raises
+        Corrupt if the stored size or, where comparable, the ETag differs from what it sent. After other errors than
+        UnknownOutcome and Corrupt the object is unchanged, with two exceptions. An older peer may store it without its
+        `tags` (AtollError, status 501). And an exception of `data` or `progress` may come during a retry, after an
+        attempt whose answer was lost has stored it. A pipe, or an iterable that is no sequence, can be sent again after
+        a failure only if at most 4 MiB were read.
 
         `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its readers. They do
         not change the bytes: `content_encoding="gzip"` says that `data` is compressed already, and `get` returns it as
         it was stored. `prefer_owner` says whether to send the object directly to one of its owners; None: if it is
-        large.
+        large. Only the clients of operators can look owners up.
 
         With `parts`, a large body (more than 64 MiB, or a stream of 32 MiB or more) is sent in parts, this many at a
         time, through several peers. If that is interrupted, a later put of the same bytes to the same key resumes it,
-        unless `resume` is False. The object's ETag is then made from the ETags of its parts.
+        unless `resume` is False. Content type, headers and tags must be the same for that, and for a stream or an open
+        file also the metadata. The ETag of an object sent in parts is made from theirs.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
@@ -197,7 +199,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         `span=(start, stop)` reads the bytes from `start` to before `stop` (None: to the end), and `(-n, None)` the last
         n bytes. If the peer fails, another one delivers the rest, of the same version. The bytes of a whole object are
         compared with its ETag, if the client can compute that (`Download.verified`). `size_hint` is the object's size,
-        if you know it: large objects are read directly from an owner. `prefer_owner`: as for `put`.
+        if you know it: large objects are read directly from an owner, if you are an operator. `prefer_owner`: as for
+        `put`.
 
         Raises NotFound, Invalid if `span` begins after the last byte, and Conflict if a condition does not hold (with
         the code NotModified for `if_none_match`).
@@ -231,8 +234,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     def versions(
         self, bucket: str, prefix: str = "", *, page_limit: int | None = None
     ) -> Iterator[VersionInfo]:
-        """Every version of the objects whose keys begin with `prefix`, with delete markers. Sorted by key, then the newest
-        first."""
+        """Every version of the objects whose keys begin with `prefix`, with delete markers. Sorted by key, then the
+        newest first. `page_limit`: the most versions in one request."""
         after: tuple[str, str | None] | None = None
         while True:
             page = self._run(objects.versions_page(bucket, prefix, after, page_limit))
@@ -252,6 +255,7 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         metadata: bool = False,
     ) -> Page:
         """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
+        A page may be short or empty although more follow.
 
         With `metadata`, objects have their user metadata. Peers of older versions leave it out.
         """
@@ -291,7 +295,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     # cluster
 
     def cluster(self) -> ClusterInfo:
-        """The state of the cluster, as one peer sees it. For operators. Also updates the client's list of peers."""
+        """The state of the cluster, as one peer sees it. For operators and viewers. Also updates the client's list of
+        peers."""
         info = self._run(cluster.cluster(), learn=False)
         self._core.learn(info)
         return info

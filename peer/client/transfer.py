@@ -157,7 +157,8 @@ class Incoming:
             raise Unavailable(f"{self.what}: a peer answered with another part than was asked for")
 
     def refusal(self, status: int, headers: Mapping[str, str], body: bytes) -> Exception:
-        """The error in an answer without bytes of the object: an AttemptError if a retry may help, else an AtollError."""
+        """The error in an answer without bytes of the object: an AttemptError if a retry may help, else an AtollError.
+        After the first answer, any Conflict becomes `changed_meanwhile`."""
         error = error_of(status, headers, body, self.what)
         if isinstance(error, Conflict) and self.info is not None:
             return changed_meanwhile(self.what)
