@@ -67,8 +67,8 @@ class GarbageCan(Protocol):
     """Receives the names of chunks that may be garbage (`replication.garbage`)."""
 
     def replaced(self, attempt: bytes, names: bytes, kind: int) -> None:
-        """Report that the head of this attempt was certainly replaced. `names`: the concatenated names of its chunks.
-        `kind`: the head's kind if these are manifests, otherwise 0."""
+        """Report that the head, part or bucket's key of this attempt was certainly replaced. `names`: the concatenated
+        names of its chunks. `kind`: the head's kind if these are manifests, otherwise 0."""
 
     def failed(self, attempt: bytes, back: bytes, names: bytes, kind: int) -> None:
         """Report that a put stored these chunks, or manifests with the chunks that they list, and that perhaps no head names
@@ -104,9 +104,9 @@ STANDS, CURRENT, OTHER = "stands", "current", "other"
 
 
 class History:
-    """The versions of one key, for one request. `known`: the bucket as the coordinator knows it. Its methods raise
-    Unavailable, also if other requests keep changing the versions. With `want_side`, a version comes with its inline
-    bytes."""
+    """The versions of one key, for one request. `known`: the bucket as the coordinator knows it. Its methods raise as
+    `Registers.change`: GateRefused if `known` is outdated, and Unavailable also if other requests keep changing the
+    versions. With `want_side`, a version comes with its inline bytes."""
 
     def __init__(
         self, replica: Replica, known: Bucket, key: bytes, garbage: GarbageCan | None = None
@@ -237,9 +237,9 @@ class History:
             await self._replace(mine.encode(), Assign(None))
 
     async def note_copy(self, mine: Head) -> None:
-        """If `mine` is still in the head and has a row in history as well, update that row and flag the head as KEPT.
-        Without the flag the version is counted twice (`weights`). Such a row remains if a peer died before it replaced
-        the head, or if the head was changed since."""
+        """If `mine` is still in the head and has a row in history as well, update that row and flag the head as KEPT;
+        give up if either changes meanwhile. Without the flag the version is counted twice (`weights`). Such a row
+        remains if a peer died before it replaced the head, or if the head was changed since."""
         read = await self._read_head(want_side=True)
         if read.payload != mine.encode():
             return
@@ -281,7 +281,8 @@ class History:
     async def swap(self, old: Head, new: Head, side: bytes | None) -> bool:
         """Replace `old` by `new`, the same version with its bytes stored differently, in the head or in history.
         `side`: the new inline bytes. Return True if that was done; the old chunks are then reported as garbage. Return
-        False if the version was removed or changed."""
+        False if the version was removed or changed. After a swap in the head, `renew` updates the copy in history; if
+        that raises, the swap stays."""
         row, above = Row.of(old), NONE
         attempt = b"" if new.kind == INLINE else new.holder
         for _ in range(TRIES):
@@ -330,8 +331,8 @@ class History:
         self, version: str, conditions: Conditions | None = None, *, bypass: bool = False
     ) -> Head | None:
         """Remove a version for good. If it was current, the newest other one becomes current. Return the removed head;
-        None if there was none. Raises the refusal of `conditions`, and Denied if the version is locked. `bypass`
-        overrides a retention in governance mode."""
+        None if there was none, or if the id is malformed. Raises the refusal of `conditions`, and Denied if the version
+        is locked. `bypass` overrides a retention in governance mode."""
         row = row_named(version)
         if row is None:
             return None
@@ -387,7 +388,8 @@ class History:
         return True
 
     async def settle(self) -> None:
-        """If the head is unsettled, finish the removal and make the newest remaining version current."""
+        """If the head is unsettled, finish the removal and make the newest remaining version current. If that is a
+        delete marker, or none remains, the head is left empty."""
         above = NONE
         for _ in range(TRIES):
             read = await self._read_head(above)
@@ -577,7 +579,8 @@ def copy_of(head: Head) -> bytes:
 
 
 def column_of(place: bytes, null: bool) -> bytes:
-    """Return what follows the key in the row key of a version. The newest version sorts first."""
+    """Return what follows the key in the row key of a version. The null version sorts first, then the others from the
+    newest on."""
     return NULL_COLUMN if null else (int.from_bytes(place, "big") ^ _ALL_ONES).to_bytes(20, "big")
 
 

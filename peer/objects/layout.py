@@ -91,8 +91,8 @@ class Run(NamedTuple):
 
     def pieces(self, listed: bytes, start: int = 0, first: int = 0) -> Iterator[Piece]:
         """Yield this run's chunks, except those that end before the object's byte `start` or have a number below
-        `first`. `listed`: the content of the run's manifest, or `self.listed` if it has none. Raises Corrupt if the
-        list does not fit the run's size."""
+        `first`. `listed`: the content of the run's manifest, or `self.listed` if it has none. The iterator raises
+        Corrupt when it finds that the list is too short, or that its sizes do not add up to the run's."""
         if self.chunk_bytes:
             return self._equal(listed, max((start - self.start) // self.chunk_bytes, first - self.first, 0))
         return self._sized(listed, start, first)
@@ -169,7 +169,7 @@ class Pieces:
         start: int = 0, first: int = 0,
     ) -> None:  # fmt: skip
         """`load(name)` reads a chunk. Chunks that end before the object's byte `start`, or have a number below `first`,
-        are skipped."""
+        are skipped. Raises as `runs_of`."""
         self._load = load
         self._start, self._first = start, first
         self._runs = [run for run in runs_of(head, chunk_bytes) if run.stop > start]
@@ -208,8 +208,9 @@ class Lists:
         self._count = 0
 
     async def add(self, name: bytes, length: int, salt: bytes = NO_SALT) -> None:
-        """Add the next chunk, with its salt if it is encrypted. A list that becomes full is stored as a manifest.
-        Raises as `store`, and Invalid (EntityTooLarge)."""
+        """Add the next chunk, with its salt if it is encrypted. Without `sized`, only the name is listed, so all chunks
+        but the last must have the full size. A list that becomes full is stored as a manifest. Raises as `store`, and
+        Invalid (EntityTooLarge)."""
         self._listed += PIECE.pack(name, length, salt) if self._sized else name
         self._covered += length
         if len(self._listed) >= self._full:

@@ -111,7 +111,8 @@ class Lifecycle:
 
     @staticmethod
     def parse(told: object, source: str = "") -> Lifecycle:
-        """Read the rules in a JSON document. Raises Invalid, which names the rule and what is wrong with it."""
+        """Read the rules in a JSON document. Raises Invalid, which names the rule and what is wrong with it; also if
+        there is no rule, or more than RULES_MOST."""
         document = _Fields("the document", told)
         rules = document.take("rules", list)
         document.end()
@@ -151,7 +152,7 @@ class Lifecycle:
 
     def expiry(self, key: bytes, head: Head) -> tuple[int, str] | None:
         """Return when the current version expires, in microseconds since 1970, and the id of the rule that expires it
-        first; None if it does not."""
+        first; None if it does not, and for a delete marker."""
         times = []
         for rule in self.rules:
             if head.is_marker or not rule.covers(key, head):
@@ -182,7 +183,7 @@ class Lifecycle:
 
     def marker_expired(self, key: bytes, marker: Head, now_us: int) -> bool:
         """Whether a delete marker that hides no version has expired: at once under a rule with `markers`, or after the
-        `days` of a rule."""
+        `days` of a rule. A rule's `date` expires no marker."""
         return any(
             rule.covers(key, marker)
             and (

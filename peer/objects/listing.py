@@ -33,10 +33,11 @@ async def list_objects(
     after: bytes,
     limit: int,
 ) -> Listing:
-    """Return at most `limit` keys and common prefixes that follow `after`, in byte order. A page has fewer entries, perhaps
-    none, if the scan passes deleted keys for LONGEST_S; the next page continues at `next`.
+    """Return at most `limit` keys and common prefixes that follow `after`, in byte order. `limit` is capped at
+    `pages.MAX_LIMIT`. If `after` lies within a common prefix that has further keys, that prefix is listed, too. A page
+    has fewer entries, perhaps none, if the scan passes deleted keys for LONGEST_S; the next page continues at `next`.
 
-    Raises NotFound (NoSuchBucket), Unavailable.
+    Raises Invalid for a malformed bucket name, NotFound (NoSuchBucket), Unavailable.
     """
 
     async def page(known: Bucket) -> Listing:

@@ -33,8 +33,8 @@ _KEY: Final = re.compile(r"[0-9a-fA-F]{64}")
 
 
 def masters_in(text: str, source: str) -> list[bytes]:
-    """Return the master keys in a text, in their order: 64 hex digits a line, and `#` begins a comment. Raises Invalid,
-    which names the source and never shows the text."""
+    """Return the master keys in a text, in their order: 64 hex digits a line, and `#` begins a comment. Raises Invalid
+    for a malformed line, and unless there are 1 to KEYS_MOST keys. The error names `source` and never shows the text."""
     lines = [line.partition("#")[0].strip() for line in text.splitlines()]
     found = [line for line in lines if line]
     if not found or len(found) > KEYS_MOST or not all(map(_KEY.fullmatch, found)):
@@ -105,7 +105,8 @@ class Masters:
         return _FORMAT + master + nonce + seals.encrypt(nonce, key, about)
 
     def open(self, sealed: bytes, about: bytes) -> bytes:
-        """Open a sealed key. Raises MissingMaster, and Corrupt if it was changed, or sealed for another `about`."""
+        """Open a sealed key. Raises MissingMaster, and Corrupt if it was changed, has an unknown format, or was sealed
+        for another `about`."""
         if sealed[:1] != _FORMAT:
             raise Corrupt("a bucket's key has a format this version does not know; upgrade this peer")
         opens = self._seals.get(sealed_by(sealed))

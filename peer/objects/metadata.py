@@ -31,7 +31,8 @@ def split(metadata: Mapping[str, str] | None) -> tuple[dict[str, str], dict[str,
 
 
 def with_own(metadata: dict[str, str] | None, own: Mapping[str, str] | None) -> dict[str, str] | None:
-    """Return the map with `own` in the place of the user's entries; unchanged if `own` is None."""
+    """Return the map with `own` in the place of the user's entries; None if no entry is left, and unchanged if `own` is
+    None."""
     if own is None:
         return metadata
     return {name: value for name, value in (metadata or {}).items() if name in HEADERS} | dict(own) or None

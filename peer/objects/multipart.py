@@ -155,7 +155,8 @@ class Multipart:
         """Store a part, replacing an earlier one of this number. It is durable on a majority when this returns. `size`:
         the body's length, None if it is unknown. `hash_chunk` is called with the plain bytes of each chunk. `seal` is
         called when the body has ended; it returns an ETag and checksums, or refuses the part. Raises as `Objects.put`,
-        and NotFound (NoSuchUpload), Conflict while the upload is being completed."""
+        Invalid unless `number` is from 1 to PARTS_MOST, NotFound (NoSuchUpload), and Conflict if the upload is being
+        completed when this call begins."""
         if size is not None and size > self._uploads.largest:
             raise too_large(self._uploads.largest)
 
@@ -250,7 +251,7 @@ class Multipart:
 
     async def _taking_parts(self, rows: UploadRows) -> tuple[Bucket, bytes]:
         """Return the bucket, and the user who began the upload, if the upload accepts parts now. Raises NotFound if it
-        is gone, and Conflict while it is being completed."""
+        is gone, and Conflict while it is being completed, unless that completion is abandoned (`is_stale`)."""
         record = await rows.read()
         if record is None:
             raise no_such_upload()
@@ -288,10 +289,11 @@ class Multipart:
         self, bucket: str, *, prefix: bytes = b"", delimiter: bytes = b"", after_key: bytes = b"", after_upload: str = "",
         limit: int = MAX_LIMIT, user: bytes | None = None, shows: Callable[[bytes], bool] = lambda key: True,
     ) -> UploadsPage:  # fmt: skip
-        """Return a page of a bucket's unfinished uploads. It begins after the upload `after_upload` of `after_key`, or
-        after all uploads of that key if `after_upload` is "". With `user`, it has only those that this user has begun.
-        Keys that `shows` refuses appear neither in the page nor in its `next`. So the page never ends at such a key,
-        and may take longer than `pages.LONGEST_S`. Raises NotFound, Invalid, Unavailable."""
+        """Return a page of a bucket's unfinished uploads; `limit` is capped at MAX_LIMIT. It begins after the upload
+        `after_upload` of `after_key`, or after all uploads of that key if `after_upload` is "". With `user`, it has
+        only those that this user has begun. Keys that `shows` refuses appear neither in the page nor in its `next`. So
+        the page never ends at such a key, and may take longer than `pages.LONGEST_S`. Raises NotFound, Invalid,
+        Unavailable."""
 
         async def page(known: Bucket) -> UploadsPage:
             filling: PageBuilder[UnfinishedUpload] = PageBuilder(self._env, prefix, delimiter, limit)
@@ -365,7 +367,8 @@ class Multipart:
         user's metadata that the upload was begun with.
 
         Raises Invalid (InvalidPart, InvalidPartOrder, EntityTooSmall, EntityTooLarge), NotFound (NoSuchUpload),
-        Conflict, and as `Objects.put`; the upload and its parts stay then."""
+        Conflict, and as `Objects.put`; the upload and its parts stay then. After UnknownOutcome the object may exist,
+        and the upload refuses parts and an abort for up to `completion.STALE_S`."""
         place = upload_in(upload)
         one = Completion(self._writes, self._uploads, bucket, key, place, conditions, least_bytes, seal, own)
         head = await one.run(wanted)
@@ -406,7 +409,8 @@ class Multipart:
 
     async def tidy(self, known: Bucket, key: bytes, upload: bytes) -> None:
         """Finish what a dead peer left undone; for upkeep. Removes the parts of an upload that is gone, and an upload
-        whose abandoned completion (`is_stale`) has made the object. Raises Unavailable, GateRefused."""
+        whose abandoned completion (`is_stale`) has made the object, if `made_by` still finds that. Raises Unavailable,
+        GateRefused."""
         rows = self._rows(known, key, upload)
         record = await rows.read()
         if record is None:

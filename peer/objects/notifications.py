@@ -112,7 +112,8 @@ async def set_rules(
 
 
 def parse(told: object) -> list[Rule]:
-    """Read the rules in a JSON document. Raises Invalid for wrong fields and types; `check` validates the values."""
+    """Read the rules in a JSON document; one without an id gets that of `id_of`. Raises Invalid for wrong fields and
+    types; `check` validates the values."""
     if not isinstance(told, dict) or told.keys() != {"rules"} or not isinstance(told["rules"], list):
         raise _wrong(
             'they are an object like {"rules": [{"target": "NAME", "events": ["s3:ObjectCreated:*"]}]}'
@@ -143,7 +144,8 @@ def id_of(rule: Rule) -> str:
 
 
 def check(rules: Sequence[Rule]) -> None:
-    """Raises Invalid if a bucket cannot have these rules."""
+    """Raises Invalid if these rules are malformed, too many or too long, share an id, or overlap. Whether their targets
+    exist is not checked."""
     if len(rules) > MOST:
         raise _wrong(f"there are {len(rules)} rules; a bucket has at most {MOST}")
     for rule in rules:

@@ -31,7 +31,8 @@ E = TypeVar("E")
 
 
 class PageBuilder(Generic[E]):
-    """A page that is being filled. `next` is the position after which the next page begins; None until more is found."""
+    """A page that is being filled, with up to `limit` entries and common prefixes, but at most MAX_LIMIT. `next` is the
+    position after which the next page begins; None until more is found."""
 
     def __init__(self, env: Env, prefix: bytes, delimiter: bytes, limit: int) -> None:
         self._now = env.now

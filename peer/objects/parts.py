@@ -145,7 +145,7 @@ class UploadRows:
     # --- the upload
 
     async def read(self) -> UploadRecord | None:
-        """Return the upload's record; None if it was finished or aborted, or never begun."""
+        """Return the upload's record; None if it was never begun, or was removed after a completion or an abort."""
         payload = (await self._registers.read(self._row, gate=self.known.generation)).payload
         return None if payload is None else UploadRecord.decode(payload)
 
@@ -165,8 +165,8 @@ class UploadRows:
         return self._parts.row_key(self.key, self.upload + number.to_bytes(2, "big"))
 
     async def put_part(self, number: int, record: PartRecord | None) -> None:
-        """Store the record of a part, in the place of an earlier one; None removes it. The chunks of the earlier one
-        are reported as garbage."""
+        """Store the record of a part, in the place of an earlier one; None removes it. The chunks of the earlier one,
+        if it is known, are reported as garbage. Raises Unavailable if the attempt of `record` is no longer open."""
         wanted = Assign(None if record is None else record.encode())
         judge = self._attempts.while_open(b"" if record is None else record.attempt, lambda _: wanted)
         stands = await self._registers.change(self.part_row(number), judge, gate=self.known.generation)
@@ -209,7 +209,7 @@ def encode_parts(parts: Sequence[Part]) -> bytes:
 
 
 def decode_parts(listed: bytes, head: Head) -> list[Part]:
-    """Decode the list of an object's parts. They have no ETags. Raises Corrupt."""
+    """Decode the list of an object's parts. They have no ETags, and the time of `head`. Raises Corrupt."""
     try:
         return [
             Part(number, size, "", head.modified_us, sums) for number, size, sums in msgpack.unpackb(listed)

@@ -43,8 +43,8 @@ class Rekeying:
     ) -> tuple[Head, bytes | None]:  # fmt: skip
         """Encrypt an object's bytes with the key `new` instead of `old`. `side`: its inline bytes as they are stored.
         Return the new head, which is not committed, and its inline bytes, None if it has chunks. New chunks get
-        `attempt` and `back` as references, and the head names that attempt. `moved` is awaited after each chunk, with
-        its length. Raises as `chunk`."""
+        `attempt` and `back` as references, and the head names that attempt; an inline head keeps its own. `moved` is
+        awaited after each chunk, with its length. Raises as `add`."""
         if head.kind == INLINE:
             cipher = await self.keys.cipher(old)
             text = side or b"" if cipher is None else cipher.opened(side or b"", head.salt)
@@ -74,7 +74,7 @@ class Rekeying:
         moved: Moved | None = None,
     ) -> None:  # fmt: skip
         """Store the chunks of an object or part with another key, and add them to `lists`. `moved` is awaited after
-        each chunk. Raises as `chunk`."""
+        each chunk. Raises as `BucketKeys.cipher`, `chunk` and `Lists.add`."""
         opens, seals = await self.keys.cipher(old), await self.keys.cipher(new)
         pieces = Pieces(self._chunks.load, source, self._uploads.chunk_bytes)
         while piece := await pieces.next():

@@ -26,9 +26,10 @@ class Rewriting:
         self._writes = writes
 
     async def encrypt(self, known: Bucket, key: bytes, version: str) -> bool:
-        """Encrypt a version with its bucket's key. Return whether that was done; it is not if the version is gone, is a
-        delete marker, was changed meanwhile, or has the key already. In the last case an outdated copy in history is
-        updated (`History.renew`). Raises as `Rekeying.head` and `History.swap`."""
+        """Encrypt a version with its bucket's key, within the workers' limit of bytes a second. Return whether that was
+        done; it is not if the version is gone, is a delete marker, was changed meanwhile, or has the key already. In
+        the last case an outdated copy in history is updated (`History.renew`). Raises as `Rekeying.head` and
+        `History.swap`."""
         writes = self._writes
         history = writes.history(known, key)
         found = await history.find(version, want_side=True)

@@ -47,8 +47,8 @@ class Rights:
         self._known: OrderedDict[str, Mapping[str, str]] = OrderedDict()
 
     def known(self, name: str) -> tuple[Bucket, Mapping[str, str]] | None:
-        """Return a bucket of any tenant and the rights in it, from this peer's caches alone; None if either is not
-        cached."""
+        """Return a bucket of any tenant and the rights in it, from this peer's caches alone, which may be outdated;
+        None if either is not cached."""
         bucket = self._buckets.known(name)
         if bucket is None:
             return None
@@ -73,7 +73,8 @@ class Rights:
     async def change(self, name: str, changes: Mapping[str, str | None]) -> None:
         """Set these entries of a bucket's rights, such as its policy; None removes one, and the others stay. When this
         returns, every peer obeys the change. The bucket is removed from this request's `JUDGED`. Raises NotFound,
-        Unavailable, and 501 below format level 3. After Unavailable the change may have taken effect."""
+        Invalid if the rights together exceed `settings.MOST_BYTES`, Unavailable, and 501 below format level 3. After
+        Unavailable the change may have taken effect."""
         need(self._replica.epoch, LEVEL)
         (JUDGED.get() or {}).pop(name, None)  # so that this request does not fail because of its own change
         for _ in range(TRIES):

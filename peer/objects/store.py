@@ -1,8 +1,9 @@
 """Objects: put, get, head, delete, and their conditional forms (promises P2, P3, P5).
 
-The bytes of a small object, up to `INLINE_MAX`, lie beside its head, in the same commit. A larger object is stored as chunks
-(`upload`). Its head names them, or, if there are more than 64, manifest chunks that list them. In both cases the head is the
-commit point: all that it names is durable before it is accepted, and a put that fails earlier leaves only garbage.
+The bytes of a small object, up to `INLINE_MAX`, lie beside its head, in the same commit. A larger object is stored as
+chunks (`upload`). Its head names them, or, if there are too many for it, manifest chunks that list them. In both cases
+the head is the commit point: all that it names is durable before it is accepted, and a put that fails earlier leaves
+only garbage.
 """
 
 from __future__ import annotations
@@ -69,8 +70,9 @@ COPIED_MOST = 32 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Deleted:
-    """The result of a deletion. `version`: the id of the delete marker that was made, or of the version that was removed.
-    `marker`: whether that is a delete marker."""
+    """The result of a deletion. `existed`: whether this request found the object or version. `version`: the id that the
+    request named, even if no such version existed; else that of the delete marker that was made, if any. `marker`:
+    whether that is a delete marker."""
 
     existed: bool
     version: str | None
@@ -135,13 +137,14 @@ class Objects:
         """Store an object. It is durable on a majority when this returns. `size`: the body's length, None if it is unknown.
 
         First the bytes are stored, then the head is accepted; until then nothing is visible. `operation`, 8 bytes: the
-        id of this put. If it was done already, through any peer, it is not done again. `hash_chunk` is called with the
-        plain bytes of each chunk. `seal` is called when the body has ended; it returns an ETag and checksums, or
-        refuses the object. `acl`: who else may read it. `how`: what its event calls the creation, such as "Put" or
-        "Post".
+        id of this put. It is not done again, through any peer, while it is among the key's last 16 changes.
+        `hash_chunk` is called with the plain bytes of each chunk; never for an inline object. `seal` is called when the
+        body has ended; it returns an ETag and checksums, or refuses the object. `acl`: who else may read it. `how`:
+        what its event calls the creation, such as "Put" or "Post".
 
-        Raises Invalid (a malformed key, or a body that is too large or not of the length `size`), Denied
-        (QuotaExceeded), Conflict, NotFound, Unavailable, UnknownOutcome, Full."""
+        Raises Invalid (a malformed key, a body that is too large or not of the length `size`, or a `lock` in a bucket
+        without locks), Denied (QuotaExceeded), Conflict, NotFound, Unavailable, UnknownOutcome, Full, and 501 at format
+        level 1 for a head with newer fields, such as `tags`."""
         check_key(key)
         known = await self.buckets.find(bucket)
         if size is not None and size > self.uploads.largest:
@@ -193,10 +196,10 @@ class Objects:
         self, bucket: str, key: bytes, conditions: Conditions | None = None, operation: bytes = b"",
         version: str | None = None, *, bypass: bool = False,
     ) -> Deleted:  # fmt: skip
-        """Delete an object. In a bucket that keeps versions, a delete marker hides it. With `version`, that version is
-        removed for good. Raises as `put`, and Denied if the version is locked. `bypass` overrides a retention in
-        governance mode. `operation`: the id of a deletion without `version`; if it was done already, it is not done
-        again.
+        """Delete an object. In a bucket that keeps versions, a delete marker hides it. While versioning is suspended,
+        that marker replaces the null version, which is lost. With `version`, that version is removed for good. Raises
+        as `put`, and Denied if the version is locked. `bypass` overrides a retention in governance mode. `operation`:
+        the id of a deletion without `version`, as for `put`.
 
         Without `version`, a tombstone or delete marker is written even if there is no object. A put whose outcome is
         unknown may have reached a minority of the owners; only a tombstone with a higher ballot keeps it from appearing
@@ -254,8 +257,8 @@ class Objects:
 
     async def set_locks(self, bucket: str, default: Default) -> None:
         """Enable object lock for a bucket, which cannot be undone, and set the retention that new versions get. When
-        this returns, every peer obeys. Raises NotFound, Invalid, Conflict, Unavailable, and 501 below format level
-        3."""
+        this returns, every peer obeys. Raises NotFound, Invalid for a malformed `default`, Conflict unless versioning
+        is enabled, Unavailable, and 501 below format level 3."""
         need(self._replica.epoch, LOCKS_LEVEL)
         default.check()
         found = await self.buckets.find(bucket, fresh=True)
@@ -305,7 +308,7 @@ class Objects:
 
     async def set_lifecycle(self, bucket: str, lifecycle: Lifecycle | None) -> None:
         """Replace the lifecycle rules of a bucket; None removes them. Raises NotFound, Invalid, Unavailable, and 501 at
-        format level 1.
+        format level 1. After Unavailable the rules may have changed.
 
         `upkeep` reads the rules in the settings. A copy is stored among the bucket's rights, which requests read
         anyway, so that answers can say when an object expires. There is no copy of rules longer than COPIED_MOST, nor
@@ -358,9 +361,9 @@ class Objects:
         self, bucket: str, *, prefix: bytes = b"", delimiter: bytes = b"", after_key: bytes = b"",
         after_version: str = "", limit: int = MAX_LIMIT,
     ) -> VersionsPage:  # fmt: skip
-        """Return at most `limit` versions and common prefixes, delete markers included. The page begins after the
-        version `after_version` of `after_key`, or after all versions of that key if `after_version` is "". Raises
-        NotFound, Invalid, Unavailable."""
+        """Return at most `limit` versions and common prefixes, delete markers included. `limit` is capped at MAX_LIMIT,
+        and a page may be short or empty although more follow. It begins after the version `after_version` of
+        `after_key`, or after all versions of that key if `after_version` is "". Raises NotFound, Invalid, Unavailable."""
 
         async def page(known: Bucket) -> VersionsPage:
             lister = VersionLister(
@@ -394,10 +397,12 @@ class Objects:
     async def read(
         self, found: Found, start: int, stop: int, *, ahead: bool = True
     ) -> AsyncGenerator[tuple[memoryview, Callable[[], None]], None]:
-        """Yield the verified bytes [start, stop), in order, as (bytes, release). Call `release` when the bytes were sent.
+        """Yield the verified bytes [start, stop), in order, as (bytes, release). Call `release` when the bytes were
+        sent. For an inline object, `found` must have its bytes.
 
         Reads only the chunks that the range needs. With `ahead`, the next chunk is fetched while one is being sent. If
-        a chunk is missing or damaged, raises Unavailable (ObjectReplaced) or Corrupt (`_why_gone`)."""
+        a chunk is missing or damaged, raises Unavailable (ObjectReplaced) or Corrupt (`_why_gone`). Also raises as
+        `BucketKeys.cipher`, and Unavailable if a chunk's owners do not answer."""
         head = found.head
         if start >= stop:
             return
@@ -445,8 +450,8 @@ class Objects:
 
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:
         """Look the object up again, and return the error for a chunk that could not be read. That is Unavailable
-        (ObjectReplaced) if the object was replaced or deleted, as its chunks are only kept for a while then; otherwise
-        `error`."""
+        (ObjectReplaced) if the object was replaced, deleted or encrypted meanwhile, as its chunks are only kept for a
+        while then; otherwise `error`."""
         version = None if found.head.is_null else found.head.version
         try:
             now = await self.find(found.bucket, found.key, inline=False, version=version)

@@ -12,7 +12,8 @@ VALUE_CHARACTERS = 256
 
 
 def check_tags(tags: Mapping[str, str]) -> dict[str, str] | None:
-    """Return the tags, None if there are none. Raises Invalid if they are too many, too long or not valid Unicode."""
+    """Return the tags, None if there are none. Raises Invalid if they are too many, too long or not valid Unicode, or
+    if a name is empty."""
     if len(tags) > MOST:
         raise Invalid(f"an object may have {MOST} tags, not {len(tags)}", code="InvalidTag")
     for name, value in tags.items():

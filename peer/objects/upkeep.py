@@ -164,7 +164,7 @@ class Upkeep(PassWorker):
         return True
 
     async def _end(self) -> None:
-        """End a pass: delete the rows of deleted buckets, and set the time of the next pass."""
+        """End a pass: delete the rows of deleted buckets that it found (`_strays`), and set the time of the next pass."""
         strays = [partial(self._delete_stray, *stray) for stray in self._strays.items()]
         await self._replica.throttle.each(strays, self._do, AT_ONCE)
         self._end_pass()
@@ -175,7 +175,7 @@ class Upkeep(PassWorker):
         await self._keep()
 
     async def _keep(self) -> None:
-        """Store the position of the pass durably."""
+        """Store the position of the pass durably. A failed commit raises no error."""
         self._kept_s = self.env.now()
         await self.keep_position(self._rows, _WALK, self._at)
 
@@ -202,7 +202,8 @@ class Upkeep(PassWorker):
 
     async def _open(self, bucket: Bucket) -> None:
         """Read a bucket's lifecycle rules and set `_visit`. If the bucket is being deleted or its settings are
-        changing, leave `_visit` unset; the peer that is responsible for its record tries to finish that instead."""
+        changing, leave `_visit` unset; the peer that is responsible for its record tries to finish that instead. Raises
+        Corrupt if the rules cannot be decoded; the pass then skips the whole bucket."""
         if bucket.state == DELETING or is_changing(bucket):
             if self._own.is_mine(bucket_names(self._power).row_key(bucket.name.encode())):
                 await self._objects.buckets.find(bucket.name, fresh=True)
@@ -214,8 +215,9 @@ class Upkeep(PassWorker):
     # --- rows of a bucket
 
     def _examine(self, visit: ExaminedBucket) -> tuple[list[Job], bytes]:
-        """Examine the next rows of a bucket. Return the jobs that they may need, and the row to go on with, b"" at the
-        end."""
+        """Examine this peer's next rows of a bucket, in the shards for which it is responsible. Of a bucket without
+        versions, rules and encryption, only uploads and parts are examined. Return the jobs that they may need, and the
+        row to go on with, b"" at the end."""
         bucket = visit.bucket
         few = bucket.versioning == NEVER and not visit.rules.rules and not bucket.key_number
         tables = (UPLOAD, PART) if few else (OBJECT, *_BEHIND)
@@ -239,8 +241,9 @@ class Upkeep(PassWorker):
         return shard_prefix(table, bucket.id, shard, self._power)
 
     def _judge(self, visit: ExaminedBucket, page: Sequence[tuple[bytes, bytes]], jobs: list[Job]) -> bytes:
-        """Append the jobs that these rows may need to `jobs`. Return a row key below which the scan may skip all rows;
-        b"" if no row was judged."""
+        """Append the jobs that these rows may need to `jobs`. Damaged rows are skipped, and so are those that cannot be
+        decoded, whose error goes to `_failed`. Return a row key below which the scan may skip all rows; b"" if no row
+        was judged."""
         self.detail["rows"] += len(page)
         now_us, passed, job = self.env.wall_us(), b"", None
         for row, stored in page:
@@ -357,7 +360,8 @@ class Upkeep(PassWorker):
 
     async def _expire_old(self, visit: ExaminedBucket, key: bytes) -> None:
         """Remove the old versions of a key that have expired and are not locked (UPKEEP-2). Also remove an expired
-        delete marker that was the key's only version."""
+        delete marker that was the key's only version. The first error, such as a Conflict, is raised and leaves the
+        rest to the next pass."""
         bucket, rules = visit
         judge, after, more = VersionsOfKey(rules, key, self.env.wall_us()), "", True
         while more:
@@ -388,8 +392,9 @@ class Upkeep(PassWorker):
 
     def _find_strays(self) -> None:
         """Add rows that may belong to deleted buckets to `_strays`: those behind closed gates in the next
-        PARTITIONS_A_STEP partitions and, in the first call of a pass, settings and encryption keys. Rows whose bucket
-        exists are taken out again later (UPKEEP-3)."""
+        PARTITIONS_A_STEP partitions and, in the first call of a pass, settings and encryption keys. Only rows for which
+        this peer is responsible are added, up to STRAYS_MOST in all. Rows whose bucket exists are taken out again later
+        (UPKEEP-3)."""
         partitions = range(self._partition, self._partition + PARTITIONS_A_STEP)
         self._partition = partitions.stop
         if not partitions.start:

@@ -41,7 +41,8 @@ class Body(Protocol):
     """A request body."""
 
     async def read(self, *, few: bool = False) -> bytes:
-        """Return the next bytes, b"" at the end; with `few`, a small number. Raises Invalid if the body ends too early."""
+        """Return the next bytes, b"" at the end; `few` asks for a small number, and may be ignored. Raises Invalid if
+        the body ends too early."""
 
     def holds_buffer(self, yes: bool) -> None:
         """Note whether the upload is filling a buffer from now on. While it is, a client that stalls can be cut off if other
@@ -109,7 +110,8 @@ class Uploads:
 
     @property
     def largest(self) -> int:
-        """The size in bytes that no object may exceed."""
+        """The size in bytes that no object may exceed. An encrypted one, or one of chunks of any size, has a lower
+        limit (`layout.largest`)."""
         return largest(self.chunk_bytes)
 
     async def store(self, data: bytes, attempt: bytes, back: bytes) -> bytes:
@@ -163,7 +165,7 @@ class Uploads:
 
 
 class Upload:
-    """One body that is larger than `inline_max`, or whose length is not known."""
+    """One body that is larger than `inline_max`, whose length is not known, or that is a part of an upload."""
 
     def __init__(
         self, uploads: Uploads, body: Body, attempt: bytes, back: bytes, *, inline: bool = True,
@@ -189,8 +191,9 @@ class Upload:
         self._etag = EtagOfDigests()
 
     async def run(self) -> Stored:
-        """Read the body to its end and store it. All chunks are durable when this returns. Raises as `Body.read`,
-        `Uploads.turn`, `Chunks.put` and `Lists.add`."""
+        """Read the body to its end and store it. All chunks are durable when this returns. A body that may be inline
+        and has at most `inline_max` bytes is only returned, in `Stored.inline`. Raises as `Body.read`, `Uploads.turn`,
+        `Chunks.put` and `Lists.add`."""
         try:
             return await self._run()
         finally:
@@ -324,7 +327,8 @@ class Upload:
         await self._lists.add(name, length, salt)
 
     def names(self) -> list[tuple[bytes, int]]:
-        """Return what was stored so far, as `Lists.names`, for garbage collection in case no head will name it."""
+        """Return what was stored so far, as `Lists.names`, for garbage collection in case no head will name it. Chunks
+        whose puts `_collect` has not seen are missing."""
         return self._lists.names()
 
 
