@@ -84,7 +84,7 @@ class Hints:
     Two callbacks are assigned later, by objects that need the hints themselves:
 
     on_chunk_delivered(reference)   by `Chunks`: called when a target has a chunk that was kept here for it
-    on_kept()                       by `Handoff`: called when hints were written
+    on_kept()                       by `Handoff`: called after each attempt to write the queued hints
     """
 
     def __init__(self, env: Env, rows: RowStore, capacity_bytes: int) -> None:
@@ -114,7 +114,8 @@ class Hints:
         self._note(bytes.fromhex(member) + bytes((CHUNK,)) + reference, chunk_value(0, back))
 
     def room_for(self, member: str, size: int) -> bool:
-        """Whether a chunk of `size` bytes may be kept for this target."""
+        """Whether a chunk of `size` bytes may be kept for this target, within KEYS_MOST and BYTES_PART. Only the
+        durable hints in `kept` count."""
         kept = self.kept.get(member, _NOTHING)
         return kept.keys < KEYS_MOST and kept.bytes + size <= self._bytes_most
 
@@ -122,13 +123,14 @@ class Hints:
         self, member: str, reference: bytes, size: int, back: bytes
     ) -> tuple[Write, Callable[[AtollError | None], None]]:
         """Make a hint for a chunk that is stored here for `member`. Return the write, for the commit that stores the
-        chunk, and a function to call with the result of that commit."""
+        chunk, and a function to call with the result of that commit. The limits (`room_for`) are not checked."""
         key, value = bytes.fromhex(member) + bytes((CHUNK,)) + reference, chunk_value(size, back)
         return ("hints", key, value), self._queue(key, value)
 
     async def keep(self, member: str, items: Sequence[Item]) -> None:
         """Store hints for the target `member` that another peer kept until now. Returns when they are durable. The
-        limits for one target are not checked. Raises Full, ReadOnly or Unavailable."""
+        limits for one target are not checked, and existing hints for these items are overwritten. Raises Full, ReadOnly
+        or Unavailable."""
         target = bytes.fromhex(member)
         writes = [("hints", target + item, value) for item, value in items]
         await durable(self._env, partial(self._commit, writes))
@@ -191,7 +193,7 @@ class Hints:
 
     def owing(self) -> dict[str, int]:
         """Target -> the number of its hints, durable or not written yet. A hint that renews another one counts as one
-        more until it is written."""
+        more until it is written. Hints from before the start count only once `count_some` has reached them."""
         unwritten = Counter(key[:TARGET_BYTES].hex() for key in (*self._new, *self._writing))
         return dict(unwritten + Counter({member: kept.keys for member, kept in self.kept.items()}))
 
@@ -281,7 +283,8 @@ class Hints:
         return self._rows.scan("hints", after, b"\xff" * 80, PAGE)
 
     def on_hints(self, message: messages.Hints, reply: Reply) -> None:
-        """(HINTS, tag, target, after item, limit) -> OK, [[item, value]], how many are kept for the target."""
+        """(HINTS, tag, target, first item, limit) -> OK, [[item, value]], how many are kept for the target. The answer
+        has only durable hints, at most PAGE."""
         target = bytes.fromhex(message.target)
         found = self._rows.scan(
             "hints", target + message.after, target + b"\xff" * 72, min(message.limit, PAGE)
@@ -321,7 +324,8 @@ class Hints:
     ) -> None:
         """Delete hints, each given as (key, value). A hint that has another value by now stays (HINT-2). `instead` are
         other writes of hints for the same commit. After it, `on_chunk_delivered` is called for each reference whose
-        bytes were kept here and that no hint names any more. `done` gets None or the commit's error."""
+        bytes were kept here and that no hint names any more. `done` gets None or the commit's error. Raises Corrupt,
+        without calling `done`, if the rows cannot be read."""
         gone = [(key, value) for key, value in items if self._has_value(key, value)]
 
         def committed(error: AtollError | None) -> None:
@@ -338,10 +342,11 @@ class Hints:
         return self._commit([*writes, *instead], committed)
 
     def _has_value(self, key: bytes, value: bytes) -> bool:
-        """Whether the hint still has this value, and no newer one is queued."""
+        """Whether the durable hint still has this value, and no other one from `missed` or `missed_chunk` waits to be
+        written."""
         queued = self._new.get(key) or self._writing.get(key)
         return queued in (None, value) and self._rows.get("hints", key) == value
 
     def _named_by_another(self, item: bytes) -> bool:
-        """Whether any target has a durable hint for this item. Call it after the delivered hint was deleted."""
+        """Whether any target in `kept` has a durable hint for this item. Call it after the delivered hint was deleted."""
         return any(self._rows.get("hints", bytes.fromhex(member) + item) is not None for member in self.kept)

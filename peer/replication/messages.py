@@ -5,7 +5,8 @@ array, or refuses the array. Handlers get the record.
 
 A reply is an array that begins with a status. Any status but OK means that the peer that replied did not carry out the
 request, though a PURGE may be partly done. The docstring of a record lists the fields of the OK reply, then explains
-fields of the request. If there is an error instead of a reply, it is unknown whether anything changed.
+fields of the request. Many handlers use only the first items of a long list. If there is an error instead of a reply,
+it is unknown whether anything changed.
 """
 
 from __future__ import annotations
@@ -323,7 +324,8 @@ class HintKeep(NamedTuple):
 
 
 class Named(NamedTuple):
-    """Reply: OK, [whether the replier's copy of the head names the attempt]; `pairs`: [head's row key, attempt]"""
+    """Reply: OK, [whether the replier's copy of the head, or of a row to which its record may have moved, names the
+    attempt]; `pairs`: [head's row key, attempt]"""
 
     tag: f.Tag
     pairs: Annotated[tuple[tuple[bytes, bytes], ...], f.many(f.row(f.key, f.key))]
@@ -455,7 +457,8 @@ DECODERS: dict[int, f.Decoder[Message]] = {
 
 
 def decode(message: Sequence[Any]) -> Message:
-    """Make the record of a received array. Raises ProtocolError, which names the operation and the wrong field."""
+    """Make the record of a received array. Raises ProtocolError, which says what is wrong; its code is NotImplemented
+    for an unknown operation."""
     decoder = DECODERS.get(message[0]) if message and type(message[0]) is int else None
     if decoder is None:
         raise unknown(message)

@@ -26,13 +26,14 @@ class OwnRows:
 
     def is_mine(self, row: bytes) -> bool:
         """Whether this peer is the first owner of the row with this key, not counting owners that gossip believes dead.
-        It may be True on two peers at the same time."""
+        In a joint epoch only the new owners count. The result may be True on two peers at the same time."""
         owners = self._replica.epoch.table.owners(partition_in(row))
         return next(filter(self._replica.may_be_alive, owners), "") == self._replica.me
 
     def live(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield (row key, payload) for the rows with this prefix, from the row key `start` on, without tombstones and
-        damaged rows."""
+        damaged rows. `start` must be b"" or have the prefix. Rows that this peer still holds but no longer owns are
+        included."""
         start, end = start or prefix, prefix_end(prefix)
         while start:
             page = self._rows.scan("rows", start, end, ROWS_A_PAGE)

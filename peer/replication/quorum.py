@@ -80,7 +80,8 @@ class Round(Answers):
     """Sends one message to owners until `need` of them have said OK, or too few are left that still can.
 
     `await round.future` returns whether enough owners said OK. It does not raise for any reply: `oks`, `refusals` and
-    `silent` have the answers. `late(member)` is called for each member that has not answered when a hedge is sent.
+    `silent` have the answers. `late(member)` is called for each member that has not answered when a hedge is sent. A
+    round without spares sends no hedge.
     """
 
     def __init__(
@@ -116,7 +117,7 @@ class Round(Answers):
         return self.future
 
     def _ask(self, member: str) -> None:
-        """Send the message to a member, which has until the end of the round to answer."""
+        """Send the message to a member, which has until the round's deadline to answer, but at least 10 ms."""
         self.sent.add(member)
         left_s = max(0.01, self._until_s - self.env.now())
         self._send(member, self._message, left_s, partial(self._got, member))
@@ -249,9 +250,9 @@ def _one_ballot(one: Round, owners: Owners) -> Any | None:
 class AcceptRound(Round):
     """Sends an accept to all owners.
 
-    If all refusals so far are for lack of room, on the disk or in the queue, the round waits for the remaining owners,
-    too. If all owners refuse for this reason, it is certain that none holds the value. After two refusals of three, the
-    third owner might still accept it.
+    If all answers so far are refusals for lack of room, on the disk or in the queue, the round waits for the remaining
+    owners, too. If all owners refuse for this reason, it is certain that none holds the value. After two refusals of
+    three, the third owner might still accept it.
 
     `missed(member, row key, ballot)` is called for each owner that did not accept a value which a majority accepted,
     also after the round has ended. It is not called for an owner that promised a higher ballot to another coordinator,
@@ -322,7 +323,7 @@ def accept_round(
 
 
 class Poll(Round):
-    """Asks all members and waits for all answers. The replies are in `oks`."""
+    """Asks all members and waits for all answers. They are in `oks`, `refusals` and `silent`."""
 
     def __init__(
         self, env: Env, send: Send, message: tuple[Any, ...], members: Sequence[str], deadline_s: float
@@ -389,7 +390,8 @@ class ReadRound(Answers):
         return self.future
 
     def _ask(self, member: str, kind: int) -> None:
-        """Ask a member for the value (`kind` 0) or its ballot (1). It has until the end of the round to answer."""
+        """Ask a member for the value (`kind` 0) or its ballot (1). It has until the round's deadline to answer, but at
+        least 10 ms."""
         self._outstanding.add(member)
         left_s = max(0.01, self._until_s - self._env.now())
         self._send(member, self._messages[kind], left_s, partial(self._got, member, kind))

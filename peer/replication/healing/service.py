@@ -52,8 +52,8 @@ class Healing:
     `seen(member)` says whether gossip has heard of the member and does not believe it dead. `on_removed(reason)` is
     called when the ring has removed this peer.
 
-    `Chunks.on_bad_copy` is assigned here, because the workers are built after `Chunks`. It makes anti-entropy fetch the
-    chunk.
+    `Chunks.on_bad_copy` is assigned here, because the workers are built after `Chunks`. It makes anti-entropy compare
+    the chunk's partition.
     """
 
     def __init__(
@@ -140,8 +140,8 @@ class Healing:
     # --- what happened
 
     def ring_changed(self, epoch: Epoch) -> None:
-        """Tell the workers that another epoch is in force. If it has removed this peer, begin to leave
-        (`Departure`)."""
+        """Wake the workers that depend on the ring, because another epoch is in force. If it is final and lacks this
+        peer, begin to leave (`Departure`)."""
         log.info(
             "epoch %d.%d (%s): %d members", epoch.generation, epoch.number, epoch.kind, len(epoch.members)
         )
@@ -150,8 +150,9 @@ class Healing:
         self.departure.ring_changed(epoch)
 
     def heard(self, member: str, state: str, boot: int) -> None:
-        """Handle news of a member from gossip. If the member is alive again or was restarted, ask it for hints and
-        compare with it first. Other news, such as a changed flag or epoch, says nothing about what the member holds."""
+        """Handle news of a member from gossip. If the member is alive for the first time or again, or has another
+        `boot` number, ask it for hints and compare with it first. Other news, such as a changed flag or epoch, says
+        nothing about what the member holds."""
         if state != "alive":
             self._reached.pop(member, None)
         elif self._reached.get(member) != boot:
@@ -160,14 +161,15 @@ class Healing:
             self.anti_entropy.returned(member)
 
     def writable(self) -> None:
-        """Note that the disk takes writes again. Workers that failed while it was full or read-only try again at
-        once."""
+        """Note that the disk takes writes again. Workers that failed while it was full or read-only try again at once,
+        unless they are paused."""
         self.anti_entropy.try_again()
         self.handoff.try_again()
         self.workers.wake()
 
     def _bad_copy(self, name: bytes, source: str) -> None:
-        """Fetch a chunk soon, because a read found it missing or damaged here, and good at `source`."""
+        """Have a chunk's partition compared with `source` soon (`AntiEntropy.compare_soon`), because a read found the
+        chunk missing or damaged here, and good there."""
         epoch = self._replica.epochs.current
         if epoch is not None:
             self.anti_entropy.compare_soon(source, CHUNKS, partition_of(name, epoch.partition_power))
@@ -214,7 +216,7 @@ class Healing:
         fetching        the estimated number of partitions whose chunks it still has to fetch
         compared_s      age of the last comparison with all living members; None before the first
         hints           member -> the number of hints kept for it
-        dropped_s       seconds since a hint was last dropped; a comparison that began later finds what was missed
+        dropped_s       seconds since a hint was last dropped, or None; a comparison begun later finds what was missed
         missing         the number of chunks that no member could send
         damaged         the number of chunks whose bytes are lost or quarantined here
         damaged_rows    the number of damaged rows

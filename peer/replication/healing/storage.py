@@ -22,19 +22,19 @@ class Disk(store.Disk, Protocol):
     def verify(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
-        """Read these bytes from the disk itself, not from a cache, and compare their hash. `done` gets Corrupt if they
-        are damaged."""
+        """Read these bytes, past the page cache where the file system allows it, and compare their hash. `done` gets
+        their length, Corrupt if they are damaged, NotFound if they were released, or Unavailable."""
 
     def waste(self, done: Callable[[dict[int, int] | AtollError], None]) -> None:
-        """Find out how much space records without a row take: `done` gets segment -> bytes, for the segments of earlier
-        starts."""
+        """Estimate how much space records without a row take. `done` gets an error, or segment -> bytes for the adopted
+        segments of earlier starts that have no punch under way."""
 
     def reclaim(
         self, segment: int, buffer: Buffer, named: Callable[[bytes, Extent], bool],
         done: Callable[[int | AtollError], None],
     ) -> None:  # fmt: skip
-        """Free the space of each record for which `named` returns False. `named` runs in a thread. `done` gets the
-        number of these records."""
+        """Queue each intact record for which `named` returns False to be punched, as far as SEG-10 allows. `named` runs
+        in a thread. `done` gets the number of queued records, or an error."""
 
     def segments(self) -> list[int]:
         """The sealed segments of earlier starts."""
@@ -46,7 +46,8 @@ class Disk(store.Disk, Protocol):
     def some(
         self, records: Records, most: int, done: Callable[[list[tuple[bytes, Extent]] | AtollError], None]
     ) -> None:
-        """Read the next records, at most `most`. `done` gets them; fewer than `most` mean the end of the segment."""
+        """Read the next records, at most `most`. `done` gets them, or an error; fewer than `most` mean the end of the
+        segment."""
 
     def adopt(self, extent: Extent) -> None:
         """Note that this record has a row now."""

@@ -239,8 +239,8 @@ class Transition(Worker):
         return True
 
     async def _merge_some(self, tag: int, sources: tuple[str, ...], partitions: list[int]) -> None:
-        """Merge each partition in a task of its own. After all tasks have ended, raise the first error. The other
-        partitions stay merged."""
+        """Merge each partition in a task of its own, and store that it is merged (`_merged`). After all tasks have
+        ended, raise the first error. The other partitions stay merged."""
         tasks = {p: self.env.spawn(self._merging.merge(tag, sources, p), "merge") for p in partitions}
         failed: AtollError | None = None
         for partition, task in tasks.items():
@@ -296,13 +296,13 @@ class Transition(Worker):
         reply((OK, self._to_fetch(message.gone) if self._replica.epoch.kind == "final" else len(self._todo)))
 
     def _on_floors(self, message: messages.Floors, reply: Reply) -> None:
-        """(FLOORS, tag, [partition]) -> OK, [[promised ballot, purge floor]]."""
+        """(FLOORS, tag, [partition]) -> OK, [[promised ballot, purge floor] for each of the first PARTITIONS_MOST]."""
         floors = self._replica.acceptor.floors
         reply((OK, [floors.known(partition) for partition in message.partitions[:PARTITIONS_MOST]]))
 
     async def _finish(self) -> None:
-        """Propose the final epoch, if it is this peer's turn and all others have merged, too. Called when this peer has
-        merged."""
+        """Propose the final epoch, if it is this peer's turn and all other new owners have merged, too. Called when
+        this peer has merged. A failed proposal sets `last_error`."""
         replica, tag = self._replica, self._tag
         if not self._my_turn():
             return
@@ -325,9 +325,10 @@ class Transition(Worker):
         return self.env.now() - self._since_s >= TURN_S * living.index(me)
 
     async def _continue_change(self, epoch: Epoch) -> None:
-        """In a final epoch, remove a leaving member that is no longer needed, or propose the next step of a change.
-        Acts only in this peer's turn, and when no member has anything left to fetch. A failed proposal sets
-        `last_error`."""
+        """In a final epoch, remove a leaving member that is no longer needed. If none is leaving and this worker has
+        seen a joint epoch, propose the next step of that change. Acts only in this peer's turn, and when no member has
+        anything left to fetch. Dead leaving members are not waited for if they are fewer than half of a partition's
+        owners. A failed proposal sets `last_error`."""
         leaving = [member.id for member in epoch.members if member.state == LEAVING]
         if not self._my_turn() or not (leaving or self._unbalanced):
             return
@@ -340,6 +341,8 @@ class Transition(Worker):
         tag = tag_of(epoch)
 
         def change(base: Epoch) -> Epoch:
+            """The ring without one leaving member, a dead one first, or else rebalanced; `base` if the epoch has
+            changed."""
             if tag_of(base) != tag:
                 return base
             return removed(base, (gone or leaving)[0]) if leaving else rebalanced(base)

@@ -76,7 +76,7 @@ class _Pending:
 
 
 class Acceptor:
-    """The registers that this peer owns. Each handler takes a message and calls `reply` exactly once.
+    """The registers that this peer owns. Each handler takes a message and calls `reply` exactly once, unless it raises.
 
     `copying.registersync` reads rows through the acceptor and keeps digests of them. As each needs the other, it sets
     `on_commit` and `on_damage` when it is constructed.
@@ -125,9 +125,10 @@ class Acceptor:
         return not self._pending
 
     def prepare(self, message: messages.Prepare, reply: Reply) -> None:
-        """Promise the ballot, and answer with the accepted state, whether the disk is full, and the purge floor. If a
-        ballot as high was promised before, answer CONFLICT with that one. Other answers: the gate's refusal, ABSTAIN
-        for a damaged row (ACC-4), and BUSY, READ_ONLY or IS_FULL if the disk prevents a promise (ACC-6, BOUND-1)."""
+        """Promise the ballot, and answer with the accepted state, whether the disk is full, and the purge floor. A
+        pending commit of the row is waited for (ACC-2). If a ballot as high was accepted, or counts as promised
+        (BOUND-3, FLOOR-1), answer CONFLICT with the highest such ballot. Other answers: the gate's refusal, ABSTAIN for
+        a damaged row (ACC-4), and BUSY, READ_ONLY or IS_FULL if the disk prevents a promise (ACC-6, BOUND-1)."""
         key, ballot = message.key, message.ballot
         refusal = self.gates.refusal(key, message.gate)
         if refusal is not None:
@@ -212,7 +213,7 @@ class Acceptor:
         """Raise the partition's floor to at least `floor` and remove these tombstones (key, ballot), in one commit.
 
         Tombstones that were replaced meanwhile stay. Returns how many are being removed. `done` is called when that is
-        durable, or with an error.
+        durable, or with an error; the floor holds in memory even then.
         """
         gone = [
             key for key, ballot in tombstones if key not in self._pending and self.ballot_of(key) == ballot
@@ -250,7 +251,8 @@ class Acceptor:
         accepted a ballot as high. IS_FULL, READ_ONLY or BUSY if it cannot be stored.
 
         Promises are not checked. They exist so that a later prepare sees what was chosen, and a coordinator that
-        prepared a higher ballot has already seen this value at another owner. The promise stays in force.
+        prepared a higher ballot has already seen this value at another owner. The promise stays in force. The purge
+        floor (FLOOR-3) is not checked either.
         """
         entry = self._entry(key)
         if ballot <= entry.ballot:
@@ -261,8 +263,8 @@ class Acceptor:
         return self._store(key, entry, Accepted(ballot, value, 0), side, reply)
 
     def discard(self, keys: Sequence[bytes], done: Callable[[AtollError | None], None]) -> None:
-        """Delete rows with their inline bytes and promises. Only for partitions for which this peer does not answer
-        (MSG-3). `done` is called when that is durable, or with an error."""
+        """Delete rows with their inline bytes and promises; the inline bytes of a damaged row stay. Only for partitions
+        for which this peer does not answer (MSG-3). `done` is called when that is durable, or with an error."""
         writes: list[Write] = []
         for key in keys:
             assert key not in self._pending, "a row of a partition that is not owned is being written"
@@ -531,7 +533,8 @@ class Acceptor:
         self._pending[key].waiting.append(resume)
 
     def found_bad(self, key: bytes) -> None:
-        """Note a row that fails its checksum, or whose inline bytes do. `healing.scrub` has it accepted anew."""
+        """Note a row that fails its checksum, or whose inline bytes do, unless BAD_MOST are noted. `healing.scrub` has
+        it accepted anew."""
         if key not in self.bad and len(self.bad) < BAD_MOST:
             self.bad[key] = None
             log.warning(

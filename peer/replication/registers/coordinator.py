@@ -176,11 +176,12 @@ class Registers:
         If `judge` returns an error, it is raised once the value that was judged is chosen. If `operation` (8 bytes) is
         among the last 16 in the value's history, the change was made before, and `judge` is not called (REG-4). `gate`
         is the configuration generation of the bucket. With `want_side` the judge also gets the inline bytes. All
-        ballots used are above `above`.
+        ballots used are above `above`. `budget_s` limits the wait for other changes of the key, and the retries.
+        Fetching a newer epoch or lifting a fence may take longer.
 
         `follows` guards against making a repeated change twice. It is the operation that was the newest (b"": none)
         before `operation` was first tried. If the history is full and has neither of the two, UnknownOutcome is raised.
-        With `follows` None, the change is made whenever the history lacks `operation`.
+        With `follows` None, `judge` is called whenever the history lacks `operation`.
 
         Raises Unavailable, ReadOnly, GateRefused or Full (nothing changed), or UnknownOutcome (503; the change may be
         chosen later).
@@ -195,7 +196,8 @@ class Registers:
             self._locks.release(key)
 
     async def settle(self, key: bytes, *, gate: int, above: bytes) -> Current:
-        """Have the current value accepted once more, under a ballot above `above`; return it. Raises as `change`.
+        """Have the current value accepted once more, under a ballot above `above`; return it. A register without a row
+        gets a tombstone. Raises as `change`.
 
         An owner that missed the value takes it now if it can be reached, unless it has promised a higher ballot. No
         accept that was begun earlier can change the value afterwards.
@@ -209,8 +211,9 @@ class Registers:
             self._locks.release(key)
 
     async def read(self, key: bytes, *, gate: int = NO_GATE, want_side: bool = False) -> Current:
-        """Return the chosen value. One owner sends it, and the rest of a majority their ballots. If these differ, an
-        identity change runs first, so that no later read returns an older value (REG-2).
+        """Return the chosen value. One owner sends it, and the rest of a majority their ballots; with two sets of
+        owners, all are asked for the value. If the ballots differ, an identity change runs first, so that no later read
+        returns an older value (REG-2).
 
         Raises Unavailable or GateRefused; Full or ReadOnly if no majority agrees and the owners cannot store the
         repair. May repair replicas, but never changes the value. With `want_side`, the value comes with its inline
@@ -285,8 +288,8 @@ class _Shared:
 
     async def after_refusal(self, rounds: Sequence[Round | ReadRound], until_s: float, sent: bool) -> None:
         """Handle rounds that found no majority. If an owner has a newer epoch or is fenced, and the time `until_s` has
-        not come, fetch the epoch or lift the fence, and return: the caller tries again. Otherwise raise UnknownOutcome
-        if accepts were `sent`, else GateRefused, Full, ReadOnly or Unavailable."""
+        not come, try to fetch the epoch or lift the fence, and return: the caller tries again. Otherwise raise
+        UnknownOutcome if accepts were `sent`, else GateRefused, Full, ReadOnly or Unavailable."""
         for status in (STALE, FENCED):
             for one in rounds:
                 refusal = one.refused_with(status)
@@ -357,8 +360,8 @@ class _Change:
 
     async def _attempt(self) -> Current | None:
         """Make one attempt: prepare, then accept. None means that another one is needed, with a higher ballot. Raises
-        Unavailable if this peer has left the ring, UnknownOutcome if the outcome of an earlier attempt cannot be
-        learned, and what `_failed` and `_decide` raise."""
+        Unavailable if this peer has left the ring, UnknownOutcome if the outcome of an earlier attempt, here or through
+        another peer, cannot be learned, and what `_failed` and `_decide` raise."""
         shared = self.shared
         ring = shared.ring
         if not ring.is_member:  # ATTEMPT-2
@@ -446,7 +449,8 @@ class _Change:
 
     async def _lack_of_room(self, payload: bytes | None, ballot: bytes) -> AtollError | None:
         """The error to raise if too many disks are full for a majority to accept this payload: Full or Unavailable.
-        Else None. May send the PREPARE for `ballot` to further owners.
+        Else None, as always for a payload that may use the reserve (`needs_room`). May send the PREPARE for `ballot` to
+        further owners.
 
         This is a prediction from what owners reported. If it is wrong, writes are refused for a few seconds without
         need.
@@ -546,7 +550,7 @@ class _Change:
         await shared.after_refusal([one], self.until_s, sent=bool(self.sent))
 
     async def _back_off(self) -> None:
-        """Wait before the next attempt. The pause is random, and its limit doubles with each attempt up to
+        """Wait before the next attempt. The pause is random, and its limit grows with each attempt up to
         BACKOFF_MOST_S."""
         self.tries += 1
         env = self.shared.env

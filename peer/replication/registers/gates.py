@@ -80,7 +80,8 @@ class Gates:
 
     def shard_refusal(self, gate_key: bytes, generation: int) -> tuple[Any, ...] | None:
         """None if a request with this configuration generation may read or change the rows that the gate guards, else
-        the reply that refuses it."""
+        the reply that refuses it. An open gate at generation g admits g and all newer generations, a closed one only
+        BEHIND - g. For a damaged gate the reply is ABSTAIN."""
         try:
             gate = self._known[gate_key]
         except KeyError:

@@ -11,7 +11,8 @@ def delete(current: Current) -> Assign | type[Keep]:
 
 
 def replace(old: bytes | None, new: bytes | None) -> Judge:
-    """Return a judge that stores `new` if the payload is still `old`. None stands for no value."""
+    """Return a judge that stores `new`, without inline bytes, if the payload is still `old`. Otherwise it keeps the
+    value, without an error. None stands for no value."""
     wanted = Assign(new)
 
     def judge(current: Current) -> Assign | type[Keep]:

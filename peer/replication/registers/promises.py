@@ -82,9 +82,9 @@ class Promises:
         self._entries.pop(key, None)
 
     def may_promise(self, ballot: bytes, resume: Callable[[AtollError | None], None]) -> bool:
-        """Whether the durable bound H covers the ballot (BOUND-1). If not, raise H and call `resume` when that is
-        durable, or with the error. If H covers it only narrowly, H is raised in the background, and `resume` is not
-        called."""
+        """Whether the durable bound H covers the ballot (BOUND-1). If not, raise H and call `resume` when the next
+        commit of H has ended, with None or its error. That H may still be too low, so ask again. If H covers the ballot
+        only narrowly, H is raised in the background, and `resume` is not called."""
         counter = counter_of(ballot)
         if self._ignore_bound:
             return True
@@ -130,7 +130,7 @@ class Promises:
         self._rows.commit([bound], partial(self.settled, bound))
 
     def _raise_above(self, counter: int) -> Write:
-        """Set the requested H to AHEAD_US above `counter`, and return the write that stores it."""
+        """Raise the requested H to at least AHEAD_US above `counter`, and return the write that stores it."""
         self._requested = min(max(counter + AHEAD_US, self._requested), _MOST)
         self.extensions += 1
         return meta.write(_BOUND_KEY, self._requested.to_bytes(8, "big"))

@@ -91,9 +91,9 @@ def answer_scan(
     rows: RowStore, gates: Gates, waits_for: Callable[[bytes, Callable[[], None]], bool], message: messages.Scan,
     reply: Reply,
 ) -> None:  # fmt: skip
-    """Answer with the rows of each shard, or their digest. If the gate of one shard refuses, that refusal is the whole
-    answer (SCAN-3). `waits_for(gate key, resume)` says whether a commit of that gate is pending, and if so calls
-    `resume` after it; the scan then begins anew (SCAN-4)."""
+    """Answer with a page of rows, or its digest, for each of the first SHARDS_MOST shards. If the gate of one shard
+    refuses, that refusal is the whole answer (SCAN-3). `waits_for(gate key, resume)` says whether a commit of that gate
+    is pending, and if so calls `resume` after it; the scan then begins anew (SCAN-4)."""
     start, end, limit = message.start, message.end, min(message.limit, ROWS_MOST + 1)
     walk = min(message.walk, WALK_ROWS)
     answers: list[tuple[Any, ...]] = []
@@ -117,8 +117,9 @@ def answer_scan(
 def _answer_shard(
     rows: RowStore, start: bytes, stop: bytes, limit: int, mode: int
 ) -> tuple[bool, bytes, Any]:
-    """Read up to `limit` rows with start <= key < stop, tombstones included. Return (truncated, last key if so, rows),
-    or their digest in place of the rows in mode DIGEST."""
+    """Read up to `limit` rows with start <= key < stop, tombstones included; fewer if they are large (`_that_fit`).
+    Return (truncated, last key if so, rows), or their digest in place of the rows in mode DIGEST. `truncated` means
+    that more rows may follow."""
     if mode == ROWS:
         found = rows.scan("rows", start, stop, limit)
         kept = _that_fit([len(key) + len(row) for key, row in found], limit)
@@ -137,8 +138,9 @@ def _walk_shard(
     """Return (truncated, last key if so, rows without tombstones, digest of all rows); in mode DIGEST without the rows.
 
     The first step reads `limit` rows, which is enough for a listing without tombstones. If fewer than half of `limit`
-    live rows were found, larger steps follow. The answer holds at most `limit` live rows. The walk ends after a step
-    that brings their number to half of `limit`, at `stop`, or after `walk` rows in all (SCAN-5).
+    live rows were found, larger steps follow. The answer holds at most `limit` live rows, fewer if they are large
+    (`_that_fit`), and damaged tombstones (SCAN-6). The walk ends after a step that brings the live rows to half of
+    `limit`, at `stop`, or after `walk` rows in all (SCAN-5).
     """
     found: list[tuple[bytes, bytes]] = []
     sizes: list[int] = []  # of the live rows
@@ -271,9 +273,9 @@ class Scans:
         no end), of all shards or only of `shard`. A page may be short, or even empty, although more keys follow:
         continue after `Page.bound` until that is None.
 
-        `gate` is the generation of the bucket's configuration, or BEHIND - g to list behind gates that were closed at
-        generation g. Raises Unavailable, or GateRefused if the bucket's configuration has changed. A key on which
-        owners differ is read with `Registers.read`, which may repair it, or raise Full.
+        A `limit` below 1 counts as 1. `gate` is the generation of the bucket's configuration, or BEHIND - g to list
+        behind gates that were closed at generation g. Raises Unavailable, or GateRefused if the bucket's configuration
+        has changed. A key on which owners differ is read with `Registers.read`, which may repair it, or raise Full.
         """
         self.counts["pages"] += 1
         for tries_left in reversed(range(EPOCHS_MOST)):
@@ -319,9 +321,10 @@ class Scans:
 
     async def _first_round(self, shards: list[_Shard], ask: _Range, *, walks: bool) -> None:
         """Ask the first owner of each shard for rows, and the rest of a majority for digests. After HEDGE_S, send the
-        requests of late owners to the next ones as well. Each owner gets only one of the two requests for a shard, so
-        that rows and digests come from different owners (SCAN-1). `walks` says whether owners may leave tombstones out
-        of their answers. The answers are stored in `shards`; missing ones raise no error."""
+        requests of late owners to the next ones as well. An owner that has failed or refused by then is not replaced.
+        Each owner gets only one of the two requests for a shard, so that rows and digests come from different owners
+        (SCAN-1). `walks` says whether owners may leave tombstones out of their answers. The answers are stored in
+        `shards`; missing ones raise no error."""
         batches: dict[tuple[str, int], list[_Shard]] = {}
         for shard in shards:
             batches.setdefault((shard.order[0], ROWS), []).append(shard)
@@ -493,7 +496,8 @@ class Scans:
         shard: _Shard, bound: bytes | None, entries: list[tuple[bytes, bytes]], unsure: list[bytes]
     ) -> None:
         """Compare the owners' rows up to `bound`. If a majority holds a key's newest value, add it to `entries`
-        (REG-2), unless it is a tombstone. Add the other row keys, and those of damaged rows, to `unsure`, to be read.
+        (REG-2), unless it is a tombstone. Add the other row keys, and those whose newest row is damaged, to `unsure`,
+        to be read.
 
         If a majority lacks a tombstone, the key is absent and needs no read: the tombstone was purged there, or never
         chosen. A read would store it again.
