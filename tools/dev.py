@@ -71,10 +71,10 @@ def dev(
     tls: bool | None,
     plain: bool,
 ) -> None:
-    """Found and run a local cluster of real peer processes.
+    """Found or restart a local cluster of real peer processes, and run it until Ctrl-C.
 
-    Peers are peer-1, peer-2, ... in DATA/peer-1, ...; their data stays when they stop. A peer that dies
-    stays dead until `atoll dev start PEER`. Writes the profile "dev", the default while the cluster runs.
+    Peers are peer-1, peer-2, ... in DATA/peer-1, ...; their data stays when they stop. A peer that dies stays dead
+    until `atoll dev start PEER`. Creates or replaces the profile "dev", the default while the cluster runs.
     """
     if context.invoked_subcommand is not None:
         for name in ("peers", "port", "replicas", "tls", "plain"):
@@ -168,7 +168,8 @@ def freeze(context: click.Context, peer: str, data: Path | None) -> None:
 @data_option
 @click.pass_context
 def corrupt(context: click.Context, peer: str, bits: int, data: Path | None) -> None:
-    """Flip bits in the stored bytes of a peer, like a failing disk. A read or the peer's scrub finds and heals them."""
+    """Flip bits in the stored chunks of a peer, like a failing disk. A read or the peer's scrub finds them, and heals
+    them if another peer has an intact replica."""
     import random
 
     from tools.rot import flip_bits
@@ -190,7 +191,7 @@ def corrupt(context: click.Context, peer: str, bits: int, data: Path | None) -> 
 @data_option
 @click.pass_context
 def kill(context: click.Context, peer: str, data: Path | None) -> None:
-    """Kill a peer with SIGKILL, as a power cut would."""
+    """Kill a peer with SIGKILL, like a crash."""
     from tools.devview import atoll_command, start_command
 
     layout, place = _find(context, data, peer)
@@ -224,7 +225,7 @@ def fill(context: click.Context, peer: str, data: Path | None) -> None:
 @data_option
 @click.pass_context
 def reset(context: click.Context, data: Path | None) -> None:
-    """Bring back all peers that are dead or were broken on purpose."""
+    """Bring back all peers that are dead, frozen, cut off or full. Flipped bits are not undone."""
     _ask(_layout(context, data), "reset")
 
 

@@ -83,7 +83,8 @@ class DevCluster:
     """All peers of one layout. Use it within one event loop, and call `stop` in a `finally`.
 
     Args:
-        on_change: called after a peer's state has changed, or the reason why it is unready.
+        on_change: called after a peer's state has changed, or the reason why it is unready. Until `start` has returned, a
+            ready peer that becomes unready for a moment is not reported.
         command: returns the command line of a peer.
         founder: additional environment variables of the peer that founds the cluster.
     """
@@ -256,7 +257,8 @@ class DevCluster:
     # --- one peer
 
     async def _spawn(self, peer: Peer) -> None:
-        """Start the peer, or adopt the process that already runs in its directory."""
+        """Start the peer, or adopt the process that already runs in its directory. A peer that is started here is
+        killed if this process dies (`tools.launch`)."""
         adopted = live_pid(peer.place)
         if adopted is not None:
             peer.pid = adopted

@@ -218,7 +218,7 @@ def peer_environment(data: Path | None = None) -> dict[str, str]:
 
     The peer runs the same installation of Atoll, whatever modules lie in the current directory, and writes its log as
     text. Registration is open, and e-mail goes to the log. With `data` it also gets the socket of the `atoll dev` that
-    runs the cluster there.
+    runs the cluster there, if that socket exists.
     """
     kept = {name: value for name, value in os.environ.items() if name in PASSED_ON or name[:6] != "ATOLL_"}
     ours = str(Path(__file__).resolve().parent.parent)
@@ -347,8 +347,8 @@ def free_port(peers: int) -> int:
     """The first port of a range in which all ports of a cluster of `peers` are free now. Raises DevError if there is
     none.
 
-    The range stays reserved until this process ends: other processes that call this, such as tests that run at the same
-    time, get other ranges. This process may get the same one again while its ports are free.
+    The range stays reserved until this process ends: other processes of this user that call this, such as tests that
+    run at the same time, get other ranges. This process may get the same one again while its ports are free.
     """
     for port in range(17400, 60000, PORTS_APART * MAX_PEERS):
         if not _reserve(port):
@@ -363,7 +363,7 @@ def free_port(peers: int) -> int:
 
 def _reserve(port: int) -> bool:
     """Reserve the range that begins at this port until this process ends, by a lock on a temporary file. Returns False
-    if another process has reserved it."""
+    if another process of this user has reserved it."""
     if port not in _reserved:
         path = Path(tempfile.gettempdir()) / f"atoll-ports-{os.getuid()}-{port}"
         file = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
@@ -387,7 +387,7 @@ def signal_peer(place: Place, number: signal.Signals) -> int | None:
 
 
 def is_frozen(pid: int) -> bool:
-    """Whether the process is stopped by SIGSTOP."""
+    """Whether the process is stopped by a signal, such as SIGSTOP. False if it is gone."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
     except OSError:

@@ -13,7 +13,8 @@ from pathlib import Path
 
 
 def owner_of(locked: Path, pid_file: Path) -> int | None:
-    """The process that `pid_file` names, if it holds the lock on `locked`; None otherwise."""
+    """The process that `pid_file` names, if it holds the lock on `locked`; None otherwise. Also None if its descriptors
+    cannot be read, as for a process of another user."""
     pid = _pid_in(pid_file)
     return pid if pid is not None and _holds(pid, locked) else None
 

@@ -52,9 +52,9 @@ def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:
 def dev_profile(
     layout: Layout, keys: Keys | None, say: Callable[[str], None]
 ) -> Iterator[Callable[[], None]]:
-    """Within the block, the profile `dev` names this cluster and is the default profile. Afterwards the profile names
-    the previous dev cluster again if that is still running; otherwise the previous default is restored. Nothing is
-    restored if a dev cluster that was started later has taken the profile.
+    """Within the block, the profile `dev` names this cluster and is the default profile. Afterwards the profile names the
+    previous dev cluster again if that is still running; otherwise the profile stays, and if it is still the default, the
+    previous default is restored. Nothing is restored if a dev cluster that was started later has taken the profile.
 
     The profile is written at once if `keys` is known. Call the yielded function when the cluster is ready, to write the
     keys that the founder really uses. If the profile cannot be written, the cluster runs all the same, and `say` is

@@ -51,7 +51,7 @@ def run(
     data: Path, peers: int | None, port: int | None, replicas: int | None, tls: bool | None, *, plain: bool
 ) -> None:
     """Found or restart the cluster in `data`, run it until a signal comes or the user quits, and stop it. `plain`:
-    print lines instead of the live view.
+    print lines instead of the live view, as is also done without a terminal that can show it.
 
     Raises:
         DevError: ports are in use, a cluster is running there, or options contradict it: then nothing was started. Or
@@ -112,7 +112,8 @@ async def _live(layout: Layout) -> None:
         show_panel()
 
     async def keep_link() -> None:
-        """Keep a valid link on the screen: replace it when it expires."""
+        """Keep a sign-in link on the screen: replace it when it expires, but not when it is used. After a failure, try
+        again in LINK_AGAIN_S."""
         nonlocal link
         while True:
             link = await _link(layout)

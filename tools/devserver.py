@@ -300,7 +300,8 @@ async def serving(cluster: DevCluster) -> AsyncIterator[DevServer]:
 
 
 def ask(layout: Layout, verb: str, peer: str = "") -> str:
-    """Ask the running `atoll dev` to do something. Returns its answer. Raises DevError if it refuses or does not answer."""
+    """Ask the running `atoll dev` to do something. Returns its answer; kill, freeze and cut take effect only a moment
+    later. Raises DevError if none is running, or if it refuses or does not answer."""
     path = dev_socket(layout.data)
     if path is None:
         raise DevError(f"no `atoll dev` of this version is running in {layout.data}")

@@ -25,7 +25,8 @@ def expected_failure(loss: float) -> float:
 @dataclass(frozen=True, slots=True)
 class Report:
     """The result of `measure`. Times of suspicion and death are in seconds after the crash, None if the event did not
-    happen. `seconds` and `wall_s`: the virtual and the real length of the whole run. Rates are per member."""
+    happen; `last_death_s` is None unless all survivors noticed. `seconds` and `wall_s`: the virtual and the real length
+    of the whole run. Rates are per member."""
 
     members: int
     loss: float

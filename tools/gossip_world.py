@@ -86,7 +86,8 @@ class World(Air):
         return Stats(**sums)
 
     def noted(self, node: Node, member: Member) -> None:
-        """A process has changed its belief about a member: note sightings of the crash, and false beliefs."""
+        """A process has changed its belief about a member: note sightings of the crash, and false suspicions and deaths
+        of members for which no stall was ever scheduled."""
         subject = int(member.id, 16)
         boot, incarnation, state = member.belief
         if subject == self.victim:

@@ -51,7 +51,7 @@ async def until(holds: Callable[[], Awaitable[bool]], what: str) -> None:
 
 async def store_and_kill(layout: Layout, cluster: DevCluster) -> None:
     """Store half of the objects, kill a peer, store the other half. Then read all of them repeatedly until gossip has
-    noticed the death and the load has lasted for `WORK_S`."""
+    noticed the death and the load has lasted for `WORK_S`. Raises DevError if the reading goes on for `DEADLINE_S`."""
     access, secret = layout.credentials()
     first, third = layout.places[0], layout.places[2]
     began = asyncio.get_running_loop().time()
@@ -66,6 +66,7 @@ async def store_and_kill(layout: Layout, cluster: DevCluster) -> None:
     async with AsyncClient(third.api_url, access_key=access, secret_key=secret, pin=True) as client:
 
         async def noticed() -> bool:
+            """Read all objects once. Return whether WORK_S has passed and a peer is believed dead."""
             for number in range(OBJECTS):
                 async with await client.get("photos", f"{number:04}.jpg") as download:
                     await download.read()
@@ -103,7 +104,8 @@ def standalone(svg: str) -> str:
 
 
 async def take(data: Path, port: int) -> str:
-    """Found the cluster, take the picture and stop every peer. Returns the SVG. Raises DevError."""
+    """Found the cluster, take the picture and stop every peer. Returns the SVG. Raises DevError, and AtollError if a
+    request fails."""
     layout = Layout(data, PEERS, port, 3)
     check_ports(list(layout.places))
     cluster = DevCluster(layout, command=command)

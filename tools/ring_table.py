@@ -181,7 +181,8 @@ def ring_table(
     partition_power: int,
     seed: int,
 ) -> None:
-    """Measure the given sizes, numbers of zones and kinds of weights; by default all of them."""
+    """Measure the given sizes, numbers of zones and kinds of weights; by default SIZES, ZONES and WEIGHTS. Prints a
+    table, then raises ClickException if a ring is not balanced."""
     sheet = _sheet(replicas, partition_power)
     balanced = True
     for size in sizes or SIZES:

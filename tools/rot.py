@@ -8,14 +8,15 @@ from pathlib import Path
 
 
 def flip_bits(segments: Path, count: int, chance: random.Random) -> int:
-    """Flip `count` random bits in a peer's segments, only in bytes that were written. Returns how many were flipped: 0 if
-    nothing is stored. The peer may be running."""
+    """Flip up to `count` random bits in a peer's segments, only in bytes that were written. Returns how many were
+    flipped: 0 if nothing is stored. The peer may be running."""
     files = [path for path in sorted(segments.iterdir()) if path.stat().st_size] if segments.is_dir() else []
     return sum(_flip(chance.choice(files), chance) for _ in range(count if files else 0))
 
 
 def fill_disk(filler: Path, leave: int = 0) -> None:
-    """Write the file `filler` until its disk is full, then shorten it by `leave` bytes."""
+    """Create or replace the file `filler`, write it until its disk is full, then shorten it by `leave` bytes. Any write
+    error counts as a full disk."""
     step = 4 << 20
     with filler.open("wb", buffering=0) as file:
         while step:

@@ -85,7 +85,7 @@ def _run(results: Iterable[Outcome], count: int, totals: Totals, stderr: Console
 
 
 def _report(totals: Totals, elapsed_s: float, stdout: Console) -> None:
-    """Print how often each fault and safeguard occurred, the answers, and the speed."""
+    """Print how often each expected fault and safeguard occurred, the answers, and the speed."""
     table = Table("struck", "times", "held", "times", box=None, pad_edge=False)
     faults = [(name, totals.faults[name]) for name in totals.expected_faults]
     safeguards = [(name, totals.safeguards[name]) for name in totals.expected_safeguards]
@@ -239,9 +239,9 @@ def _end(
 
 
 def _control(name: str, first: int, seeds: int, stdout: Console) -> bool:
-    """Run seeds without the safeguard `name` until one fails, and print the result. Tries `seeds` of them from `first`
-    on, or the control's own number if that is larger. Returns True if a seed fails without the safeguard and passes
-    with it."""
+    """Run seeds without the safeguard `name` until one breaks a promise (`hunt`), and print the result. Tries `seeds`
+    of them from `first` on, or the control's own number if that is larger. Returns True if a seed fails without the
+    safeguard and passes with it."""
     control = CONTROLS[name]
     caught = hunt(control, first, max(seeds, control.seeds))
     if caught is None:
