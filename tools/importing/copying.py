@@ -49,7 +49,8 @@ class Copier:
 
     def copy(self, version: Version, replaces: str, progress: Progress) -> str:
         """Store the version as the current one of its key. A delete marker deletes the key. Returns the ETag of the new
-        version, "" after a deletion. Raises AtollError.
+        version, "" after a deletion. Raises AtollError. If the parts of an object do not give the source's ETag, they
+        are read again, and then stored whatever ETag they give.
 
         `replaces`: the ETag of the target's current version, "" if there is none. If the key has another ETag by now,
         nothing is stored, and the error's code is one of `CHANGED` in `taking`. A deletion with `replaces` "" is
@@ -91,7 +92,8 @@ class Copier:
         were damaged. `any_etag`: store the object even then.
 
         `first` is the source's response for part 1, and `body` its bytes. `into` (bucket and key), `described` (see
-        `_described`) and `condition` (IfMatch or IfNoneMatch) are arguments for the target. An error aborts the upload.
+        `_described`) and `condition` (IfMatch or IfNoneMatch) are arguments for the target. After an error it tries to
+        abort the upload; if the target is stopped or does not answer, the parts stay.
         """
         algorithm = _sum_in(first)
         if algorithm:

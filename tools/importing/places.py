@@ -106,7 +106,8 @@ class Place:
 
 
 def translated(error: ClientError, name: str = "") -> AtollError:
-    """The AtollError for an error response of S3. `name`: the store's name, to begin the message with."""
+    """The AtollError for an error response of S3, with S3's code: Unavailable for 5xx, Denied for 401 and 403, NotFound
+    for 404, and Invalid for the rest, including 409 and 412. `name`: the store's name, to begin the message with."""
     details = error.response.get("Error", {})
     status = int(error.response.get("ResponseMetadata", {}).get("HTTPStatusCode") or 0)
     code, message = str(details.get("Code") or status), str(details.get("Message") or error)

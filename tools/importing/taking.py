@@ -60,7 +60,7 @@ class _Copied:
         self._ask("replace into copied values (?, ?, ?)", json.dumps(key), etag, number)
 
     def etag(self, key: str) -> str | None:
-        """The ETag that was last recorded for the key; None if there is none."""
+        """The ETag that was last recorded for the key; None if there is none, or if a deletion was recorded."""
         row = self._ask("select etag from copied where key = ?", json.dumps(key))
         return row[0] if row else None
 
@@ -101,11 +101,12 @@ class Taking:
 
     def run(self, transfers: Transfers, tally: Tally, *, counted: bool = False) -> bool:
         """Run one pass: copy what the target lacks, and delete the copies of keys that the source has deleted since the
-        last pass.
+        last pass. A key that was deleted at the target after an earlier pass is copied again only if it changes at the
+        source.
 
         Returns False if it gave up because a store has stopped answering. `counted`: `transfers` already expects all
         current objects of the bucket, so unchanged ones are subtracted. Errors of single keys go to `tally`. Raises
-        AtollError if a listing fails.
+        AtollError if a listing fails, OSError if the temporary list of keys cannot be used.
         """
 
         def same(at_source: list[Version]) -> None:
