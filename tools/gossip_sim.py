@@ -177,7 +177,10 @@ def _line(report: Report) -> str:
 @click.option("--tcp/--no-tcp", default=True, show_default=True, help="The fallback probe over TCP.")
 @click.option("--encrypt/--no-encrypt", default=False, show_default=True, help="Seal every datagram.")
 @click.option(
-    "--stall", multiple=True, type=float, help="Instead: stall a tenth of the members this many seconds."
+    "--stall",
+    multiple=True,
+    type=float,
+    help="Instead: stall a tenth of the members this many seconds. Ignores --loss, --seconds and --encrypt.",
 )
 def gossip_sim(
     members: Sequence[int],

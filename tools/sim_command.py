@@ -144,7 +144,9 @@ OPTIONS: list[Callable[[Any], Any]] = [
     click.option("--story", is_flag=True, help="Print all that happened in one run."),
     click.option("--messages", is_flag=True, help="With --story: print every message between peers, too."),
     click.option(
-        "--unsafe", type=click.Choice(list(CONTROLS)), help="Remove this safeguard. The judges must notice."
+        "--unsafe",
+        type=click.Choice(list(CONTROLS)),
+        help="Remove this safeguard; try seeds from --seed on until the judges notice. Ignores --peers and --operations.",
     ),
     click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core."),
 ]
@@ -259,8 +261,14 @@ def _control(name: str, first: int, seeds: int, stdout: Console) -> bool:
     "--seeds", default=20, type=click.IntRange(min=1), show_default=True, help="How many seeds to run."
 )
 @click.option("--seed", type=int, help="Run only this seed; with --seeds, the first one.")
-@click.option("--peers", type=click.IntRange(1, 30), help="Peers in each run.  [3 to 12, drawn]")
-@click.option("--hours", type=click.FloatRange(0.1, 240), help="One long run, in virtual hours.")
+@click.option(
+    "--peers", type=click.IntRange(1, 30), help="Peers in each run.  [3 to 12, drawn; 12 with --hours]"
+)
+@click.option(
+    "--hours",
+    type=click.FloatRange(0.1, 240),
+    help="A long run, in virtual hours; only one unless --seeds is given.",
+)
 @click.option("--story", is_flag=True, help="Print all that happened in one run.")
 @click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core.")
 @click.pass_context
@@ -303,7 +311,9 @@ def _run_with_progress(seed: int, options: ObjectOptions, story: bool = False) -
 @click.option("--seed", type=int, help="Run only this seed; with --seeds, the first one.")
 @click.option("--story", is_flag=True, help="Print all that happened in one run.")
 @click.option(
-    "--unsafe", type=click.Choice(list(VERSION_CONTROLS)), help="Leave this rule out. The judge must notice."
+    "--unsafe",
+    type=click.Choice(list(VERSION_CONTROLS)),
+    help="Leave this rule out, and try seeds from --seed on until the judge notices. Ignores --seeds.",
 )
 @click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core.")
 @click.pass_context
