@@ -10,6 +10,7 @@ from peer.membership.service import Membership
 from peer.metrics.families import Families, counters, each, gauge, gauges, one_of
 from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
+from peer.status.members import LIVING
 from peer.status.vitals import BLOCKED, FULL, READ_ONLY, SLOW
 
 STATES = ("alive", "suspect", "dead", "left", "unknown")
@@ -31,7 +32,7 @@ def families(replica: Replica, membership: Membership | None, view: ClusterView)
 
 
 def _gossip(replica: Replica, membership: Membership | None) -> Families:
-    """Metrics of the states of the ring's members, and of the flags of all members that gossip knows, even dead ones.
+    """Metrics of the states of the ring's members, and of the flags of those that gossip believes alive or suspects.
     Those of the failure detector come only with `membership`."""
     epoch = replica.epochs.current
     views = membership.members() if membership is not None else []
@@ -44,10 +45,10 @@ def _gossip(replica: Replica, membership: Membership | None) -> Families:
         ["state"],
         each({state: states[state] for state in STATES}),
     )
-    flags = Counter(flag for view in views for flag in view.flags)
+    flags = Counter(flag for view in views if view.state in LIVING for flag in view.flags)
     yield gauges(
         "atoll_gossip_flagged_members",
-        "Members that report a full, slow or read-only disk, or a blocked event loop.",
+        "Living members that report a full, slow or read-only disk, or a blocked event loop.",
         ["flag"],
         each({flag: flags[flag] for flag in FLAGS}),
     )
