@@ -72,7 +72,7 @@ class Disk:
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The rows of registers with start <= key < end, in key order. Yields nothing without a readable database.
-        Damage is noted in `problems` and ends the scan, up to a page of rows before the damaged place."""
+        Damage is noted in `problems`, and the scan goes on behind it."""
         if self.rows is not None:
             yield from self.rows.scan("rows", start, end)
 

@@ -25,7 +25,11 @@ from peer.storage.sqlite_connections import GET, SCAN
 
 PAGE_ROWS = 1000
 _ENDINGS = ("", "-wal", "-shm")
+_BACKWARDS = {t: f"select k, v from {t} where k >= ? and k < ? order by k desc limit ?" for t in SCAN}
+_FINER_BYTES = 16
+"""The keys that are tried behind damage are longer than the last readable one by this much, as the next ones may be."""
 
+Row = tuple[bytes, bytes]
 Problem = Callable[[str], None]
 
 
@@ -90,18 +94,62 @@ class OfflineRows:
         return rows[0][0] if rows else None
 
     def scan(self, table: str, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows with start <= key < end, in key order. Damage is reported to `problem` and ends the scan: the rows
-        after it are left out, and up to PAGE_ROWS before it."""
-        while True:
+        """The rows with start <= key < end, in key order. Damage is reported to `problem`, and the scan goes on behind
+        it. Left out are the rows that SQLite reaches only through a damaged page, and perhaps those between two damaged
+        pages whose keys are close together."""
+        while start < end:
             try:
                 page = self._connection.execute(SCAN[table], (start, end, PAGE_ROWS)).fetchall()
             except sqlite3.DatabaseError as error:
-                self._problem(f"{self._path}: rows behind {start.hex()} cannot be read: {error}")
-                return
+                # A failed query returns none of its rows, so those before the damage are read one by one.
+                while row := self._one(SCAN[table], start, end):
+                    yield row
+                    start = row[0] + b"\0"
+                self._problem(f"{self._path}: some rows behind {start.hex()} cannot be read: {error}")
+                if (row := self._behind_damage(table, start, end)) is None:
+                    return
+                yield row
+                start = row[0] + b"\0"
+                continue
             yield from page
             if len(page) < PAGE_ROWS:
                 return
             start = page[-1][0] + b"\0"
+
+    def _behind_damage(self, table: str, start: bytes, end: bytes) -> Row | None:
+        """The first readable row that is found behind the damage at `start`, and before `end`; None if none is found.
+
+        SQLite does not tell where the damage ends. So this tries keys ever further from `start`. From the first one that
+        has a readable row before it, it goes back row by row until it meets damage.
+        """
+        found = None
+        for before in _keys_between(start, end):
+            while row := self._one(_BACKWARDS[table], start, before):
+                found, before = row, row[0]
+            if found is not None:
+                break
+        return found
+
+    def _one(self, query: str, start: bytes, end: bytes) -> Row | None:
+        """The first row of a query for start <= key < end. None if there is no row, if it cannot be read, or if damage
+        has moved its key out of that range. Nothing is reported to `problem`."""
+        try:
+            row: Row | None = self._connection.execute(query, (start, end, 1)).fetchone()
+        except sqlite3.DatabaseError:
+            return None
+        return row if row is not None and isinstance(row[0], bytes) and start <= row[0] < end else None
+
+
+def _keys_between(start: bytes, end: bytes) -> Iterator[bytes]:
+    """Ascending keys behind `start`, the last of which is `end`. Read as fractions, each is a quarter further from
+    `start` than the one before: some 25 keys for each byte of their length."""
+    size = max(len(start), len(end)) + _FINER_BYTES
+    low, high = (int.from_bytes(key.ljust(size, b"\0"), "big") for key in (start, end))
+    distance = 1
+    while low + distance < high:
+        yield (low + distance).to_bytes(size, "big")
+        distance += distance // 4 + 1
+    yield end
 
 
 class OfflineSegments:
