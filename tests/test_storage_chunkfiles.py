@@ -270,6 +270,53 @@ def test_the_startup_probe_accepts_a_full_disk_but_not_io_errors(
         files.close()
 
 
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
+def test_segments_are_opened_and_read_without_a_free_inode(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    """Goal: where no file can be created, the chunks can be read and appends raise Full, until there is room again."""
+    name, extent = store(opened(), 1000)
+    real = os.open
+
+    def no_inodes(path: Path, flags: int, *more: int) -> int:
+        if flags & os.O_CREAT:
+            raise OSError(number, os.strerror(number))
+        return real(path, flags, *more)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", no_inodes)
+        files = opened([(name, extent)])
+        assert files.read(extent, name, Buffer(256 * KIB)) == 1000
+        with pytest.raises(Full):
+            store(files, 1000)
+    store(files, 1000)
+
+
+def test_preallocated_space_that_was_read_does_not_count_as_data(opened: Opener, tmp_path: Path) -> None:
+    """Goal: zeros that a read has left in the page cache neither lengthen a segment that a start seals, nor keep an
+    empty one from being removed."""
+    kept = [store(opened(), 30_000)]
+    (left,) = (tmp_path / "segments").glob("*.open")
+    left.read_bytes()
+    opened(kept)
+    assert left.with_suffix(".seg").stat().st_size == kept[0][1].end
+
+    directory = segmentdir.SegmentDir(tmp_path, direct=False)
+    directory.create(1, MIB)
+    directory.seal(1, MIB)
+    (tmp_path / "00000001.seg").read_bytes()
+    assert directory.remove(1)
+
+
+def test_data_end_counts_writes_that_are_not_synced(tmp_path: Path) -> None:
+    """Goal: data that is only in the page cache is neither overlooked nor lost."""
+    with (tmp_path / "file").open("w+b", buffering=0) as file:
+        fallocate(file.fileno(), 0, MIB)
+        os.pwrite(file.fileno(), b"x" * 4096, 8192)
+        assert data_end(file.fileno()) >= 12288
+        assert os.pread(file.fileno(), 4096, 8192) == b"x" * 4096
+
+
 def test_a_file_system_that_cannot_punch_holes_is_refused(
     opened: Opener, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -364,6 +411,25 @@ def test_a_failed_preallocation_raises_full_and_leaves_no_file(
     assert "no room" in str(files.full), "free space or not, it refused a chunk a moment ago"
     monkeypatch.setattr(segmentdir, "fallocate", real)
     assert store(files, 1000)[1].segment > 1
+
+
+@pytest.mark.parametrize("number", [errno.EMFILE, errno.EIO])
+def test_a_creation_that_fails_despite_room_does_not_make_the_peer_full(
+    opened: Opener, monkeypatch: pytest.MonkeyPatch, number: int
+) -> None:
+    """Goal: the append raises Unavailable with the cause, and the next append tries again."""
+    files = opened()
+
+    def refuse(*_: object) -> None:
+        raise OSError(number, os.strerror(number))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(files._files, "create", refuse)
+        for _ in range(2):
+            with pytest.raises(Unavailable, match=os.strerror(number)):
+                store(files, 1000)
+    assert files.full is None
+    store(files, 1000)
 
 
 def test_on_a_full_tmpfs_appends_raise_full_and_deletions_make_room(tmp_path: Path) -> None:

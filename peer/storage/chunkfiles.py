@@ -32,6 +32,7 @@ from peer.storage.syscalls import NO_ROOM_ERRNOS
 log = logging.getLogger(__name__)
 
 _COUNTERS = ("appends", "append_bytes", "syncs", "reads", "read_bytes", "corrupt", "punched_bytes")
+_FULL_ERRNOS = (*NO_ROOM_ERRNOS, errno.EFBIG)
 REFUSED_AGAIN_S = 1.0
 """The pause before housekeeping retries an operation on a read-only disk."""
 PUNCH_AGAIN_S = 30.0
@@ -104,6 +105,7 @@ class ChunkFiles:
         self._machine = Segments(self._options.limits)
         self._space_known_at = float("-inf")
         self._refusal = _Refusal(float("-inf"), "", 0)
+        self._create_error = OSError()  # of the last creation that failed
         # the housekeeping thread waits for more extents to punch with a timeout, so it need not be woken
         self._batching = False
         self._dying_since_s: float | None = None  # since when the open segment holds dying extents
@@ -174,9 +176,9 @@ class ChunkFiles:
         Overwrites the buffer's header and padding. `name` must be the payload's BLAKE3; it is not checked here. Then
         the caller must commit a row and call `named`, or call `abandon`.
 
-        Raises Full if there is no room above the floor or within the capacity, or if a new segment cannot be created.
-        Raises ReadOnly if the disk takes no writes, and Unavailable if the write failed otherwise or the store is
-        closing. Nothing is stored then. A failed sync ends the process (`fatal`).
+        Raises Full if there is no room above the floor or within the capacity, or none for a new segment. Raises
+        ReadOnly if the disk takes no writes, and Unavailable if the write or a segment's creation failed otherwise, or
+        the store is closing. Nothing is stored then. A failed sync ends the process (`fatal`).
         """
         extent, fd = self._write(buffer, length, name)
         with self._lock:
@@ -227,8 +229,8 @@ class ChunkFiles:
 
     def _allocate(self, length: int) -> Extent:
         """Reserve an extent for a payload of `length` bytes, and wait for a new segment if one is needed. Raises
-        ReadOnly; Full if there is no room, or creating the segment failed otherwise; Unavailable at shutdown; OSError
-        if the free space cannot be measured."""
+        ReadOnly; Full if there is no room; Unavailable if creating the segment failed otherwise, or at shutdown;
+        OSError if the free space cannot be measured."""
         machine = self._machine
         with self._lock:
             now = time.monotonic()
@@ -247,7 +249,9 @@ class ChunkFiles:
                 self._changed.wait()
                 if machine.create_failures != failures and not self._monitor.read_only:
                     # Each append waits for one attempt to create a segment: the disk may stay full for long.
-                    raise Full(f"{self._files.path} has no room for another segment")
+                    if (error := self._create_error).errno in _FULL_ERRNOS:
+                        raise Full(f"{self._files.path} has no room for another segment")
+                    raise Unavailable(f"creating a segment in {self._files.path} failed: {error}")
             raise Unavailable("this peer is shutting down")
 
     def _write_failed(self, extent: Extent, error: OSError) -> AtollError:
@@ -260,7 +264,7 @@ class ChunkFiles:
         log.warning("writing a chunk to segment %d failed: %s", extent.segment, error)
         if self._monitor.refused(error):
             return self._read_only()
-        if error.errno in (*NO_ROOM_ERRNOS, errno.EFBIG):
+        if error.errno in _FULL_ERRNOS:
             return Full(f"the disk of {self._files.path} is full: {error}")
         return Unavailable(f"writing a chunk to {self._files.path} failed: {error}")
 
@@ -577,12 +581,13 @@ class ChunkFiles:
 
     def _create(self, segment: int, size: int) -> Callable[[], None]:
         """Create a segment's file. Return the function that reports the result to the state machine. An OSError is
-        logged and reported as the result, not raised."""
+        logged, kept for the appends that wait, and reported as the result, not raised."""
         try:
             self._files.create(segment, size)
         except OSError as error:
             self._monitor.refused(error)
             log.warning("cannot create segment %d of %d MiB: %s", segment, size >> 20, error)
+            self._create_error = error
             return lambda: self._machine.create_failed(segment)
         return lambda: self._machine.created(segment)
 

@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import threading
 from collections import OrderedDict
@@ -19,6 +20,8 @@ from peer.errors import StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.records import Extent, payload_name, record_bytes, unpack_header
 from peer.storage.syscalls import NO_ROOM_ERRNOS, data_end, fallocate, file_system, punch_hole
+
+log = logging.getLogger(__name__)
 
 _NO_FALLOCATE = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 
@@ -45,12 +48,22 @@ class SegmentDir:
         """Create the directory if it is missing, and check that its file system can preallocate files and punch holes.
         Clear `direct` if it does not support O_DIRECT.
 
-        Raises StartupError when it cannot do what segments need. A full file system passes unchecked if an empty file
-        can be created: a peer must start there, to serve and to delete.
+        Raises StartupError when it cannot do what segments need. A full file system passes unchecked: a peer must start
+        there, to serve and to delete. If there is no room even for an empty file, as without free inodes, a warning is
+        logged and `direct` is cleared.
         """
         self.path.mkdir(mode=0o700, exist_ok=True)
         probe = self.path / "probe.tmp"
-        fd = os.open(probe, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+        try:
+            fd = os.open(probe, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+        except OSError as error:
+            if error.errno not in NO_ROOM_ERRNOS:
+                raise
+            log.warning(
+                "cannot create %s: %s; O_DIRECT is not used until the next start", probe, error.strerror
+            )
+            self.direct = False  # if the file system does not take it, no segment could ever be created
+            return
         try:
             fallocate(fd, 0, 4 * PAGE_BYTES)
             punch_hole(fd, PAGE_BYTES, PAGE_BYTES)

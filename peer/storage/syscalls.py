@@ -39,11 +39,14 @@ def punch_hole(fd: int, offset: int, size: int) -> None:
 
 
 def data_end(fd: int) -> int:
-    """Offset at which the file's last block of data ends; 0 if it has none. Punched holes do not count. Preallocated
-    space may count while a read has left it in the page cache.
+    """Offset at which the file's last block of data ends; 0 if it has none. Punched holes do not count, nor does
+    preallocated space, unless it is being read just now.
 
-    If the file system cannot tell holes from data, this is the file's size. Moves the position of `fd`. Raises OSError.
+    If the file system cannot tell holes from data, this is the file's size. Moves the position of `fd`, and drops the
+    file's clean pages from the page cache. Raises OSError.
     """
+    # ext4 and XFS report preallocated space as data while it is in the page cache, where readahead puts it.
+    os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
     size = os.fstat(fd).st_size
     end = offset = 0
     while offset < size:
