@@ -9,9 +9,11 @@ from typing import Any
 import pytest
 
 from peer.errors import NotFound, Unavailable
+from peer.metrics.cluster import families
 from peer.replication.messages import FAILED, INFO, OK, STALE
 from peer.replication.quorum import Owners
 from peer.status.cluster import ClusterView
+from peer.status.endpoints import Endpoints
 from peer.status.infos import offset_s
 from peer.status.workers import WorkersView
 
@@ -336,6 +338,68 @@ def test_what_a_silent_or_dead_peer_uses_is_not_known() -> None:
     assert (peers.nodes()["two"]["used_bytes"], peers.view.used_bytes("two")) == (None, None)
     peers.silent, peers.states["two"] = set(), "dead"
     assert (peers.nodes()["two"]["used_bytes"], peers.view.used_bytes("two")) == (None, None)
+
+
+@pytest.mark.parametrize("reported_before", [False, True])
+def test_a_member_that_appears_during_a_poll_does_not_count_as_answering(reported_before: bool) -> None:
+    """Goal: a member that was not asked has no present report: neither an empty one nor an old one stands for it."""
+    peers = Peers()
+    if reported_before:
+        peers.told()
+    peers.states["three"] = "dead"
+
+    def send(*arguments: Any) -> None:
+        peers.states["three"] = "alive"
+        peers._send(*arguments)
+
+    peers.replica.send = send
+    assert list(asyncio.run(peers.view.infos())) == ["one", "two"]
+    assert list(asyncio.run(peers.view.infos())) == list(NAMES)
+
+
+def test_a_member_that_appears_just_after_a_poll_is_asked_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: a recent poll is reused only if it has asked every living member, whether they answered or not."""
+    peers = Peers()
+    monkeypatch.setattr(peers, "now", lambda: 0.0)
+    peers.states["three"], peers.silent = "dead", {"two"}
+    peers.told()
+    peers.silent = set()
+    assert list(asyncio.run(peers.view.infos())) == ["one"]
+    peers.states["three"] = "alive"
+    assert asyncio.run(peers.view.infos()) == peers.infos
+
+
+@pytest.mark.parametrize(
+    ("host", "port", "flags", "origin"),
+    [
+        ("10.0.0.1", 80, (), "http://10.0.0.1"),
+        ("10.0.0.1", 443, ("tls",), "https://10.0.0.1"),
+        ("10.0.0.1", 443, (), "http://10.0.0.1:443"),
+        ("10.0.0.1", 80, ("tls",), "https://10.0.0.1:80"),
+        ("Peer-1.Example", 8080, (), "http://peer-1.example:8080"),
+        ("FD00:0:0::0080", 80, (), "http://[fd00::80]"),
+    ],
+)
+def test_the_addresses_for_pages_are_written_as_browsers_write_origins(
+    monkeypatch: pytest.MonkeyPatch, host: str, port: int, flags: tuple[str, ...], origin: str
+) -> None:
+    """Goal: a peer recognises the Origin of a member's page, and the page finds its own origin among the members."""
+    peers = Peers()
+    view = peers.get("one")
+    view.host, view.api_port, view.flags = host, port, frozenset(flags)
+    monkeypatch.setattr(peers, "members", lambda: [view])
+    endpoints = Endpoints(peers.replica.env, peers.view)
+    assert endpoints.origins[0] == endpoints.all[0].url == origin
+
+
+@pytest.mark.parametrize(("state", "counted"), [("alive", 1), ("suspect", 1), ("dead", 0), ("left", 0)])
+def test_the_metric_of_flags_counts_only_living_members(state: str, counted: int) -> None:
+    """Goal: the last flags of a member that is dead or has left are not counted."""
+    peers: Any = Peers()
+    peers.states["two"], peers.flags["two"] = state, frozenset({"full"})
+    found = families(peers.replica, peers, peers.view)
+    flagged = next(one for one in found if one.name == "atoll_gossip_flagged_members")
+    assert {one.labels["flag"]: one.value for one in flagged.samples}["full"] == counted
 
 
 def test_views_list_what_each_peer_believes_about_the_others() -> None:

@@ -30,7 +30,7 @@ def snapshot(ring: Epoch, infos: dict[str, Any], dead: str = "", silent: str = "
             self.state = "dead" if member == dead else "alive"
 
     views: Any = {member.id: View(member.id) for member in PEERS}
-    return Snapshot(ring, ME, views, infos, frozenset({silent}), {})
+    return Snapshot(ring, ME, views, infos, infos.keys() - {dead, silent}, frozenset({silent}), {})
 
 
 def infos(ring: Epoch, **pending: bytes) -> dict[str, Any]:

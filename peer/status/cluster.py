@@ -72,7 +72,7 @@ class ClusterView:
         members, infos, epoch = self._members(), self._infos, self._replica.epoch
         views = {view.id: view for view in members.members()} if members is not None else {}
         told = {member.id: infos.of(member.id) for member in epoch.everybody}
-        return Snapshot(epoch, self._replica.me, views, told, infos.silent, infos.offsets)
+        return Snapshot(epoch, self._replica.me, views, told, infos.answered, infos.silent, infos.offsets)
 
     async def infos(self, anew: bool = False) -> dict[str, dict[str, Any]]:
         """Poll the living peers. Return member id -> what that peer reports about itself, for those that answered, this

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ipaddress
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from peer.replication.env import Env
@@ -11,8 +13,8 @@ KEPT_S: Final = 2.0
 
 
 class Endpoint(NamedTuple):
-    """Where clients reach a member. `url`: its HTTP API. `alive`: whether this peer believes it alive, or only suspects
-    it."""
+    """Where clients reach a member. `url`: its HTTP API, in the form of an Origin header, because the page compares it
+    with its own origin. `alive`: whether this peer believes it alive, or only suspects it."""
 
     id: str
     name: str
@@ -37,7 +39,7 @@ class Endpoints:
         if self._env.now() >= self._until_s:
             snapshot = self._cluster.snapshot()
             self._known = [
-                Endpoint(one.id, one.name, at["api_url"], at["s3_url"], snapshot.lives(one.id))
+                Endpoint(one.id, one.name, _origin(at["api_url"]), at["s3_url"], snapshot.lives(one.id))
                 for one in snapshot.epoch.members
                 for at in (snapshot.addresses(one),)
             ]
@@ -49,3 +51,14 @@ class Endpoints:
     def origins(self) -> list[str]:
         """The API addresses of all members, in the form of an Origin header."""
         return [endpoint.url for endpoint in self.all]
+
+
+def _origin(url: str) -> str:
+    """`url`, which is scheme://host:port, as browsers write it: in lower case, with an IPv6 address in its shortest form,
+    and without the scheme's default port."""
+    scheme, _, address = url.lower().partition("://")
+    host, _, port = address.rpartition(":")
+    with suppress(ValueError):  # a name, or an IPv4 address
+        host = f"[{ipaddress.IPv6Address(host.strip('[]'))}]"
+    is_default = (scheme, port) in (("http", "80"), ("https", "443"))
+    return f"{scheme}://{host}" if is_default else f"{scheme}://{host}:{port}"

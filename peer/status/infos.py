@@ -22,8 +22,9 @@ class Infos:
     """Keeps the last answer of each member.
 
     `own()` returns what this peer reports about itself. `lives(member)` returns whether gossip believes a member alive
-    or only suspects it. `silent` has the living members that did not answer when asked last. `offsets` has the seconds
-    by which a member's clock is ahead of this peer's, for members whose last answer had the time.
+    or only suspects it. `answered` has the members that answered the last poll, `silent` those that it asked in vain.
+    A member that was not living when that poll began is in neither. `offsets` has the seconds by which a member's clock
+    is ahead of this peer's, for members whose last answer had the time.
     """
 
     def __init__(
@@ -35,6 +36,7 @@ class Infos:
         self._told: dict[str, dict[str, Any]] = {}
         self._asked_s = -1e9
         self._asking: asyncio.Future[None] | None = None
+        self.answered: frozenset[str] = frozenset()
         self.silent: frozenset[str] = frozenset()
         self.offsets: dict[str, float] = {}
 
@@ -44,7 +46,7 @@ class Infos:
 
     async def asked(self, member: str) -> dict[str, Any] | None:
         """Ask this member now, and keep and return its answer; None if it refuses, or does not answer within twice
-        DEADLINE_S. `silent` and `offsets` are not updated."""
+        DEADLINE_S. `answered`, `silent` and `offsets` are not updated."""
         if member == self._replica.me:
             return self._own()
         try:
@@ -55,10 +57,10 @@ class Infos:
         return self._told[member]
 
     async def refresh(self, anew: bool = False) -> None:
-        """Ask all living members, unless a poll began within the last EVERY_S seconds; with `anew` always. Each has
-        DEADLINE_S to answer. Suspects are asked, too: if one does not answer, it is in `silent`, and its old answer is
-        not taken for its present state. A poll under way is awaited, and is enough unless `anew`. Raises Unavailable
-        before this peer has a ring."""
+        """Ask all living members, unless a poll of them all began within the last EVERY_S seconds; with `anew` always.
+        Each has DEADLINE_S to answer. Suspects are asked, too: if one does not answer, it is in `silent`, and its old
+        answer is not taken for its present state. A poll under way is awaited, and is enough unless `anew`. Raises
+        Unavailable before this peer has a ring."""
         replica = self._replica
         while self._asking is not None:
             await asyncio.shield(self._asking)
@@ -66,7 +68,8 @@ class Infos:
                 return None
         now = replica.env.now()
         others = [m.id for m in replica.epoch.members if m.id != replica.me and self._lives(m.id)]
-        if not others or (now - self._asked_s < EVERY_S and not anew):
+        recent = now - self._asked_s < EVERY_S and (self.answered | self.silent).issuperset(others)
+        if not others or (recent and not anew):
             return None
         asking = self._asking = replica.env.future()
         try:
@@ -75,7 +78,8 @@ class Infos:
             self._asked_s = now
             self._forget()
             self._told |= {member: reply[1] for member, reply in one.oks}
-            self.silent = frozenset(others) - {member for member, _ in one.oks}
+            self.answered = frozenset(member for member, _ in one.oks)
+            self.silent = frozenset(others) - self.answered
         finally:
             self._asking = None
             asking.set_result(None)

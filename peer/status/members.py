@@ -33,19 +33,20 @@ SKEW_S = 5.0
 class Snapshot:
     """The members of `epoch` as the peer `me` sees them.
 
-    `views` has what gossip knows, `infos` the last answer of each member (`about`). `silent` has the living members
-    that did not answer when asked last. `offsets` has the seconds by which the members' clocks are ahead of this
-    peer's.
+    `views` has what gossip knows, `infos` the last answer of each member (`about`). `answered` has the members that
+    answered the last poll, `silent` those that it asked in vain. `offsets` has the seconds by which the members' clocks
+    are ahead of this peer's.
     """
 
     def __init__(
-        self, epoch: Epoch, me: str, views: Mapping[str, MemberView], infos: Mapping[str, Info], silent: Collection[str],
-        offsets: Mapping[str, float],
+        self, epoch: Epoch, me: str, views: Mapping[str, MemberView], infos: Mapping[str, Info], answered: Collection[str],
+        silent: Collection[str], offsets: Mapping[str, float],
     ) -> None:  # fmt: skip
         self.epoch = epoch
         self.me = me
         self.views = views
         self.infos = infos
+        self._answered = answered
         self.silent = silent
         self._offsets = offsets
 
@@ -115,8 +116,9 @@ class Snapshot:
 
     @cached_property
     def answering(self) -> tuple[Member, ...]:
-        """The living members that are not `silent`, this peer included. After a refresh, their `info` is current."""
-        return tuple(member for member in self.living if member.id not in self.silent)
+        """The living members that answered the last poll, and this peer. After a refresh, their `info` is current. A
+        member that has become living since that poll began is neither here nor in `silent`."""
+        return tuple(member for member in self.living if member.id == self.me or member.id in self._answered)
 
     @cached_property
     def dead(self) -> frozenset[str]:
