@@ -8,13 +8,13 @@ import os
 from peer.errors import StartupError
 from peer.runtime import advertise
 from peer.runtime.settings import PEER_FILE, PeerConfig
-from peer.storage.datadir import ROOT_FILE, DataDir, read_cluster_key
+from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, ROOT_FILE, DataDir, read_cluster_key
 from ring.epoch import Epoch
 
 
 def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
     """The cluster key in the directory. If it has none, first store one: that of `--cluster-key-file`, or else, with
-    `--found`, a random one.
+    `--found` and only if no peer was in a ring with this directory, a random one.
 
     Until the peer has entered a ring, the key of `--cluster-key-file` replaces the one in the directory, which a
     refused start may have left. Afterwards a different key raises StartupError. So does a named file that is missing or
@@ -35,6 +35,11 @@ def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
         return kept
     key = given
     if key is None:
+        if entered or (directory.path / CLUSTER_FILE).exists():
+            raise StartupError(
+                f"{directory.path / KEY_FILE} is missing, although a peer has run there; copy it from another peer's"
+                " directory or from a backup. A new key would fit neither the other peers nor the stored secrets"
+            )
         if not config.found:
             raise StartupError(
                 f"joining needs the cluster's key: give --cluster-key-file F with a copy of DIR/cluster.key of a"
