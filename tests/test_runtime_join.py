@@ -170,3 +170,21 @@ def test_only_a_founder_sizes_its_buffers_by_the_configured_chunk_size(
         assert {pool.chunk_bytes for pool in (*peer._parts.sources.pools, peer._parts.bulk.seals)} == {size}
 
     asyncio.run(scenario())
+
+
+def test_a_busy_seed_ends_neither_a_join_nor_a_restart(tmp_path: Path) -> None:
+    """Goal: a seed that takes no more connections is passed over, and asked again. It is not taken for a peer of another
+    cluster."""
+
+    async def scenario(world: World) -> None:
+        config = PeerConfig(data=tmp_path, join=tuple(PLACES[:2]))
+        busy = {PLACES[0][1]: Refused("no more connections now", code="Busy")}
+        second: Any = Others(busy | {PLACES[1][1]: told(grown(RING, member(30)))})
+        assert (await join.join(config, member(30), second)).member(member(30).id) is not None
+        alone: Any = Others(busy)
+        _, error = await took(join.join(config, member(30), alone))
+        assert isinstance(error, Unavailable) and "no more connections now" in str(error)
+        assert alone.asked.count(PLACES[0][1]) > 1
+        await join.check_seeds(config, RING.cluster_id, alone)
+
+    simulate(scenario, 0, founded=False)

@@ -145,15 +145,15 @@ async def _ask(
     `reasons` under the seed's address.
 
     `instead` is the member to replace ("" for none), and whether this peer was that member. Raises StartupError if the
-    seed refuses this peer, even if only as busy.
+    seed refuses this peer, unless it is only busy.
     """
     seed = address_text(host, port)
     try:
         message = (JOIN, 0, JOIN_LEVEL, _pack_member(member), *instead)
         reply = await peers.call_address(host, port, message, within_s)
-    except Refused as error:
-        raise StartupError(f"{seed} refused this peer: {error}") from error
     except (AtollError, OSError) as error:
+        if isinstance(error, Refused) and error.code != "Busy":
+            raise StartupError(f"{seed} refused this peer: {error}") from error
         if reasons.get(seed) != str(error):  # log each error once, not with every attempt
             log.warning("cannot join through %s: %s", seed, error)
         reasons[seed] = str(error)
@@ -171,8 +171,8 @@ async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None
     """Check that a restarted peer's `--join` does not point to another cluster. The seeds are asked in turn, and the
     first answer is enough.
 
-    Raises StartupError if a seed refuses this peer and no other seed answers. Seeds that do not answer, or are this
-    peer itself, do not prevent a start.
+    Raises StartupError if a seed refuses this peer and no other seed answers. Seeds that do not answer, are busy, or
+    are this peer itself, do not prevent a start.
     """
     refused = ""
     for host, port in config.join:
@@ -180,7 +180,7 @@ async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None
             await peers.call_address(host, port, (EPOCH_GET, 0), SEED_CALL_S)
             return
         except Refused as error:
-            if error.code == "Self":
+            if error.code in ("Self", "Busy"):
                 continue
             refused = f"{address_text(host, port)} refused this peer: {error}"
         except (AtollError, OSError):
