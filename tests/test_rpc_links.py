@@ -254,3 +254,26 @@ def test_every_call_ends_once_while_links_break(run: Run, seed: int) -> None:
             assert not any(p.peers.in_flight() for p in made)
 
     run(main())
+
+
+@pytest.mark.parametrize("replaced", [True, False], ids=["replaced", "newly dialled"])
+def test_a_call_to_an_address_uses_no_link_that_has_said_goodbye(run: Run, replaced: bool) -> None:
+    """Goal (LINK-4): `call_address` sends no request after GOODBYE, neither over an old link to the address nor over a
+    new one that is retired as soon as it is open. It uses the link that carries the other calls."""
+
+    async def main() -> None:
+        a, b = Peer(1), Peer(2)
+        async with peers(a, b):
+            if replaced:
+                b.peers.call(a.id, ("hold",), 30, lambda _: None)  # keeps the link open
+                await until(lambda: bool(a.held))
+            await a.peers._open_to(b.address, b.id, 5)  # the lower id dials: preferred
+            await until(lambda: b.is_linked(a) and b.stats.links == 1 + replaced)
+            call = asyncio.create_task(b.peers.call_address(*a.address, ("hold",), 30))
+            await until(lambda: call.done() or len(a.held) == 1 + replaced)
+            carrying = b.peers._routes[a.id].link
+            assert carrying is not None and len(carrying.pending) == 1
+            a.held[-1](("answered",))
+            assert await call == ["answered"]
+
+    run(main())

@@ -292,7 +292,7 @@ class Link(asyncio.Protocol):
 
     @property
     def retired(self) -> bool:
-        """Whether this side has sent GOODBYE, so that `Peers.call` no longer chooses this link."""
+        """Whether this side has sent GOODBYE, so that `Peers` no longer chooses this link for calls."""
         return self._we_said_goodbye
 
     def retire(self) -> None:

@@ -132,8 +132,11 @@ class Peers:
         Refused with code Self means that the address is this peer's own.
         """
         deadline = self._loop.time() + deadline_s
-        found = (n for n in self._links if n.address == (host, port) and not n.dead)
-        link = next(found, None) or await self._open_to((host, port), "", min(DIAL_TIMEOUT_S, deadline_s))
+        found = (self._for_new_calls(n) for n in self._links if n.address == (host, port) and not n.dead)
+        link = next(filter(None, found), None)
+        if link is None:
+            opened = await self._open_to((host, port), "", min(DIAL_TIMEOUT_S, deadline_s))
+            link = self._for_new_calls(opened) or opened  # DIAL-1 may have retired it at once
         answer: asyncio.Future[list[Any] | AtollError] = self._loop.create_future()
         link.call(message, deadline, lambda result: None if answer.done() else answer.set_result(result))
         try:
@@ -144,6 +147,14 @@ class Peers:
         if isinstance(result, AtollError):
             raise result
         return result
+
+    def _for_new_calls(self, link: Link) -> Link | None:
+        """`link` itself, or if it is retired (LINK-4), the link that carries new calls to the same peer; None if there is
+        no such link."""
+        if not link.retired:
+            return link
+        route = self._routes.get(link.peer_id)
+        return None if route is None or route.link is None or route.link.dead else route.link
 
     async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool | None:
         """Dial an address, and return whether this member answers there, even if only to refuse as busy or outdated.
