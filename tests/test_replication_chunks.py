@@ -221,13 +221,13 @@ def test_a_waiting_reference_is_refused_if_the_row_of_its_chunk_fails() -> None:
 
 
 @contextmanager
-def damaged_page(store: Store, wanted: str) -> Iterator[None]:
-    """Have reads of the table `wanted` raise Corrupt, as for a damaged page of the database."""
+def damaged_page(store: Store, wanted: str, error: type[AtollError] = Corrupt) -> Iterator[None]:
+    """Have reads of the table `wanted` raise `error`; Corrupt is what a damaged page of the database raises."""
     read = store.rows.get
 
     def damaged(table: str, key: Any) -> bytes | None:
         if table == wanted:
-            raise Corrupt("a damaged page")
+            raise error("a damaged page")
         return read(table, key)
 
     store.rows.get = damaged
@@ -282,8 +282,12 @@ def test_an_owner_with_a_damaged_page_reports_it_and_the_others_store_the_chunk(
     simulate_stores(scenario)
 
 
-def test_each_operation_that_waited_for_a_commit_gets_the_error_of_a_damaged_page() -> None:
-    """Goal (CHUNK-2): several operations wait for the commit of a chunk's row, then meet a damaged page. Each of them gets
+@pytest.mark.parametrize("kind", [Corrupt, Unavailable])
+@pytest.mark.parametrize("table", ["refs", "chunks"])
+def test_each_operation_that_waited_for_a_commit_gets_the_error_of_unreadable_rows(
+    table: str, kind: type[AtollError]
+) -> None:
+    """Goal (CHUNK-2): several operations wait for the commit of a chunk's row, then cannot read the rows. Each of them gets
     the error."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
@@ -291,17 +295,75 @@ def test_each_operation_that_waited_for_a_commit_gets_the_error_of_a_damaged_pag
         put = asyncio.ensure_future(a.put(SMALL))
         name, holder = name_of(SMALL), a.chunks.store
         await until(lambda: name in holder._committing)
-        told: list[AtollError | None] = []
+        told: list[Any] = []
         extent = Extent(1, 1 << 40, len(SMALL))
         a.files.records[extent] = Record(name, bytearray(SMALL))
         holder.refer(name, b"attempt2", b"back", told.append)
+        holder.refer_all([name], b"attempt5", b"back", told.append)
         holder.drop_delivered(holder.key_of(name) + b"attempt1")
         holder.commit(name, extent, b"attempt3", b"back", told.append)
         holder.refer(name, b"attempt4", b"back", told.append)
-        with damaged_page(a, "refs"):
-            await until(lambda: len(told) == 3)
-        assert all(isinstance(error, Corrupt) for error in told)
+        with damaged_page(a, table, kind):
+            await until(lambda: len(told) == 4)
+        assert all(isinstance(error, kind) for error in told)
+        assert a.files.records[extent].state == "abandoned"
         await put
+
+    simulate_stores(scenario)
+
+
+@pytest.mark.parametrize("kind", [Corrupt, Unavailable])
+def test_a_read_ends_with_an_error_whenever_the_rows_become_unreadable(kind: type[AtollError]) -> None:
+    """Goal: a read calls `done` if the rows cannot be read at its start, or when its damaged chunk is to be quarantined."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        name, told = await a.put(SMALL), list[Any]()
+        await until(lambda: a.holds(name))
+        a.files.rot(name)
+        buffer = await a.pool.take(1)
+        a.chunks.store.read(name, buffer, told.append)
+        with damaged_page(a, "chunks", kind):
+            a.chunks.store.read(name, buffer, told.append)
+            await until(lambda: len(told) == 2)
+        assert [type(error) for error in told] == [kind, Corrupt]
+        a.pool.give(buffer)
+
+    simulate_stores(scenario)
+
+
+def test_a_coordinator_whose_rows_are_unavailable_has_the_others_store_the_chunk() -> None:
+    """Goal: a put succeeds on the two other owners while its coordinator cannot read its own rows."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        with damaged_page(a, "chunks", Unavailable):
+            for data in (SMALL, LARGE):
+                name = await a.put(data)
+                assert b.holds(name) and c.holds(name)
+            await until(lambda: not a.lent)
+
+    simulate_stores(scenario)
+
+
+@pytest.mark.parametrize("kind", [Corrupt, Unavailable])
+def test_unreadable_hints_stall_neither_a_fallback_copy_nor_its_delivery(kind: type[AtollError]) -> None:
+    """Goal (CHUNK-6): a chunk is stored with its hint although the hints cannot be read. The deletion of a hint ends, too,
+    and keeps the chunk, which another hint may name."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        name, holder, told = name_of(SMALL), a.chunks.store, list[AtollError | None]()
+        delivered: list[bytes] = []
+        holder.hints.on_chunk_delivered = delivered.append
+        with damaged_page(a, "hints", kind):
+            for number, target in enumerate((b, c), 1):
+                extent = Extent(1, number << 20, len(SMALL))
+                a.files.records[extent] = Record(name, bytearray(SMALL))
+                holder.commit(name, extent, b"attempt1", b"back", told.append, target.peer.id)
+            await until(lambda: len(told) == 2)
+        holder.hints.count_some()
+        holder.hints.forget(holder.hints.page(b"")[:1], [], told.append)
+        with damaged_page(a, "hints", kind):
+            await until(lambda: len(told) == 3)
+        assert told == [None] * 3 and not delivered
 
     simulate_stores(scenario)
 

@@ -25,7 +25,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from peer.errors import AtollError, Corrupt, ReadOnly
+from peer.errors import AtollError, Corrupt, ReadOnly, Unavailable
 from peer.replication import messages
 from peer.replication.env import Env, Reply, RowStore, Write, answer_later, durable
 from peer.replication.messages import FAILED, OK
@@ -215,12 +215,12 @@ class Hints:
 
     def _size_of(self, key: bytes) -> int | None:
         """The number of bytes kept with this hint once all queued commits are durable; None if there will be no hint or
-        its row is damaged. Never raises: this is only for counting, and must not make a put fail that stores a chunk
-        with a hint."""
+        its row cannot be read. Never raises: this is only for counting, and must not make a put fail that stores a
+        chunk with a hint."""
         queued = self._queued.get(key)
         if queued is not None:
             return queued.size
-        with contextlib.suppress(Corrupt):
+        with contextlib.suppress(Corrupt, Unavailable):
             value = self._rows.get("hints", key)
             return None if value is None else size_in(key[TARGET_BYTES:], value)
         return None
@@ -324,8 +324,8 @@ class Hints:
     ) -> None:
         """Delete hints, each given as (key, value). A hint that has another value by now stays (HINT-2). `instead` are
         other writes of hints for the same commit. After it, `on_chunk_delivered` is called for each reference whose
-        bytes were kept here and that no hint names any more. `done` gets None or the commit's error. Raises Corrupt,
-        without calling `done`, if the rows cannot be read."""
+        bytes were kept here and that no hint names any more. `done` gets None or the commit's error. Raises Corrupt or
+        Unavailable, without calling `done`, if the rows cannot be read."""
         gone = [(key, value) for key, value in items if self._has_value(key, value)]
 
         def committed(error: AtollError | None) -> None:
@@ -348,5 +348,9 @@ class Hints:
         return queued in (None, value) and self._rows.get("hints", key) == value
 
     def _named_by_another(self, item: bytes) -> bool:
-        """Whether any target in `kept` has a durable hint for this item. Call it after the delivered hint was deleted."""
-        return any(self._rows.get("hints", bytes.fromhex(member) + item) is not None for member in self.kept)
+        """Whether any target in `kept` has a durable hint for this item. Call it after the delivered hint was deleted.
+        True also if the rows cannot be read, so that the chunk stays until the garbage collector checks it."""
+        try:
+            return any(self._rows.get("hints", bytes.fromhex(one) + item) is not None for one in self.kept)
+        except (Corrupt, Unavailable):
+            return True

@@ -135,7 +135,7 @@ class Put:
         then fail."""
         try:
             return self._shared.store.find(self._name) is not None
-        except Corrupt:
+        except (Corrupt, Unavailable):
             return True
 
     def _add_ref(self, member: str) -> None:

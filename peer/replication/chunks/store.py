@@ -29,7 +29,7 @@ from typing import Any, Protocol
 from blake3 import blake3
 
 from peer.buffers import Buffer, BufferPool
-from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused
+from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.rows import (
     LIVE,
@@ -191,7 +191,8 @@ class ChunkStore:
     ) -> None:  # fmt: skip
         """The second half of `put`: commit the chunk's row, which names the synced `extent`, and the reference
         (`attempt`, `back`). With `instead_of`, a hint for that owner is in the same commit. `done` gets None or the
-        error. The extent is released after an error, and if this peer has the chunk already. Never raises."""
+        error. The extent is released after an error, and if this peer has the chunk already. Raises only if the row
+        store is closing or has failed for good."""
         if name in self._committing:
             self._committing[name].append(lambda: self.commit(name, extent, attempt, back, done, instead_of))
             return
@@ -199,7 +200,7 @@ class ChunkStore:
         refused: AtollError | None = self._no_room(instead_of, extent.length)
         try:
             (state, old), new = self._row(name), self._is_new(key + attempt)
-        except Corrupt as error:
+        except (Corrupt, Unavailable) as error:
             refused = error
         if refused is not None:
             self._disk.abandon(extent)
@@ -235,15 +236,15 @@ class ChunkStore:
     def refer(self, name: bytes, attempt: bytes, back: bytes, done: Ended, instead_of: str = "") -> None:
         """Add a reference to a chunk that this peer holds. Calls `done(None)` when it is durable, or `done(error)`:
         NotFound if the peer does not hold the bytes, Full, ReadOnly, Unavailable, or Corrupt if the rows cannot be
-        read. Never raises. `back` is the row key of the head that will name `attempt`. With `instead_of`, a hint for
-        that owner is in the same commit."""
+        read. Raises only if the row store is closing or has failed for good. `back` is the row key of the head that will
+        name `attempt`. With `instead_of`, a hint for that owner is in the same commit."""
         if name in self._committing:
             self._committing[name].append(lambda: self.refer(name, attempt, back, done, instead_of))
             return
         key = self.key_of(name) + attempt
         try:
             extent, new = self.find(name), self._is_new(key)
-        except Corrupt as error:
+        except (Corrupt, Unavailable) as error:
             return done(error)
         if extent is None:
             return done(NotFound("it does not hold the chunk"))
@@ -255,8 +256,8 @@ class ChunkStore:
         self, names: Sequence[bytes], attempt: bytes, back: bytes, done: Callable[[list[bool] | AtollError], None]
     ) -> None:  # fmt: skip
         """Add a reference (`attempt`, `back`) to each of these chunks that this peer holds, in one commit. `done` gets
-        an error, or a list that says for each chunk whether this peer holds it and so has added the reference. Never
-        raises."""
+        an error, or a list that says for each chunk whether this peer holds it and so has added the reference. Raises
+        only if the row store is closing or has failed for good."""
         for name in names:
             if name in self._committing:
                 self._committing[name].append(lambda: self.refer_all(names, attempt, back, done))
@@ -265,7 +266,7 @@ class ChunkStore:
             held = [self.find(name) is not None for name in names]
             keys = [self.key_of(name) + attempt for name, here in zip(names, held, strict=True) if here]
             references = {key: self._is_new(key) for key in keys}
-        except Corrupt as error:
+        except (Corrupt, Unavailable) as error:
             return done(error)
         if not references:
             return done(held)
@@ -314,7 +315,8 @@ class ChunkStore:
         self._rows.commit([*rows, *writes], committed)
 
     def _is_new(self, reference: bytes) -> bool:
-        """Whether there is no such reference row yet, neither stored nor being committed. Raises Corrupt."""
+        """Whether there is no such reference row yet, neither stored nor being committed. Raises Corrupt or
+        Unavailable."""
         return reference not in self._referring and self._rows.get("refs", reference) is None
 
     def _no_room(self, instead_of: str, size: int) -> Full | None:
@@ -387,25 +389,31 @@ class ChunkStore:
 
     def find(self, name: bytes) -> Extent | None:
         """The extent that a chunk's durable row names; None if this peer does not hold the chunk, its row fails its
-        checksum, or its bytes are lost or quarantined. Raises Corrupt if the rows cannot be read."""
+        checksum, or its bytes are lost or quarantined. Raises Corrupt or Unavailable if the rows cannot be read."""
         state, extent = self._row(name)
         return extent if state == LIVE else None
 
     def read(self, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]) -> None:
         """Read a chunk into a buffer and verify it. `done` gets its length, or NotFound, Unavailable or Corrupt. A
-        damaged chunk is quarantined."""
+        damaged chunk is quarantined, unless its row cannot be read again."""
         try:
             extent = self.find(name)
-        except Corrupt as error:
+        except (Corrupt, Unavailable) as error:
             return done(error)
         if extent is None:
             return done(NotFound("this peer does not hold the chunk"))
 
         def read(result: int | AtollError) -> None:
-            if isinstance(result, NotFound) and self.find(name) not in (None, extent):
-                return self.read(name, buffer, done)  # it was moved after its row was read
-            if isinstance(result, Corrupt):
-                self.quarantine(name, extent)
+            if isinstance(result, NotFound):
+                try:
+                    moved = self.find(name) not in (None, extent)
+                except (Corrupt, Unavailable) as error:
+                    return done(error)
+                if moved:  # after its row was read
+                    return self.read(name, buffer, done)
+            elif isinstance(result, Corrupt):
+                with contextlib.suppress(Corrupt, Unavailable):  # the next read, or scrub, tries again
+                    self.quarantine(name, extent)
             return done(result)
 
         return self._disk.read(extent, name, buffer, read)
@@ -423,7 +431,7 @@ class ChunkStore:
 
     def _row(self, name: bytes) -> tuple[int, Extent | None]:
         """The (state, extent) in a chunk's row; (0, None) if there is no row or it fails its checksum. Raises Corrupt
-        if the rows cannot be read."""
+        or Unavailable if the rows cannot be read."""
         key = self.key_of(name)
         row = self._rows.get("chunks", key)
         if row is not None:
@@ -479,7 +487,7 @@ class ChunkStore:
 
     def drop(self, keys: Sequence[bytes], done: Ended) -> None:
         """Delete reference rows, given their keys. `done` is called when that is durable or has failed. The chunks
-        themselves stay. Raises Corrupt, without calling `done`, if the rows cannot be read."""
+        themselves stay. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot be read."""
         there = [key for key in keys if self._rows.get("refs", key) is not None]
         if not there:
             return done(None)
@@ -498,7 +506,7 @@ class ChunkStore:
     ) -> None:
         """Delete a chunk and release its extent (CHUNK-7). `done` gets the number of bytes that were released, 0 for a
         lost chunk or a damaged row. It gets None if nothing was deleted: the chunk has no row, it has to stay, or the
-        commit failed. Raises Corrupt, without calling `done`, if the rows cannot be read.
+        commit failed. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot be read.
 
         The chunk stays while a commit about it is under way. Without `references`, it also stays if there is any
         reference to it. `references` is for a peer that no longer owns the chunk: the attempts whose references all
@@ -525,7 +533,7 @@ class ChunkStore:
         if name in self._committing:
             self._committing[name].append(lambda: self.drop_delivered(reference))
             return
-        with contextlib.suppress(Corrupt):
+        with contextlib.suppress(Corrupt, Unavailable):
             others = [attempt for attempt, _ in self.references_of(chunk, 2) if chunk + attempt != reference]
             if others or chunk in self._pending:
                 return self.drop([reference], lambda error: None)
@@ -563,7 +571,8 @@ class ChunkStore:
     def quarantine(self, name: bytes, extent: Extent, done: Callable[[], None] = lambda: None) -> None:
         """Mark a chunk as quarantined, because a read found the bytes in `extent` damaged. Does nothing if its row is
         being committed, is not LIVE, or names another extent by now (CHUNK-3). `done` is called at the end, also if
-        nothing is done or the commit fails. Raises Corrupt, without calling `done`, if the rows cannot be read."""
+        nothing is done or the commit fails. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot
+        be read."""
         if name in self._committing or self.find(name) != extent:
             return done()
         self.counts["quarantined"] += 1
@@ -584,7 +593,8 @@ class ChunkStore:
     def adopt(self, name: bytes, extent: Extent, done: Callable[[bool | AtollError], None]) -> None:
         """Add a row for a verified record that was found in a segment. `done` gets True when the row is durable, False
         if the chunk has a row already or a commit of its row is under way, or an error. A row that is damaged or says
-        that the bytes are lost is replaced. Raises Corrupt, without calling `done`, if the rows cannot be read."""
+        that the bytes are lost is replaced. Raises Corrupt or Unavailable, without calling `done`, if the rows cannot
+        be read."""
         state = self._row(name)[0]
         if name in self._committing or state not in (0, LOST):
             return done(False)
@@ -620,8 +630,8 @@ class ChunkStore:
     def lost(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
         """Mark these chunks, each (name, extent), as lost, because a start found rows whose bytes are not there. `done`
         is called when that is durable or has failed. Once it is durable, no reference can be added until the bytes are
-        stored again. There are no extents to release. Raises Corrupt, without calling `done`, if the rows cannot be
-        read."""
+        stored again. There are no extents to release. Raises Corrupt or Unavailable, without calling `done`, if the
+        rows cannot be read."""
         writes: list[Write] = []
         live = 0
         for name, extent in extents:
