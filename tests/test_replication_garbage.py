@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
+import pytest
+
 from peer.objects.heads import MANIFEST
 from peer.replication import messages
 from peer.replication.ballot import BallotClock
@@ -346,6 +348,39 @@ def test_a_copy_on_a_non_owner_is_removed_only_when_all_owners_have_the_chunk() 
         await until(lambda: not stranger.holds(SMALL), 100)
         assert stranger.store.references(name) == []
         assert all(one.holds(SMALL) for one in peers[:3])
+
+    simulate_stores(scenario, 4)
+
+
+@pytest.mark.parametrize("count", [4, 5])
+def test_a_non_owner_removes_a_chunk_with_more_references_than_one_message_compares(
+    monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    """Goal: a former owner frees a chunk with any number of references, but not while an owner lacks the last of them."""
+    monkeypatch.setattr("peer.replication.garbage.orphans.REFERENCES_MOST", 2)
+
+    async def scenario(world: World, *stores: Store) -> None:
+        name = name_of(SMALL)
+        *owners, stranger = peers = collected(*owners_first(stores, name), walks=False)
+        attempts = [b"attempt%d" % number for number in range(count)]
+        for attempt in attempts[:-1]:
+            await owners[0].put(SMALL, attempt)
+        buffer = await stranger.store.pool.take(1)
+        buffer.payload(len(SMALL))[:] = SMALL
+        holder = stranger.store.chunks.store
+        holder.put(
+            buffer, len(SMALL), name, attempts[0], KEY, lambda _: None, release=stranger.store.pool.give
+        )
+        await until(lambda: stranger.holds(SMALL))
+        for attempt in attempts[1:]:
+            holder.refer(name, attempt, KEY, lambda _: None)
+        await until(lambda: len(stranger.store.references(name)) == count)
+        stranger.garbage.orphans.add(chunk_key(name, POWER), 0.0)
+        await asyncio.sleep(100)
+        assert stranger.holds(SMALL) and holder.back_of(chunk_key(name, POWER) + attempts[-1]) == KEY
+        await owners[0].put(SMALL, attempts[-1])
+        await until(lambda: not stranger.holds(SMALL), 100)
+        assert [len(one.store.references(name)) for one in peers] == [count, count, count, 0]
 
     simulate_stores(scenario, 4)
 

@@ -23,7 +23,7 @@ from ring.epoch import Epoch
 
 CHUNKS_A_STEP = 64
 REFERENCES_MOST = 1_000
-"""Most references to one chunk that owners compare."""
+"""Most references to one chunk that owners compare in one message."""
 ORPHANS_MOST = 100_000
 RETRY_S = 30.0
 ASK_S = 5.0
@@ -62,7 +62,7 @@ class Orphans:
 
     def add(self, chunk: bytes, after_s: float) -> None:
         """Check this chunk (its key) in `after_s` seconds. If it is queued already, the later of the two times counts.
-        With 0, for chunks whose bytes are lost or damaged, it is checked at once, even if it was queued for later. If
+        With 0, as for chunks whose bytes are lost or damaged, it is checked at once, even if it was queued for later. If
         ORPHANS_MOST are queued, a new chunk is left to the walk."""
         due_s = self._env.now() + after_s
         queued_s = self._queued.get(chunk)
@@ -113,9 +113,20 @@ class Orphans:
     async def _remove(self, tag: int, chunk: bytes, references: Sequence[bytes] | None = None) -> int:
         """Delete a chunk, with the references of these attempts (`ChunkStore.remove`). Returns the number of bytes
         deleted; 0 if the chunk has to stay after all. `tag`: the epoch in which it was found to be an orphan. If that
-        epoch has ended, the chunk is checked again later."""
+        epoch has ended, the chunk is checked again later.
+
+        With REFERENCES_MOST `references` there may be more, which the owners have not confirmed. Then only these are
+        deleted, and the chunk is queued for the rest."""
         if self._cluster.tag != tag:
             self.add(chunk, RETRY_S)
+            return 0
+        if references is not None and len(references) >= REFERENCES_MOST:
+            try:
+                await durable(self._env, partial(self._store.drop, [chunk + one for one in references]))
+            except AtollError:
+                self.add(chunk, RETRY_S)
+            else:
+                self.add(chunk, 0.0)
             return 0
         removed = self._env.future()
         self._store.remove(chunk, removed.set_result, references)
