@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import pytest
 
-from peer.errors import AtollError, Conflict, NotFound, Unavailable
+from peer.errors import AtollError, Conflict, Corrupt, NotFound, Unavailable
 from peer.objects.conditions import Conditions
 from peer.objects.heads import ENABLED, KEPT, NEVER, NULL, SUSPENDED, Head, Unsettled
 from peer.objects.history import History, column_of, decoded
 from peer.objects.naming import NAMING
 from peer.objects.store import DeleteMarker, Objects
+from peer.replication.env import durable
 from peer.replication.keys import unescaped
 from peer.replication.messages import ACCEPT, PREPARE
 from peer.replication.registers.acceptor import FULL_FOR_S
@@ -467,3 +469,32 @@ def test_columns_order_versions_newest_first() -> None:
     columns = [column_of(place, False) for place in reversed(places)]
     assert columns == sorted(columns) and column_of(places[2], True) <= columns[0]
     assert issubclass(DeleteMarker, AtollError)
+
+
+@pytest.mark.parametrize("after", ["nothing", "a new version", "a delete marker", "replaced", "removed"])
+def test_a_lost_chunk_of_a_null_version_is_corrupt_while_that_version_exists(after: str) -> None:
+    """Goal: a null version without its bytes is reported as damaged, whether it is current or old. Only if it is gone
+    itself is the reader told to read again."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        it = Versioned(stores)
+        await it.begin(NEVER)
+        await it.put(it.a, LARGE)
+        found = await it.a.find("bucket", KEY)
+        if after in ("a new version", "a delete marker"):
+            await it.a.buckets.set_versioning("bucket", ENABLED)
+        if after in ("a new version", "replaced"):
+            await it.put(it.a, b"new")
+        elif after != "nothing":
+            await it.a.delete("bucket", KEY)
+        await until(lambda: not any(store.lent for store in stores))
+        for store in stores:
+            extents = [(record.name, extent) for extent, record in store.files.records.items()]
+            await durable(store.peer.env, partial(store.chunks.store.lost, extents))
+        error = await error_of(anext(it.a.read(found, 0, len(LARGE))))
+        gone = after in ("replaced", "removed")
+        assert (
+            isinstance(error, Unavailable if gone else Corrupt) and (error.code == "ObjectReplaced") == gone
+        )
+
+    simulate_stores(scenario)

@@ -449,12 +449,11 @@ class Objects:
         return piece, buffer
 
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:
-        """Look the object up again, and return the error for a chunk that could not be read. That is Unavailable
-        (ObjectReplaced) if the object was replaced, deleted or encrypted meanwhile, as its chunks are only kept for a
-        while then; otherwise `error`."""
-        version = None if found.head.is_null else found.head.version
+        """Look the version up again, and return the error for a chunk that could not be read. That is Unavailable
+        (ObjectReplaced) if the version was overwritten, removed or encrypted meanwhile, as its chunks are only kept for
+        a while then. Otherwise it is `error`, also if the version is kept as an old one."""
         try:
-            now = await self.find(found.bucket, found.key, inline=False, version=version)
+            now = await self.find(found.bucket, found.key, inline=False, version=found.head.version)
             replaced = now.head.holder != found.head.holder
         except NotFound:
             replaced = True
