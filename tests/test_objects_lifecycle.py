@@ -105,6 +105,7 @@ def test_invalid_documents_are_refused_with_the_reason(told: Any, message: str) 
         ({"expire_old": {"days": 1, "keep": 101}}, "expire_old: keep must be from 0 to 100"),
         (EXPIRE | {"enabled": "yes"}, "enabled must be true or false"),
         (EXPIRE | {"expire_markers": True}, "give expire_markers or expire, not both"),
+        ({"expire": {"date": "2030-01-31"}, "expire_markers": True}, "give expire_markers a rule of its own"),
         (EXPIRE | {"filter": {"prefix": "x" * 1025}}, "filter: prefix must be UTF-8 of up to 1024 bytes"),
         (EXPIRE | {"filter": {"prefix": "\ud800"}}, "filter: prefix must be UTF-8"),
         (EXPIRE | {"filter": {"tags": {"a": 1}}}, "filter: tags must be up to 10"),

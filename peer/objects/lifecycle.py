@@ -331,7 +331,10 @@ def _contradiction(rule: Rule, told: Any) -> str:
             low is not None and high is not None and high <= low + 1
         ),
         "give expire_markers or expire, not both: expire removes delete markers that hide nothing, too": (
-            rule.markers and (rule.days is not None or rule.date is not None)
+            rule.markers and rule.days is not None
+        ),
+        "give expire_markers a rule of its own: as in S3, it cannot be in one that expires objects on a date": (
+            rule.markers and rule.date is not None
         ),
         "filter expire_markers and abort_uploads by prefix only: delete markers and uploads have neither tags nor size": (
             bool(by_version) and (rule.markers or rule.abort_days is not None)
