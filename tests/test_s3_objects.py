@@ -430,3 +430,29 @@ def test_a_lifecycle_filter_that_repeats_a_tag_key_is_refused(s3: Any, box: str)
     with pytest.raises(ClientError) as refused:
         s3.put_bucket_lifecycle_configuration(Bucket=box, LifecycleConfiguration={"Rules": [rule]})
     assert code_of(refused) == (400, "InvalidRequest")
+
+
+def test_a_copy_onto_itself_may_name_only_a_storage_class_or_an_encryption(s3: Any, box: str) -> None:
+    """Goal: a storage class or an encryption counts as a change. An encryption that the bucket lacks is refused as for any
+    other write."""
+    s3.put_object(Bucket=box, Key="k", Body=b"kept", Metadata={"x": "1"})
+    itself = {"Bucket": box, "Key": "k", "CopySource": {"Bucket": box, "Key": "k"}}
+    s3.copy_object(**itself, StorageClass="STANDARD")
+    got = s3.get_object(Bucket=box, Key="k")
+    assert (got["Body"].read(), got["Metadata"]) == (b"kept", {"x": "1"})
+    with pytest.raises(ClientError, match="The bucket is not encrypted") as refused:
+        s3.copy_object(**itself, ServerSideEncryption="AES256")
+    assert code_of(refused) == (501, "NotImplemented")
+
+
+def test_only_the_current_version_is_told_with_an_expiration(s3: Any, box: str) -> None:
+    """Goal: the rules for current versions give an old version no `x-amz-expiration`, also if a delete marker hides it."""
+    s3.put_bucket_versioning(Bucket=box, VersioningConfiguration={"Status": "Enabled"})
+    rule = {"ID": "all", "Filter": {"Prefix": ""}, "Status": "Enabled", "Expiration": {"Days": 30}}
+    s3.put_bucket_lifecycle_configuration(Bucket=box, LifecycleConfiguration={"Rules": [rule]})
+    old, new = (s3.put_object(Bucket=box, Key="k", Body=b"x") for _ in range(2))
+    for read in (s3.head_object, s3.get_object):
+        assert read(Bucket=box, Key="k", VersionId=new["VersionId"])["Expiration"] == new["Expiration"]
+        assert "Expiration" not in read(Bucket=box, Key="k", VersionId=old["VersionId"])
+    s3.delete_object(Bucket=box, Key="k")
+    assert "Expiration" not in s3.head_object(Bucket=box, Key="k", VersionId=new["VersionId"])

@@ -99,11 +99,13 @@ async def find_source(call: S3Call, named: Source) -> Found:
 
 async def copy(call: S3Call) -> web.StreamResponse:
     """CopyObject, of at most LARGEST_COPY bytes. A copy onto itself must name a version, replace metadata or tags, or
-    set a lock or an ACL other than `private`. A checksum that the source lacks is not computed (NotImplemented)."""
+    set a lock, an ACL other than `private`, the encryption or the storage class. A checksum that the source lacks is not
+    computed (NotImplemented)."""
     named = source_of(call)
     changes = _changes(call)
     itself = named == (call.bucket, call.key, None)
-    if itself and changes == Changes():
+    stored_anew = encryption.HEADER in call.headers or "x-amz-storage-class" in call.headers
+    if itself and changes == Changes() and not stored_anew:
         raise S3Error(
             "InvalidRequest",
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's"

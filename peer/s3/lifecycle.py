@@ -19,6 +19,7 @@ from peer.s3.errors import S3Error
 from peer.s3.xml import Node, Xml, element, malformed
 
 _MIDNIGHT = re.compile(r"(\d{4}-\d\d-\d\d)(T00:00:00(\.0+)?(Z|\+00:00)?)?")
+EXPIRATION = "x-amz-expiration"
 SMALLEST_MOVED = "x-amz-transition-default-minimum-object-size"
 """A header for rules that move objects to other storage classes. It has no effect, because there are no such classes."""
 OUTSIDE, INSIDE = "p", "f"
@@ -55,13 +56,13 @@ async def delete(call: S3Call) -> web.StreamResponse:
 
 
 def expiration(call: S3Call, head: Head) -> dict[str, str]:
-    """The header that says when an object expires, and by which rule; {} if it does not, or if the bucket's rights have
-    no copy of the rules (`Objects.set_lifecycle`)."""
+    """The header that says when `head` expires as the current version, and by which rule; {} if it does not, or if the
+    bucket's rights have no copy of the rules (`Objects.set_lifecycle`). It does not hold for an old version."""
     rules = "" if call.where is None else call.where.rights.get(SETTING, "")
     expiry = _rules(rules).expiry(call.key, head) if rules else None
     if expiry is None:
         return {}
-    return {"x-amz-expiration": f'expiry-date="{http_time(expiry[0])}", rule-id="{quote(expiry[1])}"'}
+    return {EXPIRATION: f'expiry-date="{http_time(expiry[0])}", rule-id="{quote(expiry[1])}"'}
 
 
 @lru_cache(1000)

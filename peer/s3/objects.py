@@ -28,7 +28,7 @@ from peer.s3.headers import (
     sum_headers,
     write_conditions,
 )
-from peer.s3.lifecycle import expiration
+from peer.s3.lifecycle import EXPIRATION, expiration
 from peer.s3.locks import headers_of, lock_in, may_bypass
 from peer.s3.payload import S3Body
 from peer.s3.retries import operation_id
@@ -109,6 +109,8 @@ async def get(call: S3Call) -> web.StreamResponse:
     head = found.head
     etag = shown_etag(head.etag)
     told = _describing(call, head, etag)
+    if version is not None and EXPIRATION in told and not await _is_current(call, head):
+        del told[EXPIRATION]
     status = read_status(headers, etag, head.modified_us)
     if status == 304:
         return web.Response(status=304, headers={name: told[name] for name in OF_304 if name in told})
@@ -133,6 +135,13 @@ async def get(call: S3Call) -> web.StreamResponse:
         return web.Response(status=status, body=found.inline[start:stop], headers=told)
     told[REQUEST_ID] = call.id  # the server cannot add it to an answer that has begun
     return await send_object(call, found, start, stop, status, told)
+
+
+async def _is_current(call: S3Call, head: Head) -> bool:
+    """Read the request's key again, and return whether `head` is its current version."""
+    objects = call.context.objects
+    now = await objects.in_bucket(call.bucket, lambda known: objects.current(known, call.key))
+    return now is not None and now.attempt == head.attempt
 
 
 def _describing(call: S3Call, head: Head, etag: str) -> dict[str, str]:
