@@ -125,3 +125,25 @@ def test_deleting_a_user_deletes_the_own_tenant_unless_it_has_buckets_or_users()
         assert await accounts.tenants.get(tenant.id) is None
 
     simulate(scenario)
+
+
+def test_deleting_a_user_succeeds_if_its_tenant_is_deleted_at_the_same_moment(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: another request deletes the user's own tenant just after it was read. The user's deletion still succeeds."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        here, there = accounts_of(a), accounts_of(b)
+        ann, read = await here.users.create(NewUser("ann")), here.tenants.get
+
+        async def overtaken(tenant: bytes) -> Any:
+            found = await read(tenant)
+            assert found is not None
+            await delete_tenant(there, Buckets(b.replica), found)
+            return found
+
+        monkeypatch.setattr(here.tenants, "get", overtaken)
+        await delete_user(here, Buckets(a.replica), ann)
+        assert await there.users.of_login("ann") is None and await there.tenants.get(ann.tenant) is None
+
+    simulate(scenario)

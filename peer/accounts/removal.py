@@ -7,7 +7,7 @@ from typing import Final
 from peer.accounts.records import ACTIVE, DELETING, Tenant, User
 from peer.accounts.service import Accounts
 from peer.accounts.tenants import MADE_FOR
-from peer.errors import AtollError, Conflict, Denied
+from peer.errors import AtollError, Conflict, Denied, NotFound
 from peer.objects.buckets import Buckets
 from peer.objects.callers import OPERATORS
 
@@ -48,14 +48,14 @@ async def delete_user(accounts: Accounts, buckets: Buckets, user: User) -> None:
 
 async def leave(accounts: Accounts, buckets: Buckets, user: User) -> None:
     """Delete the tenant in which a user was, if it was made for this user and is empty now. `user` is the record from
-    before the change. Raises NotFound if another request deletes the tenant meanwhile."""
+    before the change."""
     tenant = await accounts.tenants.get(user.tenant)
     if tenant is None or (tenant.more or {}).get(MADE_FOR) != user.id:
         return
     try:
         await delete_tenant(accounts, buckets, tenant)
-    except Conflict:
-        pass  # it has buckets, or somebody else is in it
+    except (Conflict, NotFound):
+        pass  # it has buckets, somebody else is in it, or another request has deleted it
 
 
 async def _check_empty(accounts: Accounts, buckets: Buckets, tenant: Tenant) -> None:
