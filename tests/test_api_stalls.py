@@ -183,6 +183,34 @@ def test_idle_body_is_cut(clock: Clock, sent: bytes) -> None:
     serve(store, act)
 
 
+@pytest.mark.parametrize("end", ["reset", "half closed", "complete"])
+def test_an_upload_that_breaks_off_counts_as_a_client_that_went_away(end: str) -> None:
+    """Goal: an upload whose connection ends before its body counts as 499, not as 400 like one with a wrong digest."""
+    store = Store()
+
+    async def act(port: int, context: ApiContext) -> None:
+        requests = context.requests
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        head = f"PUT /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Content-Length: 10\r\n"
+        writer.write(f"{head}Content-MD5: {'A' * 22}==\r\n\r\nhello".encode())
+        await until(lambda: store.received == 5)
+        if end == "reset":
+            writer.transport.abort()
+        elif end == "half closed":
+            writer.write_eof()
+        else:
+            writer.write(b"world")
+        if end != "reset":
+            assert b" 400 " in await reader.readline()
+        await until(lambda: not requests.in_flight)
+        gone = end != "complete"
+        assert {code for one in requests.operations.values() for code in one.codes} == {499 if gone else 400}
+        assert requests.clients_gone == gone
+        writer.close()
+
+    serve(store, act)
+
+
 def test_slow_bodies_and_slow_stores_are_not_cut(clock: Clock) -> None:
     """Goal: an upload that goes on slowly, or that waits for the store, is not cut off."""
     store = Store()

@@ -40,8 +40,8 @@ class Requests:
 
     `body_bytes_in` and `body_bytes_out` count the bytes of bodies as they are transferred; `stream_bytes_out` is the
     part of the latter that were events. `idle_bodies` counts the connections that the peer cut off because they
-    stalled. `clients_gone` counts the requests whose handler raised ConnectionError; an upload that breaks off counts
-    as status 400 instead.
+    stalled. `clients_gone` counts the requests whose connection ended during an upload or a download, also if the
+    peer cut it off.
     """
 
     def __init__(self, api: str, kinds: Mapping[str, str]) -> None:

@@ -130,7 +130,8 @@ class Server(ABC, Generic[ContextT]):
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Answer one request: call `answer`, render its error if any, count it, and audit it as `Call.audit` says. Its
         id is the client's x-request-id if that is usable, else a new one. A Transfer-Encoding other than chunked gets
-        501. Raises only CancelledError, and any ConnectionError of `answer`, which counts as a client that disconnected."""
+        501. Raises only CancelledError, and any ConnectionError of `answer`, which counts as a client that disconnected
+        (GONE). So does a 400 after the connection broke, as in the middle of an upload; that answer is still returned."""
         began_s = perf_counter()
         requests = self.context.requests
         requests.begun += 1
@@ -152,6 +153,9 @@ class Server(ABC, Generic[ContextT]):
         except Exception as error:  # noqa: BLE001 - `_failed` logs and answers it
             response = self._failed(call, error)
             code, ended = response.status, error.code if isinstance(error, AtollError) else AtollError.code
+            if code == 400 and isinstance(request.content.exception(), ConnectionError):
+                requests.clients_gone += 1
+                code = GONE
         finally:
             took_s = perf_counter() - began_s
             requests.end(call.operation, code, took_s)
