@@ -12,6 +12,7 @@ import sys
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import click
 import pytest
@@ -24,8 +25,9 @@ from peer.errors import Invalid, NotFound, Unavailable
 from tests.cli_runner import Atoll, started_peers
 from tests.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, fake_cluster
 from tools.cli import profiles, root
+from tools.cli.exits import remedy
 from tools.cli.localtree import Shadows, Unmappable, parts_of
-from tools.cli.parallel import HOPELESS
+from tools.cli.parallel import HOPELESS, Tally
 
 
 @pytest.fixture
@@ -473,3 +475,30 @@ def test_sim_hides_the_warnings_of_its_peers() -> None:
     )
     ran = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=120)
     assert (ran.returncode, ran.stderr) == (0, "")
+
+
+def test_rm_skips_the_later_targets_after_it_gave_up(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: when `rm -r` gives up on one target, it names the later ones as skipped, and ends with an exit code."""
+    atoll.use(cluster)
+    for key in (*(f"a/{number}" for number in range(HOPELESS)), "b/0"):
+        assert atoll("put", "-", f"box/{key}", stdin=b"x").code == 0
+    monkeypatch.setattr("tools.cli.parallel.PAGE", 1)
+    monkeypatch.setattr(Client, "delete_many", Mock(side_effect=Unavailable("no peer answers")))
+    ran = atoll("rm", "-r", "box/a", "box/b", "--yes", "--jobs", "1")
+    assert ran.code == 5 and "gave up" in ran.err and "skipped box/b" in ran.err, ran.err
+
+
+def test_giving_up_is_final_and_is_said_once() -> None:
+    """Goal: the later outcomes of a batch neither take back the decision to give up nor repeat its message."""
+    said: list[str] = []
+    tally = Tally(1, said.append)
+    going = [tally.count("k", error) for error in (*[Unavailable("no")] * (HOPELESS + 1), None)]
+    assert going == [True] * (HOPELESS - 1) + [False] * 3
+    assert sum("gave up" in line for line in said) == 1
+
+
+def test_the_advice_for_a_bucket_without_a_policy_allows_for_acls() -> None:
+    """Goal: a bucket without a policy is not called private, because an ACL may make it public."""
+    assert "ACL" in str(remedy(NotFound("no policy", code="NoSuchBucketPolicy")))

@@ -11,12 +11,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.client.model import META_PREFIX
+from peer.errors import Unavailable
 from tests.cli_runner import Atoll
 from tests.fake_api import FakeCluster, fake_cluster
 from tools.cli import sync
 from tools.cli.differences import Entry, Protected, pairs
 from tools.cli.filetimes import METADATA_BYTES, MTIME, same_time, with_time
-from tools.cli.localtree import LocalFile, LocalTree, walk
+from tools.cli.localtree import LocalFile, LocalTree, Unmappable, walk
+from tools.cli.sync_ways import Down
 
 
 @pytest.fixture
@@ -447,3 +449,21 @@ def test_du_sums_sizes_and_objects_for_each_folder_down_to_the_depth(
     assert "box/f//" in [name for name, _, _ in counted("box", "--depth", "2")]
     assert "14 B" in atoll("du", "box/d").out
     assert atoll("du", "box/nix").code == 3 and atoll("du", "nix").code == 3
+
+
+def test_blocked_entries_are_not_tried_again_after_sync_gave_up(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: after giving up, sync reports the entries that were blocked, and does not use its closed client for them."""
+    write(atoll.home / "src", {f"z{number}": "x" for number in range(5)})
+    assert atoll("sync", "src", "box/p").code == 0
+    tried: list[str] = []
+
+    def move(way: Down, entry: Entry, transfers: object) -> None:
+        tried.append(entry.name)
+        raise Unmappable("in the way") if entry.name == "a" else Unavailable("no peer answers")
+
+    monkeypatch.setattr(Down, "move", move)
+    ran = atoll("sync", "box/p", "./back", "--jobs", "1")
+    assert ran.code == 7 and "gave up" in ran.err and "a: not written" in ran.err
+    assert tried.count("a") == 1

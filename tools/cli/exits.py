@@ -91,7 +91,10 @@ def remedy(error: BaseException) -> str | None:
     if error.code == "BucketNotEmpty":
         return "`atoll rm -r BUCKET` removes its objects; with --versions also old versions"
     if error.code == "NoSuchBucketPolicy":
-        return "only its tenant may use the bucket; --public PREFIX lets everybody read, --set FILE sets a policy"
+        return (
+            "only its tenant may use the bucket, unless an ACL allows more; --public PREFIX lets everybody read, "
+            "--set FILE sets a policy"
+        )
     if error.code == "NoSuchCORSConfiguration":
         return "no other site's pages may use the bucket; --set FILE sets rules"
     if error.code == "NoSuchBucket":

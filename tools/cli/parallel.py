@@ -92,6 +92,8 @@ class Tally:
         """`workers`: how many jobs run at once, which decides when to give up. `say` prints a message."""
         self.done = 0
         self.failed = 0
+        self.gave_up = False
+        """Whether `count` has returned False. Leaving `run_parallel` then closes the client of most commands."""
         self._first: Exception | None = None
         self._say = say
         self._silent = 0  # failures in a row because no peer answers
@@ -99,17 +101,17 @@ class Tally:
 
     def count(self, name: str, error: Exception | None, count: int = 1) -> bool:
         """Count the outcome of one job for `count` objects, and print its error if it has one. Returns False if the
-        command should give up: HOPELESS jobs per worker have failed in a row with Unavailable."""
+        command should give up: HOPELESS jobs per worker have failed in a row with Unavailable, now or earlier."""
         if error is None:
             self.done += count
             self._silent = 0
-            return True
+            return not self.gave_up
         self.fail(name, error, count)
         self._silent = self._silent + 1 if isinstance(error, Unavailable) else 0
-        if self._silent < self._limit:
-            return True
-        self._say(f"atoll: gave up after {self._silent} failures in a row")
-        return False
+        if self._silent >= self._limit and not self.gave_up:
+            self.gave_up = True
+            self._say(f"atoll: gave up after {self._silent} failures in a row")
+        return not self.gave_up
 
     def fail(self, name: str, error: Exception, count: int = 1) -> None:
         """Count `count` objects as failed and print the error. This does not count towards giving up."""

@@ -20,21 +20,27 @@ from tools.cli.session import confirm, connect, note
 def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool) -> int:
     """Remove all keys below each BUCKET/KEY/, or the content of a whole bucket. Returns the exit code of the last target
     that failed, otherwise 0. An error of a listing, as for a missing bucket, is raised, and the later targets are skipped.
+    They are also skipped, with a message, after giving up on a target (`Tally.count`).
 
     `force`: it is no error if there is nothing below a key. `versions`: also remove old versions, so that nothing can
     be restored. Asks for a confirmation for each target that is not empty, and raises UnsafeRefusal without one.
     """
     code = 0
     with terminable(), connect() as client:
+        gave_up = False
         for target in targets:
-            code = _remove(client, below(target), jobs, force, versions) or code
+            if gave_up:  # which has closed the client
+                note(clean(f"atoll: skipped {target}"))
+            else:
+                result, gave_up = _remove(client, below(target), jobs, force, versions)
+                code = result or code
     return code
 
 
-def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool) -> int:
-    """Remove everything below one place; with `versions` also old versions and delete markers. Returns the exit code:
-    NOT_FOUND if there is nothing below a prefix, unless `force` is set. Asks first, and raises UnsafeRefusal without a
-    confirmation."""
+def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool) -> tuple[int, bool]:
+    """Remove everything below one place; with `versions` also old versions and delete markers. Returns the exit code,
+    and whether it gave up and closed `client`. The code is NOT_FOUND if there is nothing below a prefix, unless `force` is
+    set. Asks first, and raises UnsafeRefusal without a confirmation."""
     counts = COUNT_S if has_terminal() or not current().yes else 0.0
     keys: Iterable[str | tuple[str, str]]
     if versions:
@@ -45,14 +51,14 @@ def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool
         keys = (name_of(entry) for entry in client.list(place.bucket, place.prefix))
     if not extent.objects:
         note(clean(f"there is nothing below {place}"))
-        return 0 if force or not place.prefix else NOT_FOUND
+        return (0 if force or not place.prefix else NOT_FOUND), False
     confirm(clean(f"Remove {extent} below {place}{' for good' if versions else ''}?"))
     with Steps("removed", extent.objects if extent.whole else None) as steps:
         client.on_trouble(steps.say)
         tally = Tally(jobs, steps.say)
         _remove_keys(client, place.bucket, keys, steps, tally, jobs)
         steps.summary(tally.failed)
-    return tally.exit_code()
+    return tally.exit_code(), tally.gave_up
 
 
 def _remove_keys(
@@ -69,12 +75,11 @@ def _remove_keys(
             if outcome.error is not None:
                 first, count = str(outcome.job[0]), len(outcome.job)
                 name = f"{first} and {count - 1} more" if count > 1 else first
-                going = tally.count(name, outcome.error, count)
+                tally.count(name, outcome.error, count)
             else:
                 results = outcome.result or ()
-                going = True
                 for result in results:
-                    going = tally.count(result.key, result.error)
+                    tally.count(result.key, result.error)
                 steps.advance(sum(result.error is None for result in results))
-            if not going:
+            if tally.gave_up:
                 break

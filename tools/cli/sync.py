@@ -177,9 +177,10 @@ class _Sync:
             self._transfers.say("atoll: nothing was deleted, as some files could not be transferred")
         elif self._surplus:
             self._delete()
-        if blocked:  # a file or folder was in the way, which may be deleted by now
-            for step in self._move(iter(blocked), self._tally):
-                self._refuse(Unmappable(f"{step.name}: not written: a file or a folder is in its way"))
+        if blocked and not self._tally.gave_up:  # what was in the way may be deleted by now
+            blocked = self._move(iter(blocked), self._tally)
+        for step in blocked:
+            self._refuse(Unmappable(f"{step.name}: not written: a file or a folder is in its way"))
         self._records.end()
         same = f", {self._transfers.same:,} unchanged" if self._transfers.same else ""
         deleted = f", deleted {self._deleted:,}" if self._deleted else ""
