@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from peer.client import Conflict, NotFound, parts
+from peer.client import Conflict, Denied, Grant, NotFound, parts
 from tests.client_adapter import open_client
-from tests.cluster_world import ClusterWorld
+from tests.cluster_world import PATIENCE_S, ClusterWorld
 
 
 def test_a_copy_keeps_unreplaced_properties_and_a_move_removes_the_source(
@@ -105,3 +105,25 @@ def test_old_versions_are_read_tagged_copied_and_deleted_by_id(
             client.stat(bucket, "k", version=new)
         gone = client.delete_many(bucket, [("k", old), "k"])
         assert [one.marker for one in sorted(gone, key=lambda one: one.marker)] == [False, True]
+
+
+def test_a_key_that_may_only_write_can_put_in_parts(
+    kind: Any, cluster: ClusterWorld, bucket: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: an upload in parts needs no more rights than a small put. Its conditions still hold, and the key still cannot
+    write outside its grant."""
+    monkeypatch.setattr(parts, "SIZES", ((5, 300_000),))
+    monkeypatch.setattr(parts, "PARTS_FROM_BYTES", 100_000)
+    body = random.Random(4).randbytes(400_000)
+    with open_client(kind, cluster) as root:
+        user = root.create_user(f"writer-{bucket}"[:32], tenant="operators")
+        key = root.create_access_key(user=user.name, grants=[Grant(bucket, "in/", write=True)])
+        keys = {"access_key": key.access_key, "secret_key": key.secret_key}
+        with kind(cluster.api_url(0), **keys, patience_s=PATIENCE_S) as client:
+            client.put(bucket, "in/a", body, parts=2)
+            client.put(bucket, "in/b", body, parts=2, if_none_match="*")
+            with pytest.raises(Conflict):
+                client.put(bucket, "in/a", body[::-1], parts=2, if_none_match="*")
+            with pytest.raises(Denied, match="may not write"):
+                client.put(bucket, "out", body, parts=2)
+        assert root.get(bucket, "in/a").read() == root.get(bucket, "in/b").read() == body

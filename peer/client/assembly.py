@@ -26,7 +26,7 @@ from peer.client.objects import Conditions, uploads_page
 from peer.client.parts import RULE, part_bytes
 from peer.client.pieces import Piece
 from peer.client.wire import Repeat, Request, parse_json
-from peer.errors import AtollError, Corrupt, UnknownArgument
+from peer.errors import AtollError, Corrupt, Denied, UnknownArgument
 from peer.etag import EtagHasher, etag_of_parts
 
 _OF_FILE = f"{META_PREFIX}mtime"
@@ -76,6 +76,8 @@ class Assembly:
         """Whether the upload was begun with other metadata than the object should have."""
         self._leftover_bytes = 0
         """Bytes in unfinished uploads to this key that have other content."""
+        self._may_resume = True
+        """False once `find` was denied the listing of uploads."""
         self._there: dict[int, Part] = {}  # the parts that the upload had when it was resumed
         self._etags: dict[int, str] = {}  # of the parts that have the right bytes
 
@@ -173,7 +175,7 @@ class Assembly:
     ) -> Steps[bool]:
         """Look for an unfinished upload to this key that can be resumed, and adopt it. Returns whether there is one; if
         not, the caller must `adopt` a new one. Only the `candidates` on the listing's first page are compared. Rejected
-        uploads are counted for `leftover_message`.
+        uploads are counted for `leftover_message`. An access key that may not read finds none.
 
         An upload can be resumed if its headers match, and its first or last part has the bytes of the body. One without
         parts can if it was begun for a file and the body is no stream. Of a stream, only part 1 is compared.
@@ -182,7 +184,11 @@ class Assembly:
         `tell(sentence)` is called if parts of an earlier attempt are used.
         """
         streams = pieces() is None
-        page, _ = yield uploads_page(self.bucket, self.key, {})
+        try:
+            page, _ = yield uploads_page(self.bucket, self.key, {})
+        except Denied:
+            self._may_resume = False
+            return False
         for upload in self.candidates(page):
             try:
                 begun: Begun = yield self.state_of(upload, 0)
@@ -236,10 +242,11 @@ class Assembly:
         )
 
     def kept_message(self) -> str:
-        """A message for the user if the upload fails with Unavailable; "" if no part was stored."""
-        return (
-            f"{self.what}: the parts sent so far are kept; repeat the put to resume it" if self._etags else ""
-        )
+        """A message for the user if the upload fails with Unavailable; "" if no part was stored, or if the access key
+        may not look for the upload."""
+        if not (self._etags and self._may_resume):
+            return ""
+        return f"{self.what}: the parts sent so far are kept; repeat the put to resume it"
 
     def resumed_message(self) -> str:
         """A message for the user when an upload is resumed."""

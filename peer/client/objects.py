@@ -282,18 +282,19 @@ def put(
 
 def check(name: str, key: str, given: Conditions) -> Call[None]:
     """Build the call that precedes a large upload to the bucket `name`, so that no bytes are sent in vain. With
-    conditions in `given` it checks only those, and raises Conflict. Without any it checks that the bucket exists, and
-    raises NotFound."""
+    conditions in `given` it checks only those, and raises Conflict; for an access key that may not read it checks
+    nothing, and the completion of the upload decides. Without conditions it checks that the bucket exists, and raises
+    NotFound."""
     conditions, what = wire.conditions(*given), f"put {name}/{key}"
     if not conditions:
         return Call(Request("GET", wire.bucket_path(name), what, Repeat.FREELY), nothing)
 
     def parse(status: int, headers: Headers, body: bytes) -> None:
-        if status != 200 and (status != 404 or "If-Match" in conditions):
+        if status not in (200, 403) and (status != 404 or "If-Match" in conditions):
             raise Conflict(f"{what}: the present object does not meet the condition")
 
     request = Request("HEAD", wire.object_path(name, key), what, Repeat.FREELY, conditions)
-    return Call(request, parse, ok=(200, 304, 404, 412))
+    return Call(request, parse, ok=(200, 304, 403, 404, 412))
 
 
 def kept_headers(

@@ -149,7 +149,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         With `parts`, a large body (more than 64 MiB, or a stream of 32 MiB or more) is sent in parts, this many at a
         time, through several peers. If that is interrupted, a later put of the same bytes to the same key resumes it,
         unless `resume` is False. Content type, headers and tags must be the same for that, and for a stream or an open
-        file also the metadata. The ETag of an object sent in parts is made from theirs.
+        file also the metadata. An access key that may not read always begins anew. The ETag of an object sent in parts is
+        made from theirs.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)

@@ -82,7 +82,7 @@ class UploadBase:
         (`is_gone`).
 
         Raises `problem` otherwise, and for a stream, whose first bytes are gone. If it is Unavailable and parts were
-        stored, first tells the user that they are kept.
+        stored, first tells the user that they are kept (`Assembly.kept_message`).
         """
         if isinstance(problem, Unavailable) and (kept := self._assembly.kept_message()):
             self._tell(kept)
