@@ -38,6 +38,7 @@ from peer.client.wire import (
     quote_key,
     range_header,
     retry_after_s,
+    tags_header,
 )
 from peer.errors import (
     AtollError,
@@ -579,3 +580,10 @@ def test_an_empty_non_blocking_pipe_raises_instead_of_ending_the_body(buffering:
         writer.write(b"part")
         with pytest.raises(Invalid, match="non-blocking"):
             list(source_of(reader).blocks())
+
+
+@pytest.mark.parametrize("tags", [{"a": "\udcff"}, {"\udcff": "a"}])
+def test_a_tag_that_is_not_utf8_is_invalid(tags: dict[str, str]) -> None:
+    """Goal: a name or value of a tag that cannot be encoded raises Invalid."""
+    with pytest.raises(Invalid, match="not valid UTF-8"):
+        tags_header(tags)

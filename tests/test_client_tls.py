@@ -153,3 +153,12 @@ def test_a_ca_file_with_only_a_byte_order_mark_is_refused(tmp_path: Path) -> Non
     (tmp_path / "ca.pem").write_bytes("".encode("utf-8-sig"))
     with pytest.raises(Invalid, match="cannot be used: no certificate in it"):
         trust(str(tmp_path / "ca.pem"))
+
+
+@pytest.mark.parametrize(
+    "url", ["https://127.0.0.1:port", "https://127.0.0.1:70000", "https://[::1", "https://a b"]
+)
+def test_no_authority_is_fetched_from_a_malformed_address(url: str) -> None:
+    """Goal: a malformed host or port raises Invalid."""
+    with pytest.raises(Invalid, match="not an endpoint"):
+        fetch_authority(url, "0" * 64)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, Literal
 from urllib.parse import urlsplit
 
+from peer.client.peers import normal_url
 from peer.errors import AtollError, Denied, Invalid, NotFound, Unavailable
 from peer.textfile import plain_bytes
 
@@ -75,14 +76,14 @@ def fetch_authority(url: str, fingerprint: str, deadline_s: float = 10.0) -> byt
     """Fetch the certificate of a cluster's own authority from a peer that is not trusted yet. Returns it as PEM.
 
     The certificate must have this SHA-256 fingerprint (64 hex digits, with or without colons). No credentials are sent.
-    Raises Invalid for a malformed fingerprint or an address that is not https://, Denied (CertificateNotTrusted) if the
-    answer is not that certificate, NotFound for any answer but 200, and Unavailable if there is no answer. `deadline_s`
-    limits each wait on the socket, not the whole request.
+    Raises Invalid for a malformed fingerprint or an address that is no https:// endpoint, Denied (CertificateNotTrusted)
+    if the answer is not that certificate, NotFound for any answer but 200, and Unavailable if there is no answer.
+    `deadline_s` limits each wait on the socket, not the whole request.
     """
     wanted = fingerprint.lower().removeprefix("sha256:").replace(":", "")
     if len(wanted) != 64 or set(wanted) - set("0123456789abcdef"):
         raise Invalid(f"{fingerprint!r} is no SHA-256 fingerprint: 64 hex digits, with or without colons")
-    parts = urlsplit(url)
+    parts = urlsplit(normal_url(url))
     if parts.scheme != "https" or parts.hostname is None:
         raise Invalid(f"{url} is not an https:// address, so there is no authority to fetch")
     blind = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -211,10 +211,14 @@ def metadata_headers(
 
 
 def tags_header(tags: Mapping[str, str] | None) -> dict[str, str]:
-    """The header that gives tags to an object; {} without tags. Raises Invalid for a value that is not a str."""
+    """The header that gives tags to an object; {} without tags. Raises Invalid for a value that is not a str, and
+    for a name or value that is not UTF-8."""
     for name, value in (tags or {}).items():
         text(f"the value of the tag {name!r}", value)
-    return {TAGS: urlencode(tags, quote_via=quote)} if tags else {}
+    try:
+        return {TAGS: urlencode(tags, quote_via=quote)} if tags else {}
+    except UnicodeEncodeError as problem:
+        raise Invalid(f"{problem.object[:80]!r} is not valid UTF-8, so it cannot be in a tag") from None
 
 
 def _value(what: str, value: str) -> str:
