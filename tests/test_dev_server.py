@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +17,7 @@ from click.testing import CliRunner
 from peer.console.lab import Lab
 from peer.errors import Conflict, NotFound, Unavailable
 from tests.cluster_world import ClusterWorld
-from tests.dev_world import cluster_of, layout_in
+from tests.dev_world import cluster_of, command_of, layout_in
 from tests.waiting import DEADLINE_S
 from tools.dev import dev
 from tools.devcluster import DevCluster
@@ -144,3 +146,29 @@ def test_dev_requests_are_refused_without_a_running_atoll_dev(cluster: ClusterWo
         asyncio.run(Lab("").ask({"verb": "show"}))
     with pytest.raises(Unavailable):
         asyncio.run(Lab(str(tmp_path / "gone")).ask({"verb": "show"}))
+
+
+def test_dev_start_ends_the_faults_that_a_peer_had_when_it_was_killed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a peer that was cut off and full, and then killed, has neither fault after `dev start`."""
+    monkeypatch.setattr("tools.devrun.peer_command", command_of({}))
+
+    async def story(lab: Lab, cluster: DevCluster) -> None:
+        _, writer = await asyncio.open_unix_connection(str(dev_socket(tmp_path)))
+        writer.write(b'{"obeys": "peer-1"}\n')
+        async with asyncio.timeout(DEADLINE_S):
+            while await state_of(lab, "peer-1") != "full":
+                with suppress(Conflict):  # the peer's connection is not registered yet
+                    await lab.ask({"verb": "fill", "peer": "peer-1"})
+        for verb, state in (("cut", "cut"), ("kill", "dead")):
+            await lab.ask({"verb": verb, "peer": "peer-1"})
+            await until_is(lab, "peer-1", state)
+        writer.close()
+        lock = take_lock(tmp_path)
+        started = await asyncio.to_thread(CliRunner().invoke, dev, ["start", "1", "--data", str(tmp_path)])
+        os.close(lock)
+        assert f"peer-1 started, pid {live_pid(cluster.peers[0].place)}," in started.output
+        assert await state_of(lab, "peer-1") == "runs"
+
+    play(tmp_path, story)

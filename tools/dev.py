@@ -102,7 +102,8 @@ def start(context: click.Context, peer: str, data: Path | None) -> None:
 
     layout, place = _find(context, data, peer)
     pid = live_pid(place)
-    if pid is not None and dev_socket(layout.data) is not None:
+    listens = dev_socket(layout.data) is not None
+    if pid is not None and listens:
         return _ask(layout, "start", place.name)
     if pid is not None and is_frozen(pid) and signal_peer(place, signal.SIGCONT) is not None:
         click.echo(f"{place.name} resumed, pid {pid}")
@@ -111,9 +112,18 @@ def start(context: click.Context, peer: str, data: Path | None) -> None:
     if pid is not None:
         raise click.ClickException(f"{place.name} is running already, pid {pid}")
     from tools.devrun import start_one
+    from tools.devserver import ask
 
     with _as_command_errors():
-        pid = start_one(layout, place)
+        if (
+            listens
+        ):  # it remembers `cut` and `fill`, and would order them again from a peer that is started here
+            ask(layout, "start", place.name)
+            pid = live_pid(place)
+        else:
+            pid = start_one(layout, place)
+    if pid is None:
+        raise click.ClickException(f"{place.name} ended right after its start: see {place.log}")
     click.echo(f"{place.name} started, pid {pid}, {place.api_url}")
 
 
