@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from io import BytesIO
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import urlsplit
 
 import pytest
@@ -27,6 +28,7 @@ from tools.importing.copying import ETAG
 from tools.importing.histories import Version, histories
 from tools.importing.places import Json, Place
 from tools.importing.plan import buckets_of, plan
+from tools.importing.settings import take_settings
 
 MIB = 1 << 20
 RENEWED = ("authorization", "content-length", "expect", "host", "x-amz-date")
@@ -606,3 +608,28 @@ def test_a_stopped_connection_refuses_further_requests() -> None:
     place.stop()
     with pytest.raises(Unavailable, match="interrupted"):
         place.ask("list_buckets")
+
+
+def test_an_interrupted_copy_in_parts_leaves_no_unfinished_upload(old: Store, new: Store) -> None:
+    """Goal: an upload is aborted although the target was stopped, as it is by Ctrl-C and by giving up."""
+    old.create("box")
+    _large(old)
+    new.meddle = lambda method, path: new.place.stop() if "partNumber=1" in path else None
+    assert moved(old, new, "box") != 0
+    assert new.copied == 1 and not new.ask("list_multipart_uploads", Bucket="box").get("Uploads")
+
+
+def test_only_the_imported_bucket_is_renamed_in_its_policy() -> None:
+    """Goal: a policy's ARNs of other buckets stay as they are, even if their names begin with that of the imported one."""
+
+    def policy(*names: str) -> str:
+        return json.dumps({"Statement": [{"Resource": [f"arn:aws:s3:::{name}" for name in names]}]})
+
+    others = ("photos-backup/*", "photos.old", "photos2", "other/arn:aws:s3:::photos")
+    source, target = Mock(), Mock()
+    source.ask.return_value = {"Policy": policy("photos", "photos/*", "photos*", *others)}
+    target.ask.return_value = {}
+    assert take_settings(source, target, "photos", "pics") == []
+    target.ask.assert_called_with(
+        "put_bucket_policy", Bucket="pics", Policy=policy("pics", "pics/*", "pics*", *others)
+    )

@@ -93,7 +93,7 @@ class Copier:
 
         `first` is the source's response for part 1, and `body` its bytes. `into` (bucket and key), `described` (see
         `_described`) and `condition` (IfMatch or IfNoneMatch) are arguments for the target. After an error it tries to
-        abort the upload; if the target is stopped or does not answer, the parts stay.
+        abort the upload, even if the target is stopped; if the target does not answer, the parts stay.
         """
         algorithm = _sum_in(first)
         if algorithm:
@@ -118,7 +118,7 @@ class Copier:
             )
         except BaseException:
             with suppress(AtollError):  # a lifecycle rule can remove the parts later
-                self._target.ask("abort_multipart_upload", **into, UploadId=upload)
+                self._target.clean_up("abort_multipart_upload", **into, UploadId=upload)
             raise
         return etag
 

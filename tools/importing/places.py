@@ -83,6 +83,16 @@ class Place:
             self._stopped.wait(pause_s * random.uniform(0.5, 1.0))
             pause_s, left_s = pause_s * 2, left_s - max(pause_s, 1.0)
 
+    def clean_up(self, operation: str, **arguments: Any) -> None:
+        """Call an operation that removes what interrupted work has left. Unlike `ask`, it is also sent after `stop`, then
+        without the back-off for throttling. Raises AtollError."""
+        try:
+            self.ask(operation, **arguments)
+        except Unavailable as error:
+            if error.__cause__ is not None:  # it comes from the store, not from `check`
+                raise
+            self._ask(operation, arguments)
+
     def _ask(self, operation: str, arguments: Json) -> Json:
         """Call the operation at the first address that answers. An address that does not answer moves to the end of the
         list. A `Body` is rewound for each address. Raises AtollError, Unavailable if none answers."""

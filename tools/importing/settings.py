@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 from peer.errors import AtollError
@@ -91,12 +92,17 @@ def take_settings(source: Place, target: Place, bucket: str, into: str) -> list[
             if not value or _asked(target, f"get_bucket_{name}", into).get(field):
                 continue
             if name == "policy":
-                value = value.replace(f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{into}")
+                value = _renamed(value, bucket, into)
             asked: Json = {argument: {field: value}} if argument else {field: value}
             target.ask(f"put_bucket_{name}", Bucket=into, **asked)
         except AtollError as error:
             left.append(f"{name.replace('_', ' ')}: {error}")
     return left
+
+
+def _renamed(policy: str, bucket: str, into: str) -> str:
+    """The policy's JSON with `into` in each ARN of `bucket`. ARNs of buckets whose names only begin with `bucket` stay."""
+    return re.sub(rf'"arn:aws:s3:::{re.escape(bucket)}(?![\w.-])', lambda _: f'"arn:aws:s3:::{into}', policy)
 
 
 def _granted(source: Place, bucket: str) -> list[str]:
