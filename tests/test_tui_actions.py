@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from textual.pilot import Pilot
@@ -14,7 +15,7 @@ from peer.client import Event
 from peer.errors import AtollError, Conflict, Unavailable
 from tests.tui_canned import cluster, degraded, healthy_events, node, play, screen, tell, until
 from tui.acting import NO_CLUSTER, Acting
-from tui.actions import ACTIONS, impact, outcome, title
+from tui.actions import ACTIONS, impact, outcome, refusal, title
 from tui.app import TopApp
 from tui.model import Peer, cluster_of
 
@@ -50,8 +51,8 @@ class Obeying:
         self.asked.append((action, name, plan))
         if self.held and not plan:
             await self.go.wait()
-        if refusal := self.refusals.get(f"{action} plan" if plan else action):
-            raise refusal
+        if error := self.refusals.get(f"{action} plan" if plan else action):
+            raise error
         return MOVES | {"applied": not plan}
 
     async def command_workers(
@@ -364,3 +365,11 @@ def test_the_dialog_fits_a_small_terminal_without_unicode() -> None:
         assert screen(app).isascii() and "Cancel" in screen(app) and "Remove" in screen(app)
 
     play(healthy_events(), story, client=Obeying(), unicode=False, size=(45, 14))
+
+
+@pytest.mark.parametrize("name", ["pause", "resume"])
+def test_a_refused_command_to_one_peer_does_not_speak_of_all(name: str) -> None:
+    """Goal: the client's prefix, in which "all" means the workers, is left out for one peer as for all peers."""
+    error = Conflict(f"{name} all: not now")  # as the client says it
+    for peer in (Mock(id=TWO), None):
+        assert refusal(ACTIONS[name], peer, error) == "not now"

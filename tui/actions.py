@@ -158,8 +158,10 @@ def _waiting(repair: Json | None, peer: Peer | None) -> list[str]:
 
 
 def refusal(action: Action, peer: Peer | None, error: AtollError) -> str:
-    """The server's message, without the prefix of the client, which names the peer by its id."""
-    return clean(str(error).removeprefix(f"{action.name} {peer.id if peer is not None else 'all'}: "))
+    """The server's message, without the prefix of the client. For a change of the ring that names the peer by its id;
+    for a command to the workers it says "all", which means all workers, even of one peer."""
+    subject = peer.id if action.ring and peer is not None else "all"
+    return clean(str(error).removeprefix(f"{action.name} {subject}: "))
 
 
 def outcome(action: Action, peer: Peer | None, answer: Json) -> tuple[str, str]:
