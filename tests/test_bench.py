@@ -652,3 +652,28 @@ def test_a_deadline_below_a_second_also_ends_requests_with_large_bodies() -> Non
         client = LargeClient(endpoint, Heads("b", "a", "s"), Bodies("seed"), 0.2)
         with pytest.raises(BlockingIOError):
             client.get("x", 1)
+
+
+def test_the_s3_port_is_found_for_an_endpoint_under_another_name(cluster: FakeCluster) -> None:
+    """Goal: with --endpoint, S3 workloads go to that peer's S3 port, even if the peer advertises another host name."""
+    url = cluster.urls[1].replace("127.0.0.1", "localhost")
+    aim = asyncio.run(find_target([url], ACCESS_KEY, SECRET_KEY, "bench", pinned=True))
+    assert aim.under_load == [Endpoint.of(url)]
+    assert aim.s3.under_load == [Endpoint("127.0.0.1", cluster.peers[1].port - 1)]
+
+
+@pytest.mark.parametrize(
+    ("status", "length"), [("2x0", "0"), ("200", "many"), ("200", "-1"), ("200", "9" * 5000)], ids=range(4)
+)
+def test_a_malformed_status_or_length_is_an_error_of_the_connection(status: str, length: str) -> None:
+    """Goal: both clients take a malformed head for a broken connection, which a load counts as one error."""
+    head = f"HTTP/1.1 {status} OK\r\nContent-Length: {length}\r\n\r\n".encode()
+    client = LargeClient(Endpoint("127.0.0.1", 0), heads(), Bodies("seed"), 10)
+    client._socket = Mock(**{"recv.return_value": head})
+    with pytest.raises(ConnectionError):
+        client._head(client._socket)
+    answered, lost = Mock(), Mock()
+    connection = Connection(answered, lost)
+    connection.request([b""])
+    connection.data_received(head)
+    assert lost.call_count == 1 and not answered.called

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from tools.bench.bodies import Bodies
 from tools.bench.sources import Heads
 from tools.bench.stats import Round
-from tools.bench.wire import MAX_HEAD_BYTES, Endpoint
+from tools.bench.wire import MAX_HEAD_BYTES, Endpoint, length_in
 
 RECEIVE_BYTES = 1 << 20
 CONNECT_S = 5.0
@@ -97,7 +97,7 @@ class LargeClient:
     def _head(self, link: socket.socket) -> tuple[int, int, int]:
         """Read the response's head. Returns the status, the Content-Length, and how many bytes of the body were read
         with it; those are at the beginning of the buffer. Raises ConnectionError if the peer closes first, or if the
-        head is too long, is not HTTP or has no length; ValueError if its status or length is no number."""
+        head is too long, is not HTTP, has no length, or has a malformed status or length."""
         got = b""
         while (end := got.find(b"\r\n\r\n")) < 0:
             data = link.recv(MAX_HEAD_BYTES)
@@ -110,9 +110,11 @@ class LargeClient:
         at = head.find(b"\r\ncontent-length:")
         if not head.startswith(b"http/1.") or at < 0:
             raise ConnectionError("an answer without a length")
-        length = int(head[at + 17 :].split(b"\r\n", 1)[0])
+        status, length = head[9:12], length_in(head[at + 17 :].split(b"\r\n", 1)[0])
+        if not status.isdigit() or length is None:
+            raise ConnectionError("an answer with a malformed status or length")
         self._buffer[: len(rest)] = rest
-        return int(head[9:12]), length, len(rest)
+        return int(status), length, len(rest)
 
     def _drop_body(self, link: socket.socket, left: int) -> None:
         """Receive the rest of a body, `left` bytes, and discard it. Raises ConnectionError if the other side closes

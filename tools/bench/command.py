@@ -39,7 +39,11 @@ if TYPE_CHECKING:
     help="Rounds; medians are over them.",
 )
 @click.option(
-    "--seconds", type=click.FloatRange(0.05, 3600), default=3.0, show_default=True, help="Length of a round."
+    "--seconds",
+    type=click.FloatRange(0.05, 3600),
+    default=3.0,
+    show_default=True,
+    help="Length of a round. A round of get-64m-cold instead reads each object once.",
 )
 @click.option(
     "--warm-up",
@@ -60,7 +64,7 @@ if TYPE_CHECKING:
     type=click.FloatRange(0.1, 3600),
     default=30.0,
     show_default=True,
-    help="Seconds a request may take.",
+    help="Seconds a request may take; for 64m workloads, each wait of its socket.",
 )
 @click.option(
     "--verify", is_flag=True, help="Compare every byte read and every page listed (costs the generator CPU)."
@@ -73,7 +77,7 @@ if TYPE_CHECKING:
     is_flag=True,
     help="Compare the HTTP API, the S3 port and a bare aiohttp server in turns, a round each.",
 )
-@click.option("--keep", is_flag=True, help="Leave the bucket and its objects.")
+@click.option("--keep", is_flag=True, help="Leave the bucket and its objects. Ignored with --start.")
 @click.option(
     "--scratch",
     type=click.Path(path_type=Path, file_okay=False, exists=True),

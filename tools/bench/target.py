@@ -7,6 +7,7 @@ import json
 import os
 import ssl
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -28,12 +29,14 @@ class NobodyAnswersError(BenchError):
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """One peer: its addresses, and its pid if it is reached at a loopback address."""
+    """One peer: the addresses that it advertises, and its pid if it is reached at a loopback address."""
 
     name: str
     endpoint: Endpoint
     pid: int | None
     s3: Endpoint | None = None
+    loaded: bool = True
+    """Whether an endpoint under load leads to this peer, by whatever host name."""
 
 
 @dataclass(slots=True)
@@ -93,7 +96,7 @@ class Target:
     def s3(self) -> Target:
         """A copy whose load goes to the S3 ports of the peers under load. It cannot make or remove the bucket, which
         needs the HTTP API. Raises BenchError if none of those peers reports an S3 port."""
-        ports = [peer.s3 for peer in self.peers if peer.s3 is not None and peer.endpoint in self.under_load]
+        ports = [peer.s3 for peer in self.peers if peer.s3 is not None and peer.loaded]
         if not ports:
             raise BenchError("no peer under load reports its S3 port")
         heads = S3Heads(self.heads.bucket, self.heads.access_key, self.heads.secret_key)
@@ -154,6 +157,7 @@ async def find_target(
     alive = [
         node for node in cluster.get("nodes", ()) if node.get("state") == "alive" and node.get("api_url")
     ]
+    chosen = await _ids_at(heads, given) if pinned else set()
     peers = []
     for node in alive:
         endpoint = _endpoint(str(node["api_url"]), tls)
@@ -161,7 +165,8 @@ async def find_target(
         if status != 200:
             raise BenchError(f"{node.get('name')} does not report its CPU time: {_reason(status, own)}")
         s3 = _endpoint(str(node["s3_url"]), tls) if node.get("s3_url") else None
-        peers.append(Peer(str(node.get("name")), endpoint, _pid(own, endpoint), s3))
+        loaded = not pinned or endpoint in given or node.get("id") in chosen
+        peers.append(Peer(str(node.get("name")), endpoint, _pid(own, endpoint), s3, loaded))
     if not peers:
         raise BenchError("the cluster has no peer that is alive")
     return Target(
@@ -171,6 +176,17 @@ async def find_target(
         chunk_bytes=int(cluster.get("chunk_bytes") or 4 << 20),
         version=str((cluster.get("peer") or {}).get("version") or "unknown"),
     )
+
+
+async def _ids_at(heads: Heads, endpoints: Sequence[Endpoint]) -> set[str]:
+    """The ids of the peers that answer at these endpoints. An endpoint that does not tell its id is left out."""
+    ids = set()
+    for endpoint in endpoints:
+        with suppress(BenchError):
+            status, own = await _json(heads, endpoint, "GET", "/v1/cluster/nodes/self")
+            if status == 200 and isinstance(own, dict) and "id" in own:
+                ids.add(str(own["id"]))
+    return ids
 
 
 async def _first_answer(heads: Heads, endpoints: Sequence[Endpoint]) -> dict[str, Any]:

@@ -45,6 +45,15 @@ class Endpoint:
         return f"{host}:{self.port}"
 
 
+def length_in(field: bytes) -> int | None:
+    """The number in the value of a Content-Length header; None if it is malformed or negative."""
+    try:
+        length = int(field)
+    except ValueError:
+        return None
+    return length if length >= 0 else None
+
+
 class Connection(asyncio.Protocol):
     """One HTTP connection. It calls `answered(status, length, body)` for each complete answer, and `lost(reason)` once
     if the connection ends, except by `close` without a reason.
@@ -131,7 +140,7 @@ class Connection(asyncio.Protocol):
     def _take_head(self, data: bytes, end: int) -> None:
         """Read the head of an answer, and what has come of its body. `end`: where the head ends in `data`. Calls
         `answered` if the answer is complete. Closes the connection if the answer is unexpected, is not HTTP, is too
-        long to keep, or has a body that exceeds or lacks a declared length."""
+        long to keep, declares a malformed length, or has a body that exceeds or lacks a declared length."""
         if not self.busy:
             self.close("an answer to no request")
             return
@@ -146,7 +155,11 @@ class Connection(asyncio.Protocol):
             self._no_length(head, data[end + 4 :])
             return
         stop = head.find(b"\r\n", at + 17)
-        self._length = int(head[at + 17 : stop if stop >= 0 else end])
+        length = length_in(head[at + 17 : stop if stop >= 0 else end])
+        if length is None:
+            self.close("an answer with a malformed length")
+            return
+        self._length = length
         if self._head_only or self._status in (204, 304):
             self._finish()
             return
