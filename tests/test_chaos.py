@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
+from random import Random
 from unittest.mock import Mock
 
 import pytest
@@ -299,3 +300,28 @@ def test_a_short_run_with_a_killed_peer_and_damaged_bytes_loses_no_data(tmp_path
 def test_a_run_with_every_fault_loses_no_data(large_path: Path) -> None:
     """Goal: no data is lost in a run of three minutes with every fault that this machine allows."""
     chaos(large_path / "run", Plan(seconds=180.0, port=7790))
+
+
+def test_the_seed_chooses_the_same_peers_whatever_a_fault_draws(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: `corrupt` draws as many numbers as the stored data asks for. That does not change the later choices."""
+    monkeypatch.setattr("tools.chaos.run.CALM_S", 0.0)
+    monkeypatch.setattr("tools.chaos.run.audit", lambda _: Mock(bytes=0))
+    monkeypatch.setattr("tools.chaos.run.await_whole", lambda *_: 1.0)
+    monkeypatch.setattr("tools.chaos.run.moved_bytes", lambda _: {})
+
+    def struck(draws: int) -> list[int]:
+        peers: list[int] = []
+
+        def begin(_: object, peer: int, chance: Random) -> None:
+            peers.append(peer)
+            chance.randbytes(4 * draws)
+
+        fault = Fault("draws", "", begin, lambda *_: None)
+        run = Run(Plan(hold_s=0.0), tmp_path, lambda _: None)
+        for _ in range(10):
+            run._strike(Mock(peers=range(5)), Mock(operations=[]), fault)
+        return peers
+
+    assert struck(1) == struck(40)

@@ -85,6 +85,9 @@ class Run:
         self._directory = directory
         self._say = say
         self._chance = random.Random(f"chaos {plan.seed}")
+        """Chooses peers and faults."""
+        self._damage = random.Random(f"chaos damage {plan.seed}")
+        """For the faults themselves. How much they draw depends on the stored data, which differ from run to run."""
         self.outcome = Outcome()
 
     def run(self) -> Outcome:
@@ -167,7 +170,7 @@ class Run:
         before, pid = moved_bytes(machines), machines.pid(peer)
         began_s = time.monotonic()
         self._say(f"{fault.name}: {name} ({fault.what})")
-        fault.begin(machines, peer, self._chance)
+        fault.begin(machines, peer, self._damage)
         time.sleep(self._plan.hold_s)
         before |= moved_bytes(machines)
         fault.end(machines, peer)
