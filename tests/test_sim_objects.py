@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner
 
+from peer.errors import Corrupt
 from tests.sim_repeats import digests_elsewhere
 from tests.sim_totals import whole
 from tools.sim import linear
@@ -14,6 +16,7 @@ from tools.sim.batch import Totals, run_seeds
 from tools.sim.object_batch import EXPECTED_SAFEGUARDS, object_totals
 from tools.sim.object_controls import EXPIRING, OBJECT_CONTROLS, hunt
 from tools.sim.object_day import long_options
+from tools.sim.object_end import Ending
 from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
 from tools.sim_command import sim
 
@@ -131,3 +134,13 @@ def test_twelve_peers_lose_no_object_in_a_virtual_day() -> None:
     result = run_object_seed(1, long_options(24))
     assert not result.problems, result.problems[:3]
     assert result.virtual_s > 24 * 3600 and result.operations > 20_000
+
+
+def test_a_cluster_that_does_not_become_clean_is_reported_although_its_rows_cannot_be_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: if damaged rows remain at the end, the run reports that, and does not fail at reading the versions from them."""
+    monkeypatch.setattr(Ending, "differences", AsyncMock(return_value=["a damaged row"]))
+    monkeypatch.setattr(Ending, "standing", AsyncMock(side_effect=Corrupt("a damaged row")))
+    options = ObjectOptions(peers=3, versions=1.0, calm_s=1.0, schedule=AsyncMock())
+    assert run_object_seed(1, options).problems == ["P7 not clean 1 s after the last fault: a damaged row"]

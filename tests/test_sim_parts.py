@@ -529,3 +529,16 @@ def test_a_crash_may_lose_a_new_file_until_its_directory_is_synced() -> None:
         assert "old" in names
         found += "new" in names
     assert 5 < found < 35
+
+
+@pytest.mark.parametrize("turns", [0, 1])
+def test_an_unawaited_error_at_the_end_of_main_is_raised(turns: int) -> None:
+    """Goal: an error that no code awaits fails the run, also in the turn in which `main` ends and in the next one."""
+
+    async def main() -> None:
+        asyncio.get_running_loop().call_soon(int, "mine")
+        for _ in range(turns):
+            await asyncio.sleep(0)
+
+    with pytest.raises(Crashed, match="mine"):
+        VirtualLoop().run(main())

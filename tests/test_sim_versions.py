@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from unittest.mock import Mock
+
 import pytest
 from click.testing import CliRunner
 
 from tests.sim_repeats import digests_elsewhere
 from tools.sim import versioned
 from tools.sim.batch import run_seeds
+from tools.sim.linear import Undecided
 from tools.sim.version_controls import VERSION_CONTROLS, hunt
 from tools.sim.version_world import VersionOptions, run_version_seed, version_totals
 from tools.sim.versioned import Op, Read, ReadAll, Refused, Remove, Retag, Version, Write, check
@@ -118,3 +122,12 @@ def test_a_valid_order_is_found_after_an_equally_long_dead_end() -> None:
     write, remove, read = Op(Write(null), 0, 9), Op(Remove("null"), 0, 10), Op(Read(None, null), 11, 12)
     verdict = check([write, remove, read, Op(Write(Version("2"), if_absent=True), 0)])
     assert verdict.ok and verdict.order == (remove, write, read)
+
+
+def test_an_undecided_history_is_a_problem_but_catches_no_missing_rule(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: a search that reaches its bound is reported as a problem of its seed. A negative control does not pass by it."""
+    monkeypatch.setattr("tools.sim.version_world.check", Mock(side_effect=Undecided("no verdict")))
+    assert run_version_seed(7).problems == ["undecided: no verdict"]
+    assert hunt(replace(VERSION_CONTROLS["order"], seeds=2)) is None

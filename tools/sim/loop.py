@@ -260,19 +260,22 @@ class VirtualLoop(EventLoop):
 
     def run(self, main: Coroutine[Any, Any, T]) -> T:
         """Run `main` to its end on virtual time, cancel the remaining tasks, close the loop. Raises the error of
-        `main`, or Deadlock, Stuck or Crashed. Once `main` has ended, errors that no code awaits are only stored in
-        `failure`. Python's garbage collector is off during the run if `limit_s` is at most SHORT_S."""
+        `main`, or Deadlock, Stuck or Crashed. Errors that no code awaits while the remaining tasks are cancelled are only
+        stored in `failure`. Python's garbage collector is off during the run if `limit_s` is at most SHORT_S."""
         task = self.create_task(main, name="main")
         collecting = gc.isenabled()
         if self.limit_s <= SHORT_S:
             gc.disable()  # a short run leaves little garbage; collecting it would take a tenth of the time
         try:
             try:
-                return self.run_until_complete(task)
+                result = self.run_until_complete(task)
             except RuntimeError as error:
                 if self.failure is None:
                     raise
                 raise self._crashed() from (self.failure.get("exception") or error)
+            if self.failure is not None:
+                raise self._crashed() from self.failure.get("exception")
+            return result
         finally:
             self._cancel_all()
             self.close()

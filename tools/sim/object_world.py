@@ -194,9 +194,15 @@ class ObjectWorld:
         if self.versions is not None:
             await self.versions.uploads.end()
         ending = Ending(self.cluster, self.stores)
-        await self._until_clean(ending)
+        clean = await self._until_clean(ending)
         if self.versions is not None:
-            await self.versions.read_all(await ending.standing(VERSIONED))
+            try:
+                standing = await ending.standing(VERSIONED)
+            except AtollError:
+                if clean:  # otherwise a problem says already what is wrong with the disks
+                    raise
+            else:
+                await self.versions.read_all(standing)
         gossip.cancel()
 
     def _restart_rotten(self) -> None:
@@ -262,9 +268,9 @@ class ObjectWorld:
                 )
                 return
 
-    async def _until_clean(self, ending: Ending) -> None:
-        """Wait until `ending` finds no differences. After `calm_s`, add a problem and return: healing must end without
-        an operator (P7)."""
+    async def _until_clean(self, ending: Ending) -> bool:
+        """Wait until `ending` finds no differences, and return True. After `calm_s`, add a problem and return False:
+        healing must end without an operator (P7)."""
         calm_s = self.options.calm_s
         until_s = self.loop.time() + calm_s
         while wrong := await ending.differences():
@@ -272,9 +278,10 @@ class ObjectWorld:
                 self.problems.append(
                     f"P7 not clean {calm_s:.0f} s after the last fault: {'; '.join(wrong[:4])}"
                 )
-                return
+                return False
             await asyncio.sleep(max(2.0, calm_s / 300))
         self.counts["clean after, s"] += int(self.loop.time() - until_s + calm_s)
+        return True
 
     # --- clients
 

@@ -67,8 +67,9 @@ VERSION_CONTROLS = {
 
 def hunt(control: VersionControl, first: int = 0) -> tuple[int, str] | None:
     """The first seed that noticed the missing rule, and the first problem it reported. Tries `control.seeds` seeds from
-    `first` on; None if none of them did."""
+    `first` on; None if none of them did. An undecided check has noticed nothing."""
     for seed in range(first, first + control.seeds):
-        if problems := control.run(seed, unsafe=True).problems:
+        problems = control.run(seed, unsafe=True).problems
+        if problems and not problems[0].startswith("undecided"):
             return seed, problems[0]
     return None

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from tools.sim.batch import Totals
+from tools.sim.linear import Undecided
 from tools.sim.result import Result
 from tools.sim.story import Story
 from tools.sim.versioned import (
@@ -108,8 +109,8 @@ class VersionWorld:
         """(time, id) of each version that garbage collection called dead."""
 
     def run(self) -> Result:
-        """Run the operations and check their history. A run that exceeds MOST_STEPS becomes a problem. Raises Undecided
-        if the check reaches its bound."""
+        """Run the operations and check their history. A run that exceeds MOST_STEPS becomes a problem, as does a check
+        that reaches its bound ("undecided: ...")."""
         calls: list[Call] = []
         try:
             before = self._write_first()
@@ -119,6 +120,8 @@ class VersionWorld:
             problems = self._judge(before, calls)
         except Endless:
             problems = ["an operation never ends"]
+        except Undecided as error:
+            problems = [f"undecided: {error}"]
         answered = sum(call.end < math.inf for call in calls)
         return Result(
             seed=self.seed,
