@@ -7,12 +7,13 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from tools.cli.candidates import buckets, targets, tenants
 from tools.cli.common_options import connects, current, lists
 from tools.cli.env_command import s3_access
 from tools.cli.limits import limits, limits_text
-from tools.cli.output import Column, emit, emit_one, size_text, write
+from tools.cli.output import Column, count_text, emit, emit_one, size_text, write
 from tools.cli.session import BucketName, connect, note
 
 if TYPE_CHECKING:
@@ -206,7 +207,10 @@ EVENTS = {"put": "s3:ObjectCreated:*", "delete": "s3:ObjectRemoved:*", "expire":
 )  # fmt: skip
 @click.option("--prefix", default="", help="Only for objects whose keys begin with this.")
 @click.option("--suffix", default="", help="Only for objects whose keys end with this.")
-@click.option("--remove", is_flag=True, help="Remove all rules, or those with this --to, --prefix, --suffix.")
+@click.option(
+    "--remove", is_flag=True,
+    help="Remove all rules, or those with this --to, --prefix, --suffix. With --events, remove only these events from them.",
+)  # fmt: skip
 @lists
 @connects
 def notify(name: str, target: str | None, events: str, prefix: str, suffix: str, remove: bool) -> None:
@@ -218,20 +222,23 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
     \b
       atoll bucket notify photos --to hooks --events put --suffix .jpg
     """
+    named = _events(events)
+    chosen = click.get_current_context().get_parameter_source("events") is not ParameterSource.DEFAULT
+    if target is None and not remove and (chosen or prefix or suffix):
+        note("--events, --prefix and --suffix have no effect without --to or --remove")
     with connect() as client:
         rules = client.notifications(name)["rules"]
         if remove:
             given = {"target": target, "prefix": prefix or None, "suffix": suffix or None}
             wanted = {part: value for part, value in given.items() if value is not None}
-            left = [rule for rule in rules if wanted != {part: rule.get(part) for part in wanted}]
+            left = list(_without(rules, wanted, named if chosen else None))
             client.set_notifications(name, {"rules": left})
-            note(f"{len(rules) - len(left)} of {len(rules)} rules of {name} removed")
+            note(_removal_text(name, rules, left))
             return
         if target is not None:
             about = {"target": target, "prefix": prefix, "suffix": suffix}
             rules = [rule for rule in rules if about != {part: rule.get(part, "") for part in about}]
-            named = [event.strip() for event in events.split(",") if event.strip()]
-            rules.append(about | {"events": [EVENTS.get(event, event) for event in named]})
+            rules.append(about | {"events": named})
             rules = client.set_notifications(name, {"rules": rules})["rules"]
     columns = [
         Column("TARGET", lambda rule: str(rule["target"])),
@@ -240,6 +247,40 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
         Column("SUFFIX", lambda rule: str(rule.get("suffix", ""))),
     ]
     emit(rules, columns, lambda rule: str(rule["id"]))
+
+
+def _events(text: str) -> list[str]:
+    """S3's names for the value of --events. Raises UsageError if it has none, or a name that is neither in EVENTS nor
+    begins with `s3:`."""
+    named = [EVENTS.get(event, event) for event in map(str.strip, text.split(",")) if event]
+    if not named or not all(event.startswith("s3:") for event in named):
+        raise click.UsageError(
+            f"--events {text!r}: give {', '.join(EVENTS)}, or S3's names such as s3:ObjectCreated:Put"
+        )
+    return named
+
+
+def _without(rules: list[Json], wanted: Mapping[str, str], events: list[str] | None) -> Iterator[Json]:
+    """The rules that remain if those with the `wanted` fields lose these events; None: all events. `FAMILY:*` also
+    removes the members of its family, but a member does not remove `FAMILY:*`. A rule without events is left out."""
+    for rule in rules:
+        if wanted != {part: rule.get(part) for part in wanted}:
+            yield rule
+        elif events is not None:
+            kept = [one for one in rule["events"] if {one, f"{one.rpartition(':')[0]}:*"}.isdisjoint(events)]
+            if kept:
+                yield {**rule, "events": kept}
+
+
+def _removal_text(name: str, before: list[Json], after: list[Json]) -> str:
+    """What `notify --remove` did to the rules of the bucket `name`."""
+    if not before:
+        return f"{name} has no rules; nothing was removed"
+    if before == after:
+        return f"no rule matches, so nothing was removed; `atoll bucket notify {name}` lists the rules"
+    text = f"{len(before) - len(after)} of {count_text(len(before), 'rule')} of {name} removed"
+    changed = sum(rule not in before for rule in after)
+    return f"{text}; {count_text(changed, 'rule')} kept with fewer events" if changed else text
 
 
 def _at_most_one(*given: bool) -> None:
