@@ -29,6 +29,7 @@ from peer.replication.keys import partition_in
 from ring.changes import joint_of
 from ring.epoch import Epoch
 from ring.placement import place
+from tests.cli_runner import Atoll
 from tests.cluster_tools import content
 from tests.cluster_world import ClusterWorld
 from tests.replication_world import member, ring_of
@@ -191,9 +192,11 @@ def test_export_combines_rows_of_one_disk_with_segments_of_another(
     shutil.rmtree(names / "segments")
     shutil.rmtree(data / "rows")
     done = run(filled, "export", "--data", str(names), "--data", str(data), str(tmp_path / "out"))
-    assert done.returncode == 7 and "its chunks can be read" in done.stderr and "lost:" not in done.stderr, (
-        done.stderr
-    )
+    assert (
+        done.returncode == 7
+        and "its chunks can be read" in done.stderr
+        and "not exported:" not in done.stderr
+    ), done.stderr
     check_export(tmp_path / "out")
 
 
@@ -209,9 +212,26 @@ def test_export_reports_a_damaged_object_as_lost_and_writes_the_others(
             data[spoilt + 20_000] ^= 1
         segment.write_bytes(data)
     done = run(filled, "export", "--data", str(disk), str(tmp_path / "out"))
-    assert done.returncode == 7 and "lost: kept/one chunk" in done.stderr
+    assert done.returncode == 7 and "not exported: kept/one chunk" in done.stderr
     files = check_export(tmp_path / "out", whole=False)
     assert [key for key, file in files.items() if file is None] == ["one chunk"]
+
+
+def test_export_says_when_directories_of_peers_are_missing(filled: ClusterWorld, tmp_path: Path) -> None:
+    """Goal: an export from some of the peers says that the others may hold more. One from all peers does not."""
+    options = [f"--data={disk}" for disk in copies(filled, tmp_path, 0, 1, 2)]
+    some = run(filled, "export", options[0], str(tmp_path / "some"))
+    assert some.returncode == 0 and "1 directory, but the cluster has 3 peers" in some.stderr
+    assert "--data" in some.stderr and not run(filled, "export", *options, str(tmp_path / "all")).stderr
+
+
+def test_export_says_why_it_wrote_nothing(
+    filled: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (disk,) = copies(filled, tmp_path, 0)
+    monkeypatch.setattr(Export, "objects", lambda export: iter(()))
+    ran = Atoll(tmp_path, monkeypatch)("recover", "export", "--data", str(disk), "out")
+    assert ran.code == 3 and "no object was found" in ran.err
 
 
 def test_export_refuses_a_directory_without_a_peers_data(filled: ClusterWorld, tmp_path: Path) -> None:

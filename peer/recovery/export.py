@@ -65,6 +65,8 @@ class Export:
             if len({epoch.cluster_id for epoch in epochs}) > 1:
                 raise Corrupt("these directories belong to different clusters")
             self._power, self._chunk_bytes = epochs[0].partition_power, epochs[0].chunk_bytes
+            self.peers = len(max(epochs, key=lambda epoch: (epoch.generation, epoch.number)).members)
+            """How many peers the cluster has, by the newest ring on these disks."""
             self._index = ChunkIndex(self.disks)
             self._stack.callback(self._index.close)
         except BaseException:

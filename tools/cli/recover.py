@@ -52,7 +52,7 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
     OUT must be new or empty. OUT/objects.jsonl lists the objects with type and metadata. Objects whose keys cannot be
     file names are written to OUT/_unnamed. A file gets the modification time that `put` stored, otherwise the time when
     the object was stored. Nothing on the disks is changed. Exit code 7 if something was damaged or missing, otherwise 3
-    if there is no object.
+    if there is no object. A peer may hold only a part of the data, so give the directories of all peers that you have.
     """
     if out.exists() and any(out.iterdir()):
         raise Conflict(f"{out} is not empty; give a new directory", code="NotEmpty")
@@ -66,7 +66,7 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
                     written.lose(found)
                 else:
                     written.object(found, export)
-        problems = export.problems
+        problems, peers = export.problems, export.peers
     for problem in problems:
         note(clean(problem))
     record = {
@@ -79,6 +79,14 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
         ("listed in", str(out / LIST)),
     ]
     emit_one(record, str(out), lines)
+    if not (written.objects or written.lost):
+        note("no object was found on these disks")
+    if len(data) < peers:
+        given = "1 directory" if len(data) == 1 else f"{len(data)} directories"
+        note(
+            f"you gave {given}, but the cluster has {peers} peers. What only the others hold is"
+            " missing here; run this again with --data for each of them, and a new OUT"
+        )
     if written.lost or problems:
         return PARTLY
     return 0 if written.objects else NOT_FOUND
@@ -95,7 +103,7 @@ class _Written:
     def lose(self, why: str) -> None:
         """Count an object as lost, and print why."""
         self.lost += 1
-        note(clean(f"lost: {why}"))
+        note(clean(f"not exported: {why}"))
 
     def object(self, found: Found, export: Export) -> None:
         """Write one object completely or not at all, and add its line to the list; `file` is null there if it is lost.
