@@ -146,7 +146,7 @@ def test_catching_up_and_too_few_peers_have_their_own_answers() -> None:
     lacking = {"whole": False, "lacking": 14_210, "objects": 48_900, "left_s": 900.0, "message": "x"}
     told = answers_of(cluster(codes=(("catching_up", "peer-2"),), redundancy=lacking))
     assert short(told) == ("Working, while copies are being made", "Yes", "No", "Not now", "In 15 min")
-    assert told["answers"][1]["because"] == "about 14,210 of 48,900 objects lack a copy"
+    assert told["answers"][1]["because"] == "about 14,210 of 48,900 objects lack one of their copies"
     assert told["todo"] is None, "it heals by itself"
     few = answers_of(cluster(node(1), codes=(("too_few_peers", "peer-1"),)))
     assert short(few) == ("Working, with too few peers", "Yes", "No", "No", "Not yet")
@@ -159,3 +159,27 @@ def test_each_remedy_is_a_complete_sentence_for_any_number_of_peers() -> None:
     for code in REMEDIES:
         for peers in ((), ("peer-1",), ("peer-1", "peer-2")):
             assert "{" not in remedy(code, peers) and remedy(code, peers).endswith(".")
+
+
+def test_a_peer_that_was_never_heard_of_may_be_starting() -> None:
+    """Goal: a peer that has just been added is not called down, and nobody is told to start it again."""
+    nodes = (node(1), node(2), node(3), node(4, "unknown"))
+    told = answers_of(cluster(*nodes, codes=(("peer_down", "peer-4"),)))
+    assert told["title"] == "Working, with one peer starting or down"
+    assert told["told"] == "peer-4 is starting or down. Clients go on through the other 3."
+    assert told["todo"]["remedy"].startswith("Wait if peer-4 is starting; otherwise start it.")
+
+
+@pytest.mark.parametrize(
+    ("state", "replicas", "words"),
+    [
+        ("alive", 3, "until all have caught up"),
+        ("alive", 2, "3 replicas"),
+        ("dead", 3, "Start those that are down"),
+    ],
+)
+def test_only_peers_that_are_down_are_to_be_started(state: str, replicas: int, words: str) -> None:
+    """Goal: if no failure is tolerated, the remedy fits the cause."""
+    warnings = [{"code": "no_failures_tolerated", "message": "no failure is tolerated"}]
+    told = answers_of(cluster(node(1), node(2), node(3, state), warnings=warnings, replicas=replicas))
+    assert words in told["todo"]["remedy"]

@@ -64,7 +64,7 @@ def test_the_objects_of_a_dead_peer_lack_a_copy_without_a_time_estimate(epoch: E
     assert (told["whole"], told["left_s"], told["objects"]) == (False, None, OBJECTS)
     assert (
         told["message"]
-        == f"About {told['lacking']:,} of 20,480 objects lack a copy until p2 is back or removed."
+        == f"About {told['lacking']:,} of 20,480 objects lack one of their copies until p2 is back or removed."
     )
 
 
@@ -80,7 +80,8 @@ def test_the_message_has_no_number_before_objects_are_counted() -> None:
     for one in told.values():
         one["healing"] |= {"objects": 0, "counted": 0}
     assert (
-        judged(THREE, told, dead=(2,))["message"] == "Some objects lack a copy until p2 is back or removed."
+        judged(THREE, told, dead=(2,))["message"]
+        == "Some objects lack one of their copies until p2 is back or removed."
     )
 
 
@@ -90,7 +91,7 @@ def test_missing_copies_decrease_while_a_dead_member_is_removed() -> None:
     joint = joint_of(FIVE, removed(FIVE, member(2).id))
     workers = [worker("transition", left_s=40.2), worker("scrub", left_s=80_000.0)]
     told = judged(joint, infos(joint, 2, merging=16, workers=workers), dead=(2,))
-    assert told["message"] == "About 1,280 of 20,480 objects lack a copy; about 40 s left."
+    assert told["message"] == "About 1,280 of 20,480 objects lack one of their copies; about 40 s left."
     assert (told["whole"], told["left_s"]) == (False, 40.2)
     unbegun = judged(joint, infos(joint, 2), dead=(2,))
     assert unbegun["lacking"] == pytest.approx(0.6 * OBJECTS, rel=0.02), "nobody has begun to merge"
@@ -122,7 +123,7 @@ def test_hints_count_as_missing_copies_only_for_a_living_owner() -> None:
     told = infos(THREE, hints=hints)
     told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0), worker("garbage", left_s=9e9)]
     answer = judged(THREE, told, behind=(2,))
-    assert answer["message"] == "About 1,204 of 20,480 objects lack a copy; about 40 s left."
+    assert answer["message"] == "About 1,204 of 20,480 objects lack one of their copies; about 40 s left."
     assert (answer["lacking"], answer["left_s"], answer["whole"]) == (1204, 40.1, False)
     dead = judged(THREE, infos(THREE, 2, hints=hints), dead=(2,))
     assert dead["lacking"] == OBJECTS
@@ -133,14 +134,17 @@ def test_stalled_healing_is_reported_with_its_cause_instead_of_a_time() -> None:
     told = infos(THREE, hints={member(2).id: 5})
     told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0, state="paused")]
     answer = judged(THREE, told)
-    assert answer["message"] == "About 5 of 20,480 objects lack a copy; healing is paused on p2."
+    assert answer["message"] == "About 5 of 20,480 objects lack one of their copies; healing is paused on p2."
     assert answer["left_s"] is None
     told[member(2).id] |= {"condition": {"read_only": "Read-only file system"}}
     assert judged(THREE, told)["message"] == (
-        "About 5 of 20,480 objects lack a copy; the disk of p2 takes no writes."
+        "About 5 of 20,480 objects lack one of their copies; the disk of p2 takes no writes."
     )
     told[member(2).id] |= {"condition": {}, "full": "1 MiB free is below the floor of 64 MiB"}
-    assert judged(THREE, told)["message"] == "About 5 of 20,480 objects lack a copy; the disk of p2 is full."
+    assert (
+        judged(THREE, told)["message"]
+        == "About 5 of 20,480 objects lack one of their copies; the disk of p2 is full."
+    )
 
 
 def test_full_redundancy_is_not_claimed_while_a_peer_is_behind_or_silent() -> None:
@@ -161,7 +165,9 @@ def test_damaged_chunks_and_dropped_hints_have_their_own_messages() -> None:
         "1 chunk lacks a good copy; it is fetched from the others."
     )
     dropped = judged(THREE, infos(THREE), unhealed=True)
-    assert dropped["message"] == "Some objects may lack a copy; all peers compare what they hold."
+    assert (
+        dropped["message"] == "Some objects may lack one of their copies; all peers compare what they hold."
+    )
 
 
 def test_with_fewer_peers_than_replicas_the_message_asks_for_more() -> None:

@@ -55,11 +55,37 @@ def _remedies(cluster: Cluster) -> list[dict[str, Any]]:
             "code": code,
             "nodes": (peers := list(dict.fromkeys(one["node"] for one in by_code[code] if "node" in one))),
             "why": by_code[code][0]["message"].partition(CALLED_AT)[0],
-            "remedy": remedy(code, peers),
+            "remedy": _remedy(cluster, code, peers),
         }
         for code in REMEDIES
         if code in by_code
     ]
+
+
+def _remedy(cluster: Cluster, code: str, peers: list[str]) -> str:
+    """The remedy for a health code. It is that of REMEDIES, unless that would tell to start peers that may be running."""
+    if code == "peer_down" and _may_be_starting(cluster):
+        verb, them = ("is", "it") if len(peers) == 1 else ("are", "them")
+        return (
+            f"Wait if {names(peers)} {verb} starting; otherwise start {them}."
+            " If a peer is lost for good, remove it from the ring."
+        )
+    if code == "no_failures_tolerated" and not _down(cluster):
+        owners = sum(node["ring"] != "drained" for node in cluster["nodes"])
+        if min(cluster["replicas"], owners) < 3:
+            return "Do not stop any peer. To tolerate a failure, the cluster needs 3 peers and 3 replicas."
+        return "Do not stop any peer until all have caught up."
+    return remedy(code, peers)
+
+
+def _may_be_starting(cluster: Cluster) -> bool:
+    """Whether members are missing, and gossip has heard of none of them. That is so just after a peer has joined."""
+    return {node["state"] for node in cluster["nodes"] if node["state"] not in LIVING} == {"unknown"}
+
+
+def _down_word(cluster: Cluster) -> str:
+    """What is known about the members that are not living: "down", or "starting or down"."""
+    return "starting or down" if _may_be_starting(cluster) else "down"
 
 
 def _down(cluster: Cluster) -> list[str]:
@@ -88,7 +114,7 @@ def _title(cluster: Cluster, work: str) -> tuple[str, str]:
     if work == ACT:
         return "Not all can work", ACT
     if down:
-        return f"Working, with {'one peer' if down == 1 else f'{down} peers'} down", MIND
+        return f"Working, with {'one peer' if down == 1 else f'{down} peers'} {_down_word(cluster)}", MIND
     if codes and codes <= MOVING:
         return "Working, while copies are being made", MIND
     if codes == {"too_few_peers"}:
@@ -104,7 +130,8 @@ def _subtitle(cluster: Cluster) -> str:
     if down and not cluster["partitions"]["unavailable"]:
         left = len(cluster["nodes"]) - len(down)
         others = "the other one" if left == 1 else f"the other {left:,}"
-        return f"{names(down)} {'is' if len(down) == 1 else 'are'} down. Clients go on through {others}."
+        verb = "is" if len(down) == 1 else "are"
+        return f"{names(down)} {verb} {_down_word(cluster)}. Clients go on through {others}."
     if cluster["reasons"]:
         told = cluster["reasons"][0]["message"]
     elif cluster["warnings"]:
@@ -150,7 +177,10 @@ def _lost(cluster: Cluster) -> dict[str, str]:
     if redundancy["lacking"]:
         objects = max(redundancy["objects"], redundancy["lacking"])
         return _answer(
-            question, "No", f"about {redundancy['lacking']:,} of {objects:,} objects lack a copy", FINE
+            question,
+            "No",
+            f"about {redundancy['lacking']:,} of {objects:,} objects lack one of their copies",
+            FINE,
         )
     return _answer(question, "No", "every object has a copy on a peer that answers", FINE)
 

@@ -17,9 +17,9 @@ from peer.status.members import LIVING, SKEW_S, Snapshot
 from peer.status.reasons import Sentence, counted, reasons_of, warnings_of
 from ring.epoch import Epoch
 
-WORDS = {"left": "stopped", "unknown": "not heard of since this peer started"}
+WORDS = {"left": "stopped"}
 """Words for states of gossip whose names say little to an operator."""
-CALLED_AT = "; it is called at"
+CALLED_AT = "; its last known address is"
 """Precedes the address of a missing peer, at the end of its reason."""
 START = (
     "start the peers that are down: they find each other, even at new addresses. If they are running, restart this one"
@@ -115,11 +115,16 @@ def verdict(snapshot: Snapshot, counts: dict[str, int], not_ready: Iterable[str]
 def _down(snapshot: Snapshot) -> list[Sentence]:
     """Reasons for members that are dead, have left, or are unknown to gossip."""
     outlook = snapshot.healing(snapshot.me).get("outlook", {})
+    me = next((member.name for member in snapshot.epoch.members if member.id == snapshot.me), "this peer")
     found = []
     for member in snapshot.epoch.members:
         state = snapshot.state(member.id)
         if state not in LIVING:
-            message = f"{member.name} is {WORDS.get(state, state)} {outlook.get(member.id, '')}".rstrip()
+            unheard = state == "unknown"
+            words = (
+                f"has not been heard of since {me} started" if unheard else f"is {WORDS.get(state, state)}"
+            )
+            message = f"{member.name} {words} {outlook.get(member.id, '')}".rstrip()
             if place := snapshot.called_at(member.id):
                 message += f"{CALLED_AT} {address_text(*place)}"
             found.append({"code": "peer_down", "node": member.name, "message": message})
@@ -157,11 +162,13 @@ def moves(snapshot: Snapshot) -> list[Sentence]:
     found = []
     if snapshot.epoch.kind == "joint":
         left = sum(info.get("merging", 0) for info in healing)
-        message = f"the ring is being changed; new owners still have to merge {counted(left, 'partition')}"
+        message = (
+            f"the ring is being changed; new owners still have to merge {counted(left, 'partition replica')}"
+        )
         found.append({"code": "ring_changing", "message": message})
     fetching = sum(info.get("fetching", 0) for info in healing)
     if fetching:
-        message = f"new owners still have to fetch the chunks of {counted(fetching, 'partition')}"
+        message = f"new owners still have to fetch the chunks of {counted(fetching, 'partition replica')}"
         found.append({"code": "chunks_moving", "message": message})
     return found
 

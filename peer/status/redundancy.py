@@ -97,7 +97,7 @@ class Redundancy:
             return self._lacking(self._objects_in(hit), self._left(MOVING), self._epoch_members())
         names, they = self._names(dead), "are" if len(dead) > 1 else "is"
         lacking = self._objects_in(hit)
-        message = f"{self._subject(lacking)} lack a copy until {names} {they} back or removed."
+        message = f"{self._subject(lacking)} lack one of their copies until {names} {they} back or removed."
         return lacking, None, message
 
     def _of_moves(self) -> tuple[int, float | None, str] | None:
@@ -145,7 +145,7 @@ class Redundancy:
             what = "1 row of metadata is damaged" if rows == 1 else f"{rows:,} rows of metadata are damaged"
             return rows, None, f"{what}; other peers have good copies{self._pauses(self._epoch_members())}."
         if not chunks:
-            return 0, None, "Some objects may lack a copy; all peers compare what they hold."
+            return 0, None, "Some objects may lack one of their copies; all peers compare what they hold."
         what = "1 chunk lacks" if chunks == 1 else f"{chunks:,} chunks lack"
         return (
             chunks,
@@ -226,7 +226,11 @@ class Redundancy:
     ) -> tuple[int, float | None, str]:
         """(`lacking`, `left_s`, a sentence that so many objects lack a copy). The sentence ends with the time left, or
         with why some of `members` cannot fetch the copies."""
-        return lacking, left_s, f"{self._subject(lacking)} lack a copy{self._time_left(left_s, members)}."
+        return (
+            lacking,
+            left_s,
+            f"{self._subject(lacking)} lack one of their copies{self._time_left(left_s, members)}.",
+        )
 
     def _subject(self, lacking: int) -> str:
         """The number of objects that lack a copy, as the beginning of a sentence; "Some" in its place if it is 0 or
