@@ -466,7 +466,10 @@ def test_the_profile_names_the_latest_cluster_that_is_still_running(
             assert endpoints() == ("http://127.0.0.1:7501",)
         os.close(locks.pop())
         assert endpoints() == ("http://127.0.0.1:7401",) and running_elsewhere() == layouts[0].data
-    assert endpoints() == ("http://127.0.0.1:1",) and not said
+    assert endpoints() == ("http://127.0.0.1:1",)
+    taken, reach = said
+    assert f"no longer the one in {layouts[0].data}" in taken
+    assert f"--endpoint http://127.0.0.1:7401 --credentials-file {layouts[0].credentials_file}" in reach
     os.close(locks.pop())
 
 

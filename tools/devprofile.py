@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import secrets
+import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -58,7 +59,7 @@ def dev_profile(
 
     The profile is written at once if `keys` is known. Call the yielded function when the cluster is ready, to write the
     keys that the founder really uses. If the profile cannot be written, the cluster runs all the same, and `say` is
-    called with the reason.
+    called with the reason. If the profile is taken from a running cluster, `say` is told how to reach that one.
     """
     written: Keys | None = None
     before: str | None = None
@@ -75,6 +76,8 @@ def dev_profile(
         except (AtollError, DevError) as error:
             say(f"the profile {PROFILE} was not written: {error}")
             return
+        if written is None and other is not None and other != layout.data:
+            _tell_how_to_reach(other, say)
         before = default if written is None else before
         written = known
 
@@ -88,6 +91,22 @@ def dev_profile(
                 _hand_back(layout.data, other, before)
             except (AtollError, DevError) as error:
                 say(f"{PROFILE} is still the default profile: {error}")
+
+
+def _tell_how_to_reach(data: Path, say: Callable[[str], None]) -> None:
+    """Say that the running cluster in `data` has lost the profile. If its layout can be read, add the options by which
+    commands reach it."""
+    say(f"the profile {PROFILE} now names this cluster, no longer the one in {data}")
+    with suppress(DevError):
+        if (layout := load(data)) is not None:
+            options = [
+                "--endpoint",
+                layout.places[0].api_url,
+                "--credentials-file",
+                str(layout.credentials_file),
+            ]
+            options += ["--ca-file", str(layout.ca_file)] if layout.ca_file is not None else []
+            say(f"reach that one with {shlex.join(options)}")
 
 
 def _name(layout: Layout, keys: Keys) -> str | None:
