@@ -174,6 +174,33 @@ def test_a_drive_says_how_long_its_own_rules_keep_deleted_files(
         assert "30 days" not in until(page, "no deleted files", ".table-page")
 
 
+def test_a_file_deleted_while_versioning_is_suspended_can_be_restored(
+    cluster: ClusterWorld, browser: Browser
+) -> None:
+    """Goal: Deleted also lists the files of a drive that kept versions earlier."""
+    path = "/v1/buckets/suspended-sue"
+    with page_of(browser, cluster.api_url()) as page:
+        register(page, "drive-sue")
+        until(page, "stays for 30 days", "aside")
+        for method, below, body in (
+            ("PUT", "", b'{"shards": 1}'),
+            ("PUT", "/versioning", b'{"versioning": "enabled"}'),
+            ("PUT", "/objects/kept.txt", b"kept"),
+            ("PUT", "/versioning", b'{"versioning": "suspended"}'),
+            ("DELETE", "/objects/kept.txt", b""),
+            ("PATCH", "", b'{"tenant": "drive-sue"}'),
+        ):
+            assert cluster.call(method, path + below, body).status < 300
+        page.reload()
+        until(page, "suspended-sue")
+        page.get_by_role("link", name="Deleted").click()
+        until(page, "kept.txt", ".table-page")
+        page.get_by_role("button", name="Restore").click()
+        until(page, "is there again")
+        page.get_by_role("link", name="suspended-sue").first.click()
+        until(page, "1 file, 4 B", "aside")
+
+
 def test_an_upload_completes_after_its_peer_is_killed_and_another_one_freezes(
     tmp_path: Path, browser: Browser
 ) -> None:

@@ -138,7 +138,7 @@ function fate({ name, versions, suspended }) {
   const otherwise = suspended ? ", unless it was stored while old versions were kept" : "; old versions are not kept";
   const words = signal(versions ? "…" : `is gone for ever${otherwise}`);
   if (versions) stays(name).then((long) => (words.value = `stays ${long}`));
-  return () => words.value;
+  return () => `A deleted file ${words.value}`;
 }
 
 /** Facts about the folder, beside the list.
@@ -161,7 +161,7 @@ function about(reading, { bucket, prefix, name }, deleted) {
   return [
     h("div", { class: "preview folder" }, icon(prefix ? "folder" : "drive")),
     h("h2", { class: "title" }, name),
-    h("dl", {}, fact("Here", inside), fact("Drive", held), deleted ? fact("Deleted", deleted) : ""),
+    h("dl", {}, fact("Here", inside), fact("Drive", held), deleted ? fact("Deleting", deleted) : ""),
   ];
 }
 

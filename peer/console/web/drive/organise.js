@@ -200,10 +200,11 @@ export async function place(carried, to) {
 export async function remove(here, entries) {
   const what = told(entries);
   if (!here.versions) {
-    const folders = entries.some((one) => one.folder) ? " Everything in the folders is deleted, too." : "";
+    const number = entries.filter((one) => one.folder).length;
+    const folders = number ? ` Everything in the ${number === 1 ? "folder" : "folders"} is deleted, too.` : "";
     const never = drives.value?.find((one) => one.name === here.bucket)?.suspended === false;
     const [title, text] = never
-      ? [`Delete ${what} for ever?`, "This drive keeps no old versions: nothing can bring them back."]
+      ? [`Delete ${what} for ever?`, "This drive keeps no old versions, so this cannot be undone."]
       : [`Delete ${what}?`, "Whatever was stored while this drive kept no old versions is gone for ever."];
     const sure = await dialog(title, [h("p", {}, text + folders)], () => true, { does: "Delete", danger: true });
     if (!sure) return;

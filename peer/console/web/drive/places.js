@@ -128,7 +128,7 @@ function grouped(files) {
   return [...groups.values()];
 }
 
-/** The deleted files of all drives that keep old versions. */
+/** The deleted files of all drives that keep old versions, or did so earlier. */
 export function deleted() {
   const opened = signal(/** @type {Group | null} */ (null));
   /** @type {Search<Gone>} */
@@ -136,7 +136,7 @@ export function deleted() {
     /** @type {Gone[]} */
     const all = [];
     let looked = 0;
-    for (const drive of (drives.value ?? []).filter((one) => one.versions)) {
+    for (const drive of (drives.value ?? []).filter((one) => one.versions || one.suspended)) {
       const deletions = new Deletions();
       let next = { after: "", after_version: "" };
       do {

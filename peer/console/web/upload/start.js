@@ -88,11 +88,15 @@ function compared(pairs, same) {
       cell(one.file?.size ?? 0, one.file?.lastModified ?? 0),
     )
   );
-  const head = h("tr", {}, ...["Name", "Here", "New"].map((name) => h("th", { scope: "col" }, name)));
+  const head = h(
+    "tr",
+    {},
+    ...["Name", "Here, uploaded", "New, changed"].map((name) => h("th", { scope: "col" }, name)),
+  );
   return h(
     "div",
     { class: "compared", tabindex: 0, role: "group", "aria-label": "Both files of each name" },
-    same ? h("p", { class: "soft" }, "By size and time, these files are here already.") : "",
+    same ? h("p", { class: "soft" }, "Probably here already: same size, and not changed since the upload.") : "",
     h("table", {}, h("thead", {}, head), h("tbody", {}, ...rows)),
     pairs.length > SHOWN ? h("p", { class: "soft" }, `and ${count(pairs.length - SHOWN)} more`) : "",
   );
