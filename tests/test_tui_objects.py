@@ -164,7 +164,7 @@ def test_bucket_prefix_and_object_open_and_close_step_by_step_at_every_size(
     put(store, "readme")
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
-        assert "all buckets" in screen(app) and "photos" in screen(app) and "2, all there is" in screen(app)
+        assert "all buckets" in screen(app) and "photos" in screen(app) and "2 entries" in screen(app)
         await into_photos(app, pilot)
         assert "photos/" in screen(app) and "2024/" in screen(app) and "readme" in screen(app)
         await press(app, pilot, "enter", "enter", "enter")
@@ -218,7 +218,7 @@ def test_a_long_listing_is_loaded_page_by_page_as_the_user_scrolls(store: FakeCl
         await press(app, pilot, "end")
         assert "400, more below" in screen(app)
         await press(app, pilot, "end", "end", "end", "end")
-        assert "1,000, all there is" in screen(app) and "key-0999" in screen(app)
+        assert "1,000 entries" in screen(app) and "key-0999" in screen(app)
 
     browse(store, story)
 
@@ -234,7 +234,7 @@ def test_a_filter_is_sent_to_the_cluster_as_a_prefix(store: FakeCluster) -> None
         before = len(store.seen)
         await pilot.press("slash", *"zeb")
         await settled(app, pilot)
-        assert "zebra" in screen(app) and "1, all there is" in screen(app) and "photos/zeb*" in screen(app)
+        assert "zebra" in screen(app) and "1 entry" in screen(app) and "photos/zeb*" in screen(app)
         assert len(store.seen) - before <= 3
         await press(app, pilot, "enter", "escape")
         assert "200, more below" in screen(app)
@@ -430,7 +430,7 @@ def test_an_object_is_deleted_only_after_a_confirmation(
         await settled(app, pilot)
         assert ("evil\x1b" not in store.buckets["photos"]) == gone and "other" in store.buckets["photos"]
         assert (r"deleted photos/evil\x1b" in screen(app)) == gone
-        assert ("1, all there is" in screen(app)) == gone
+        assert ("1 entry" in screen(app)) == gone
 
     browse(store, story)
 
@@ -477,7 +477,7 @@ def test_an_object_replaced_since_it_was_listed_is_not_deleted(store: FakeCluste
         await opens(app, pilot, "D", Confirm)
         await answered(app, pilot, "tab", "enter")
         await settled(app, pilot)
-        assert "the object is another one now" in screen(app)
+        assert "was not deleted: it has changed; press r" in screen(app)
         assert store.buckets["photos"]["readme"].data == b"newer"
 
     browse(store, story)

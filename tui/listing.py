@@ -110,7 +110,7 @@ def count_words(listing: Listing) -> str:
     if listing.loading:
         return f"{count}, asking for more ..."
     if listing.next is None:
-        return f"{count}, all there is"
+        return "1 entry" if count == "1" else f"{count} entries"
     return f"{count}, more below" if listing.has_more else f"the first {count}: / narrows it down"
 
 

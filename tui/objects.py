@@ -399,7 +399,11 @@ class Objects(Page):
         try:
             await client.delete(info.bucket, info.key, if_match=info.etag or None)
         except AtollError as error:
-            self.top.say(str(error), "error")
+            words = {
+                "PreconditionFailed": f"{name} was not deleted: it has changed; press r to reload",
+                "NoSuchKey": f"{name} is deleted already; press r to reload",
+            }
+            self.top.say(words.get(error.code, str(error)), "error")
             return
         self.top.say(f"deleted {name}", "good")
         if self._details is not None and self._details.key == info.key:
