@@ -295,6 +295,8 @@ def test_excluded_names_are_neither_stored_nor_deleted(atoll: Atoll, cluster: Fa
         ("b/ca*/", {"b/cache/x"}),
         ("./cache/", {"cache/x"}),
         ("/cache", {"cache/x"}),
+        ("**/cache", {"cache/x", "b/cache/x", "file/cache"}),
+        ("**/b/**/cache/", {"b/cache/x"}),
     ],
 )
 def test_slashes_restrict_an_exclude_pattern_to_folders_or_to_the_top(
@@ -467,3 +469,22 @@ def test_blocked_entries_are_not_tried_again_after_sync_gave_up(
     ran = atoll("sync", "box/p", "./back", "--jobs", "1")
     assert ran.code == 7 and "gave up" in ran.err and "a: not written" in ran.err
     assert tried.count("a") == 1
+
+
+def test_an_absolute_path_as_a_pattern_gets_a_warning(atoll: Atoll) -> None:
+    """Goal: a pattern that is an absolute path within the folder is reported, with the pattern that was meant."""
+    for sides in (("src", "box/p"), ("box/p", "./src")):
+        ran = atoll("sync", *sides, "--exclude", str(atoll.home / "src" / "b"))
+        assert ran.code == 0 and "write --exclude /b" in ran.err
+    assert "warning" not in atoll("sync", "src", "box/p", "--exclude", "/b").err
+
+
+def test_the_question_before_deleting_everything_names_the_target(atoll: Atoll) -> None:
+    atoll("sync", "src", "box/p")
+    assert "Delete 5 files in src?" in atoll("sync", "--delete", "box/q", "./src").err
+    assert "Delete 5 objects in box/p/?" in atoll("sync", "--delete", "box/q", "box/p").err
+
+
+def test_du_says_that_depth_needs_a_bucket(atoll: Atoll) -> None:
+    assert "--depth has no effect" in atoll("du", "--depth", "2").err
+    assert "no effect" not in atoll("du").err + atoll("du", "box", "--depth", "2").err

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from itertools import chain, islice
+from functools import lru_cache
+from itertools import chain, islice, product
 from pathlib import Path
 
 import click
@@ -21,7 +24,7 @@ from tools.cli.output import Records, clean, count_text, size_text
 from tools.cli.parallel import Tally, pages, run_parallel, terminable
 from tools.cli.places import resolve
 from tools.cli.progress import Transfers
-from tools.cli.session import confirm, connect
+from tools.cli.session import confirm, connect, note
 from tools.cli.sync_ways import Across, Down, Up, Way
 
 MOST_KEPT = 20_000
@@ -41,7 +44,25 @@ class Manner:
     def leaves_out(self, path: str) -> bool:
         """Whether a pattern matches the path, its last name, or the path or name of a folder above it. The path of a
         folder ends in `/`."""
-        return any(_matches(path, pattern) for pattern in self.exclude)
+        return any(_matches(path, one) for pattern in self.exclude for one in _variants(pattern))
+
+
+@lru_cache(maxsize=1024)
+def _variants(pattern: str) -> tuple[str, ...]:
+    """The pattern with each `**/` kept or left out, because `**/` also stands for no folder at all."""
+    first, *rest = re.split(r"(?<![^/])(?:\*\*/)+", pattern)
+    return tuple(first + "".join(parts) for parts in product(*((part, f"**/{part}") for part in rest)))
+
+
+def _warn_of_absolute(patterns: Sequence[str], folder: Path) -> None:
+    """Print a warning for each pattern that looks like the absolute path of something in `folder`."""
+    tops = (f"{folder.absolute()}/", f"{folder.resolve()}/")
+    for pattern in patterns:
+        if top := next(filter(pattern.startswith, tops), None):
+            meant = shlex.quote("/" + pattern.removeprefix(top))
+            note(
+                f"warning: in --exclude {pattern}, the first / is the top of {folder}; write --exclude {meant}"
+            )
 
 
 def _matches(path: str, pattern: str) -> bool:
@@ -67,8 +88,8 @@ def _matches(path: str, pattern: str) -> bool:
     "--exclude",
     metavar="PATTERN",
     multiple=True,
-    help="Leave out files and folders of this name or path on both sides, as in '*.tmp'. 'cache/' matches only "
-    "folders, '/cache' only at the top. Can be given several times.",
+    help="Leave out files and folders of this name or relative path on both sides, as in '*.tmp'. 'cache/' matches only "
+    "folders, '/cache' only at the top of the tree. '**/' stands for any folders, or none. Can be given several times.",
 )
 @click.option(
     "--links",
@@ -106,6 +127,9 @@ def sync(
     manner = Manner(delete, dry_run, checksum, exclude)
     with terminable(), connect() as client:
         one, other = resolve(client, source, target)
+        for side in (one, other):
+            if isinstance(side, Path):
+                _warn_of_absolute(exclude, side)
         if isinstance(one, Path):
             assert not isinstance(other, Path)
             way: Way = Up(client, one, other, links)
@@ -171,7 +195,7 @@ class _Sync:
         if self._manner.dry_run:
             return self._tell()
         if self._surplus:
-            self._confirm_if_empty(f"everything ({self._surplus:,})")
+            self._confirm_if_empty(count_text(self._surplus, self._way.noun))
         blocked = self._move(self._steps(), self._tally)
         if self._surplus and self._tally.failed:
             self._transfers.say("atoll: nothing was deleted, as some files could not be transferred")
@@ -191,7 +215,7 @@ class _Sync:
         """If the source is empty, ask whether to delete `what`, at most once a run. Raises UnsafeRefusal."""
         if self._source_empty and not self._confirmed:
             with self._transfers.paused():
-                confirm(f"{self._way.origin} is empty. Delete {what} in the target?")
+                confirm(f"{self._way.origin} is empty. Delete {what} in {self._way.destination}?")
             self._confirmed = True
 
     # finding
@@ -301,7 +325,7 @@ class _Sync:
 
         def surplus() -> Iterator[Sequence[_Step]]:
             for page in pages(step for step in self._steps() if step.new is None):
-                self._confirm_if_empty("everything")
+                self._confirm_if_empty(f"all {self._way.noun}s")
                 yield page
 
         def remove(page: Sequence[_Step]) -> Sequence[Exception | None]:

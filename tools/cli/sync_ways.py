@@ -34,6 +34,10 @@ class Way(Protocol):
     """The past tense of `action`, as in "stored"."""
     origin: str
     """The source's name, for messages."""
+    destination: str
+    """The target's name, for messages."""
+    noun: str
+    """What an entry of the target is called: "file" or "object"."""
 
     def __enter__(self) -> Self: ...
 
@@ -95,7 +99,7 @@ class Up:
     action, verb = "store", "stored"
 
     def __init__(self, client: Client, folder: Path, place: Below, links: str) -> None:
-        self.origin = str(folder)
+        self.origin, self.destination, self.noun = str(folder), str(place), "object"
         self._client = client
         self._folder = folder
         self._place = place
@@ -159,7 +163,7 @@ class Down:
     action, verb = "fetch", "fetched"
 
     def __init__(self, client: Client, place: Below, folder: Path, links: str) -> None:
-        self.origin = str(place)
+        self.origin, self.destination, self.noun = str(place), str(folder), "file"
         self._client = client
         self._place = place
         self._folder = folder
@@ -251,7 +255,7 @@ class Across:
     action, verb = "copy", "copied"
 
     def __init__(self, client: Client, source: Below, target: Below) -> None:
-        self.origin = str(source)
+        self.origin, self.destination, self.noun = str(source), str(target), "object"
         self._client = client
         self._source = source
         self._target = target
