@@ -21,7 +21,7 @@ from tools.cli.output import Records, clean, size_text
 from tools.cli.parallel import Tally, run_parallel, terminable
 from tools.cli.places import Below, below, is_path
 from tools.cli.progress import Steps, has_terminal
-from tools.cli.session import connect, need_key, note, split_target
+from tools.cli.session import connect, explain_folder, need_key, note, split_target
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +150,8 @@ def _run(verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Wo
             singles = list(_singles(names))
             total, pairs = len(singles), iter(singles)
             if total == 1:
-                return _single(verb, names[0], lambda: work(client, singles[0]))
+                with explain_folder(client, *singles[0].source):
+                    return _single(verb, names[0], lambda: work(client, singles[0]))
         client.bucket(split_target(names[-1])[0])  # report a missing bucket once, not for each object
         with Steps(verb, total) as steps:
             return copy_each(

@@ -26,7 +26,7 @@ from tools.cli.measure import COUNT_S, measure
 from tools.cli.parallel import Tally, run_parallel, terminable
 from tools.cli.places import below
 from tools.cli.progress import Transfers, has_terminal
-from tools.cli.session import connect, need_key
+from tools.cli.session import connect, explain_folder, need_key
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,14 +71,19 @@ def _single(source: str, target: str | None, version: str | None) -> int:
     current folder), the file is named after the last part of the key. Returns 0; errors are raised."""
     bucket, key = need_key(source)
     if target == "-":
-        with connect() as client, _explain_broken_pipe(source):
+        with connect() as client, explain_folder(client, bucket, key), _explain_broken_pipe(source):
             client.get(bucket, key, prefer_owner=True, version=version).write_to(sys.stdout.buffer)
             sys.stdout.buffer.flush()
         return 0
     path = _path_for(key, target)
     stream = open_stream(path)
     path = through_links(path)
-    with connect() as client, LocalTree(path.parent) as tree, Transfers("fetched") as transfers:
+    with (
+        connect() as client,
+        explain_folder(client, bucket, key),
+        LocalTree(path.parent) as tree,
+        Transfers("fetched") as transfers,
+    ):
         client.on_trouble(transfers.say)
         if stream is None:
             fetch(client, bucket, Fetch(key, [path.name], None, version=version), tree, transfers)

@@ -16,7 +16,7 @@ from tools.cli.describing import of_version
 from tools.cli.exits import PARTLY
 from tools.cli.output import emit_one, size_text, time_text
 from tools.cli.root import tell
-from tools.cli.session import connect, need_key, split_target
+from tools.cli.session import connect, explain_folder, need_key, split_target
 
 
 @click.command()
@@ -119,7 +119,8 @@ def rm(
             try:
                 if not force:
                     # Deleting a missing object succeeds, so check first whether it exists.
-                    _described(client, bucket, key, version)
+                    with explain_folder(client, bucket, key):
+                        _described(client, bucket, key, version)
                 client.delete(bucket, key, version=version)
                 done += 1
             except AtollError as problem:

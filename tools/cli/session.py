@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import os
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -230,13 +231,26 @@ def note(text: str) -> None:
     click.echo(clean_lines(text), err=True)
 
 
+def can_ask() -> bool:
+    """Whether the user can be asked: stdin is a terminal, and --no-input was not given."""
+    return not current().no_input and sys.stdin.isatty()
+
+
+def confirm_or_warn(danger: str) -> None:
+    """Ask whether to go on despite `danger`, a sentence without its full stop. Raises UnsafeRefusal unless the answer
+    is yes. With --yes, or if nobody can be asked, only prints a warning."""
+    if can_ask() and not current().yes:
+        confirm(f"{danger}. Go on?")
+    else:
+        note(f"warning: {danger}")
+
+
 def confirm(question: str) -> None:
     """Ask the user, unless `--yes` was given. Raises UnsafeRefusal (exit code 6) unless the answer is yes, also with
     --no-input or without a terminal."""
-    settings = current()
-    if settings.yes:
+    if current().yes:
         return
-    if settings.no_input or not sys.stdin.isatty():
+    if not can_ask():
         raise UnsafeRefusal(f"{question} Cannot ask here, so nothing was done; use --yes to agree")
     if not click.confirm(question, default=False, err=True):
         raise UnsafeRefusal("not confirmed, so nothing was done")
@@ -257,3 +271,23 @@ def need_key(text: str) -> tuple[str, str]:
     if not key:
         raise click.UsageError(f"{text!r} names no object; write BUCKET/KEY")
     return bucket, key
+
+
+@contextmanager
+def explain_folder(client: Client, bucket: str, key: str) -> Iterator[None]:
+    """For commands that have -r: if the block raises NoSuchKey and there are objects below KEY/, raise a NoSuchKey that
+    says so instead. Finding that out takes a request."""
+    try:
+        yield
+    except NotFound as problem:
+        if problem.code == "NoSuchKey" and _is_folder(client, bucket, key):
+            words = f"{bucket}/{key} is a folder; give -r for everything in it"
+            raise NotFound(words, code=problem.code) from None
+        raise
+
+
+def _is_folder(client: Client, bucket: str, key: str) -> bool:
+    """Whether there is an object below KEY/; False if that cannot be found out."""
+    with suppress(AtollError):
+        return bool(client.list_page(bucket, key.removesuffix("/") + "/", limit=1).objects)
+    return False

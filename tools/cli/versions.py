@@ -4,23 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import takewhile
+from itertools import groupby, takewhile
 
 import click
 
 from peer.client.model import Stored, VersionInfo
 from peer.client.sync import Client
-from peer.errors import Conflict, NotFound, UnknownOutcome
+from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
 from tools.cli.candidates import objects
-from tools.cli.common_options import connects, current, lists
+from tools.cli.common_options import confirms, connects, current, lists
 from tools.cli.copy import copy_each
 from tools.cli.describing import of_version
-from tools.cli.output import Records, clean, size_text, time_text, write
+from tools.cli.output import Records, clean, count_text, size_text, time_text, write
 from tools.cli.parallel import terminable
-from tools.cli.places import below
+from tools.cli.places import Below, below
 from tools.cli.progress import Steps
-from tools.cli.session import connect, need_key, note
+from tools.cli.session import confirm_or_warn, connect, need_key, note
 
+NULL = "null"
+"""The id of the version that is stored while a bucket keeps no versions. A key has at most one."""
 TRIES = 5
 """How often restoring an object is tried if answers are lost."""
 
@@ -74,10 +76,14 @@ def _of_object(client: Client, bucket: str, key: str) -> list[VersionInfo]:
 )
 @click.option("--jobs", type=click.IntRange(1, 256), default=16, show_default=True, help="Objects at a time.")
 @of_version("Restore this version")
+@confirms
 @lists
 @connects
 def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int:
-    """Restore a deleted object or an old version. The current version is kept as an old one.
+    """Restore a deleted object or an old version. The current version is kept as an old one, with one exception.
+
+    While versioning is suspended, the restored object replaces the version "null" for good. On a terminal you are asked
+    first; otherwise there is a warning.
 
     \b
       atoll restore photos/a.jpg                  # it was deleted
@@ -99,14 +105,54 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
             version = _last(older)
             if version is None:
                 raise NotFound(f"{target}: no version is left", code="NoSuchVersion")
+            _guard_null(client, bucket, key, version)
             stored = _bring_back(client, bucket, key, version)
         else:
+            _guard_null(client, bucket, key, version)
             stored = client.copy(bucket, key, bucket, key, version=version)
     records = Records()
     records.add(stored.to_json(), stored.key)
     records.end()
     note(clean(f"restored {target}, {size_text(stored.size)}"))
     return 0
+
+
+def _is_suspended(client: Client, bucket: str) -> bool:
+    """Whether the bucket's versioning is suspended; False if the credentials may not read that."""
+    with suppress(Denied):
+        return client.bucket(bucket).versioning == "suspended"
+    return False
+
+
+def _drops_null(versions: Iterable[VersionInfo], restored: str | None) -> bool:
+    """Whether an object with these versions loses data if `restored` is restored while versioning is suspended."""
+    stored = {one.version for one in versions if not one.marker}
+    return NULL in stored and restored in stored and restored != NULL
+
+
+def _guard_null(client: Client, bucket: str, key: str, version: str) -> None:
+    """Ask or warn if restoring this version would replace the object's null version. Raises UnsafeRefusal if the user
+    declines, NotFound if versioning is suspended and the object has no versions."""
+    if _is_suspended(client, bucket) and _drops_null(_of_object(client, bucket, key), version):
+        confirm_or_warn(clean(_danger(bucket, f"{bucket}/{key}")))
+
+
+def _guard_nulls(client: Client, place: Below) -> None:
+    """Ask or warn if restoring the deleted objects below a place would replace null versions. Raises UnsafeRefusal if
+    the user declines. With versioning suspended, this lists all versions there."""
+    if _is_suspended(client, place.bucket):
+        keys = groupby(client.versions(place.bucket, place.prefix), key=lambda one: one.key)
+        histories = (list(found) for _, found in keys)
+        if count := sum(found[0].marker and _drops_null(found, _last(found)) for found in histories):
+            confirm_or_warn(_danger(place.bucket, count_text(count, "object")))
+
+
+def _danger(bucket: str, objects: str) -> str:
+    """The warning that the null version of `objects` is replaced, and how to avoid that."""
+    return (
+        f'versioning is suspended, so restoring drops the version "{NULL}" of {objects} for good; to keep it, first run'
+        f" `atoll bucket versioning {bucket} --enable`"
+    )
 
 
 def _last(versions: Iterable[VersionInfo]) -> str | None:
@@ -118,6 +164,7 @@ def _last(versions: Iterable[VersionInfo]) -> str | None:
 def _restore_tree(client: Client, target: str, jobs: int) -> int:
     """Restore each deleted object below the target that still has a version. Returns the exit code."""
     place = below(target)
+    _guard_nulls(client, place)
 
     def bring_back(job: tuple[str, str]) -> Stored:
         return _bring_back(client, place.bucket, *job)
