@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,19 @@ def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: ClusterWorld
     atoll = Atoll(tmp_path, monkeypatch)
     atoll.use_real(cluster)
     return atoll
+
+
+def test_a_limited_listing_says_how_to_go_on(atoll: Atoll, bucket: str) -> None:
+    """Goal: following the advice of `ls --limit` lists every entry once. The last page has no advice."""
+    for key in ("a b", "c/1", "c/2", "d"):
+        atoll("put", "-", f"{bucket}/docs/{key}", stdin=b"x")
+    after: list[str] = []
+    for name in ("a b", "c/", "d"):
+        ran = atoll("ls", f"{bucket}/docs/", "--limit", "1", "-o", "name", *after)
+        assert ran.lines == [f"docs/{name}"]
+        after = shlex.split(ran.err.partition("go on with ")[2])
+    assert not ran.err
+    assert "-r has no effect" in atoll("ls", "-r").err
 
 
 @pytest.mark.parametrize("command", ["get {}", "get {} -", "rm {}", "cp {0} {0}2", "mv {0} {0}2"])

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
+import sys
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 import click
@@ -45,44 +48,61 @@ def rb(bucket: str) -> None:
 @click.argument("target", metavar="[BUCKET[/PREFIX]]", required=False, shell_complete=objects)
 @click.option("-r", "--recursive", is_flag=True, help="List every key, not only one level of folders.")
 @click.option("--limit", type=click.IntRange(min=1), help="List at most so many.")
-@click.option("--after", metavar="KEY", help="Start after this key, or this bucket.")
+@click.option(
+    "--after",
+    metavar="KEY",
+    help="Start after this name as it is listed: a whole key without its bucket (docs/a.txt), or a bucket.",
+)
 @lists
 @connects
 def ls(target: str | None, recursive: bool, limit: int | None, after: str | None) -> None:
     """List buckets, or the objects and folders whose keys begin with PREFIX. Objects inside those folders need -r."""
     with connect() as client:
         if not target:
+            if recursive:
+                note("-r has no effect without a bucket; `atoll ls -r BUCKET` lists its keys")
             _buckets(client, after, limit)
         else:
             bucket, prefix = split_target(target)
-            found = _entries(client, bucket, prefix, None if recursive else "/", after, limit)
-            _print(found)
+            _objects(client, bucket, prefix, None if recursive else "/", after, limit)
 
 
 def _buckets(client: Client, after: str | None, limit: int | None) -> None:
     """Print up to `limit` buckets whose names sort after `after`. None: no such restriction."""
-    found = [bucket for bucket in client.buckets() if after is None or bucket.name > after][:limit]
+    found = [bucket for bucket in client.buckets() if after is None or bucket.name > after]
     columns = [
         Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
         Column("SHARDS", lambda row: str(row["shards"]), right=True),
         Column("NAME", lambda row: row["name"]),
     ]
-    emit((bucket.to_json() for bucket in found), columns, lambda row: str(row["name"]))
+    emit((bucket.to_json() for bucket in found[:limit]), columns, lambda row: str(row["name"]))
+    if limit is not None and len(found) > limit:
+        _more_follow(found[limit - 1].name)
 
 
-def _entries(
+def _objects(
     client: Client, bucket: str, prefix: str, delimiter: str | None, after: str | None, limit: int | None
-) -> Iterator[ObjectInfo | Prefix]:
-    """List up to `limit` objects and prefixes; None: all. If the limit is below 1,000, the peer is asked for no more
-    than that."""
-    page_limit = limit if limit is not None and limit < 1000 else None
-    left = limit
-    for entry in client.list(bucket, prefix, delimiter=delimiter, after=after, page_limit=page_limit):
-        yield entry
-        if left is not None:
-            left -= 1
-            if not left:
-                return
+) -> None:
+    """Print up to `limit` entries, and say if more follow. To find that out, the peer is asked for one more."""
+    page_limit = limit + 1 if limit is not None and limit < 1000 else None
+    entries = client.list(bucket, prefix, delimiter=delimiter, after=after, page_limit=page_limit)
+    last = ""
+
+    def wanted() -> Iterator[ObjectInfo | Prefix]:
+        nonlocal last
+        for entry in islice(entries, limit and min(limit, sys.maxsize)):
+            last = name_of(entry)
+            yield entry
+
+    _print(wanted())
+    if next(entries, None) is not None:
+        _more_follow(last)
+
+
+def _more_follow(last: str) -> None:
+    """Say on stderr how to go on with a listing that --limit has ended at the name `last`."""
+    sys.stdout.flush()
+    note(clean(f"more follow; go on with --after {shlex.quote(last)}"))
 
 
 def _print(entries: Iterable[ObjectInfo | Prefix]) -> None:
