@@ -39,3 +39,29 @@ def test_a_folder_in_place_of_an_object_is_answered_with_the_option_for_trees(
     folder, nothing = (atoll(*command.format(f"{bucket}/{key}").split()) for key in ("docs", "doc"))
     assert (folder.code, nothing.code) == (3, 3)
     assert "is a folder; give -r" in folder.err and "folder" not in nothing.err
+
+
+def test_missing_and_foreign_keys_get_advice_for_the_command_line(
+    atoll: Atoll, cluster: ClusterWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ATOLL_SECRET_KEY", "secret")
+    for key in ("AK" + "0" * 18, "A" * 20):
+        foreign = atoll("ls", "--access-key", key)
+        assert foreign.code == 4 and "another cluster" in foreign.err
+    monkeypatch.setenv("ATOLL_CONFIG_HOME", str(atoll.home / "empty"))
+    none = atoll("ls", "--endpoint", cluster.api_url())
+    assert none.code == 4 and "--credentials-file" in none.err and "curl" not in none.err
+
+
+@pytest.mark.parametrize(("offset", "words"), [(0, "an S3 port"), (2, "closed without an answer")])
+def test_another_port_of_a_peer_is_answered_with_the_right_one(
+    atoll: Atoll, cluster: ClusterWorld, offset: int, words: str
+) -> None:
+    endpoint = f"http://127.0.0.1:{cluster.place(0).port + offset}"
+    ran = atoll("status", "--endpoint", endpoint, "--patience", "0")
+    assert ran.code and words in ran.err and "must be a peer's API port" in ran.err
+
+
+def test_an_unknown_peer_is_answered_with_a_command(atoll: Atoll) -> None:
+    ran = atoll("node", "remove", "peer-9")
+    assert ran.code == 3 and "atoll node list" in ran.err and "GET" not in ran.err

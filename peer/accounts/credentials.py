@@ -267,11 +267,14 @@ def _wrong(access_key: str = "") -> Denied:
     """The error for credentials that are not valid. It does not reveal whether there is such a key."""
     if key_in(access_key) is not None:
         why = (
-            f"access key {access_key} is not valid: it was revoked, has expired, its user is disabled, or the secret is"
-            " wrong; use another key"
+            f"access key {access_key} is not valid: it was revoked, has expired, its user is disabled, it is of"
+            " another cluster, or the secret is wrong; use another key"
         )
     elif access_key:
-        why = "this is no access key; the root key is in DIR/root.json of the founding peer"
+        why = (
+            "this cluster does not accept this access key and secret; they may be those of another cluster. The root key"
+            " is in DIR/root.json of the founding peer"
+        )
     else:
         why = "these credentials are not valid here; sign in again"
     return Denied(why, code="InvalidCredentials", status=403)

@@ -28,7 +28,7 @@ from collections.abc import Callable, Collection
 from random import Random
 
 from peer.client.peers import PeerBook
-from peer.client.wire import Repeat, Request
+from peer.client.wire import WRONG_PORT, Repeat, Request
 from peer.errors import AtollError, NoPeerAnswers, Unavailable, UnknownOutcome
 
 PATIENCE_S = 5.0
@@ -259,6 +259,11 @@ class Attempts:
                 f"{what}: no peer answers at {', '.join(peers[:4])}"
                 + (f" or {len(peers) - 4} others" if len(peers) > 4 else "")
                 + f" ({failure}); start a peer or give the endpoint of one that runs"
+            )
+        if len(peers) == 1 and isinstance(failure.cause, ConnectionResetError | BrokenPipeError):
+            return Unavailable(
+                f"{what}: the connection was closed without an answer ({self.last_problem}); {WRONG_PORT}."
+                " If it is, try again later"
             )
         return Unavailable(f"{what}: no peer could do this now ({self.last_problem}); try again later")
 

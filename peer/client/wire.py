@@ -39,7 +39,7 @@ _META_NAME = re.compile(r"[a-z0-9!#$&'*+.^_`|~-]+")
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
 
-WRONG_PORT = "does the endpoint name the API port (port + 1)?"
+WRONG_PORT = "the endpoint must be a peer's API port (by default its S3 port + 1)"
 
 
 OPERATION = "X-Atoll-Operation"
@@ -327,7 +327,13 @@ def error_of(status: int, headers: Mapping[str, str], body: bytes, what: str) ->
         if status in _OF_PROXY and (body or not request_id) and not body.startswith(b"<?xml"):
             code, message = PROXY, f"a proxy in between answered HTTP {status}: it {_OF_PROXY[status]}"
         elif body:  # the answer to a HEAD has no body; all other errors of peers are JSON
-            message = f"the answer was HTTP {status} and no error of an Atoll API; {WRONG_PORT}"
+            sender = "seems to be from an S3 port" if b"<Error>" in body else "is not from an Atoll API"
+            message = f"the answer (HTTP {status}) {sender}; {WRONG_PORT}"
+    # In these two errors, the peer's advice is for those who write requests by hand.
+    if code == "Unauthorized":
+        message = "this needs credentials, and none were given"
+    elif code == "NoSuchNode":
+        message = message.partition("; GET /v1/")[0]
     kind = _CODES.get(code) or _CLASSES.get(status) or (Invalid if 400 <= status < 500 else AtollError)
     tail = f" (request {request_id})" if status >= 500 and request_id else ""
     text = f"{what}: {message}{tail}"
