@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import shlex
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from peer.client.sync import Client
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
 
@@ -65,3 +67,29 @@ def test_another_port_of_a_peer_is_answered_with_the_right_one(
 def test_an_unknown_peer_is_answered_with_a_command(atoll: Atoll) -> None:
     ran = atoll("node", "remove", "peer-9")
     assert ran.code == 3 and "atoll node list" in ran.err and "GET" not in ran.err
+
+
+def test_abort_asks_nothing_without_a_change(atoll: Atoll) -> None:
+    ran = atoll("ring", "abort")
+    assert ran.code == 6 and "no change of the ring is under way" in ran.err and "--yes" not in ran.err
+
+
+@pytest.mark.parametrize(
+    ("before", "owners", "words"),
+    [
+        ([[0], [0]], [[0], [1]], "moving data to b"),
+        ([[0], [1]], [[0], [0]], "moving all data off b"),
+        ([[0], [1]], [[0, 1], [1, 0]], "going from 1 to 2 copies"),
+        ([[0], [0], [1]], [[0], [1], [1]], "giving 1 partition other owners"),
+    ],
+)
+def test_abort_names_the_change(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch, before: Any, owners: Any, words: str
+) -> None:
+    members = [{"name": "a"}, {"name": "b"}]
+    ring = {"epoch": {"number": 4, "kind": "joint"}, "members": members, "before": before, "owners": owners}
+    answer = {"change": "abort", "applied": True, "epoch": {"number": 5, "kind": "final"}}
+    monkeypatch.setattr(Client, "ring", lambda client: ring)
+    monkeypatch.setattr(Client, "abort_change", lambda client: answer)
+    assert words in atoll("ring", "abort").err and words in atoll("ring", "abort", "--yes").out
+    assert atoll("ring", "abort", "--yes", "-o", "json").json == answer

@@ -5,19 +5,19 @@ A command that moves data first shows how much, and asks. To remove a peer, its 
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
 import click
 
 from peer.client.sync import Client
+from peer.errors import Conflict
 from peer.runtime.settings import parse_size
 from tools.cli.candidates import peers
 from tools.cli.common_options import confirms, connects, current, lists
 from tools.cli.exits import UnsafeRefusal
-from tools.cli.output import Column, emit_one, print_table, size_text
-from tools.cli.session import confirm, connect, note
+from tools.cli.output import Column, clean, count_text, emit_one, print_table, size_text
+from tools.cli.session import can_ask, confirm, connect, note
 
 Answer = Mapping[str, Any]
 Ask = Callable[[Client, bool], Answer]
@@ -126,9 +126,30 @@ def upgrade(plan: bool) -> None:
 @connects
 def abort() -> None:
     """Cancel the change of the ring that is in progress, and return to the ring before it."""
-    confirm("Cancel the change of the ring?")
     with connect() as client:
-        _show(client.abort_change())
+        ring = client.ring()
+        if ring["epoch"]["kind"] != "joint":
+            raise Conflict("no change of the ring is under way; nothing was done", code="NoChangeUnderWay")
+        change = _under_way(ring)
+        confirm(f"Cancel the change of the ring ({clean(change)})?")
+        answer = client.abort_change()
+    if answer["epoch"]["number"] != ring["epoch"]["number"] + 1:  # the ring has changed since it was read
+        change = "the change that was under way; see `atoll ring history`"
+    emit_one(answer, str(answer.get("change")), [("cancelled", change), ("ring", "as before that change")])
+
+
+def _under_way(ring: Answer) -> str:
+    """What a change of the ring does, in a few words. `ring`: the answer of `Client.ring` during the change."""
+    before, owners = ring.get("before"), ring["owners"]
+    if not before:  # peers of earlier versions do not name the former owners
+        return "moving data between peers"
+    old, new = ({ring["members"][one]["name"] for row in table for one in row} for table in (before, owners))
+    words = [f"moving data to {' and '.join(sorted(new - old))}"] * bool(new - old)
+    words += [f"moving all data off {' and '.join(sorted(old - new))}"] * bool(old - new)
+    if len(before[0]) != len(owners[0]):
+        words.append(f"going from {len(before[0])} to {len(owners[0])} copies")
+    moved = sum(set(one) != set(other) for one, other in zip(before, owners, strict=True))
+    return ", ".join(words) or f"giving {count_text(moved, 'partition')} other owners"
 
 
 def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | None = None) -> None:
@@ -151,7 +172,7 @@ def _type(name: str, typed: str | None) -> None:
     """Raise UnsafeRefusal unless the user types the name again. `typed`: the value of --confirm; None: prompt for
     it."""
     if typed is None:
-        if current().no_input or not sys.stdin.isatty():
+        if not can_ask():
             raise UnsafeRefusal(f"cannot ask here, so nothing was done; give --confirm {name}")
         typed = click.prompt(f"Type {name} to remove it", default="", show_default=False, err=True)
     if typed != name:
