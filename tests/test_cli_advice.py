@@ -6,11 +6,13 @@ import shlex
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 
 from peer.client.sync import Client
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
+from tools.cli import root
 
 
 @pytest.fixture
@@ -93,3 +95,11 @@ def test_abort_names_the_change(
     monkeypatch.setattr(Client, "abort_change", lambda client: answer)
     assert words in atoll("ring", "abort").err and words in atoll("ring", "abort", "--yes").out
     assert atoll("ring", "abort", "--yes", "-o", "json").json == answer
+
+
+@pytest.mark.parametrize("name", root.COMMANDS)
+def test_no_summary_of_a_command_is_cut_off(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if isinstance(root.load(name, root.COMMANDS[name][0]), click.Group):
+        assert "..." not in Atoll(tmp_path, monkeypatch)(name, "--help").out.partition("Commands:")[2]

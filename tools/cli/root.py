@@ -127,7 +127,8 @@ def load(name: str, target: str) -> click.Command:
 
 def adopt(command: click.Command) -> click.Command:
     """Add --config to a command, an ATOLL_<OPTION> variable to each long option that has no variable, and let choices
-    ignore the case of letters. Does the same for the commands of a group, except lazy ones. Idempotent."""
+    ignore the case of letters. Does the same for the commands of a group, except lazy ones. The group's help then lists
+    each with its whole first sentence, which click would cut off. Idempotent."""
     if not any(param.name == "config" for param in command.params):
         command.params.append(config_option())
     for option in command.params:
@@ -138,6 +139,7 @@ def adopt(command: click.Command) -> click.Command:
             option.envvar = "ATOLL_" + names[0][2:].upper().replace("-", "_") if names else None
     if isinstance(command, click.Group):
         for child in command.commands.values():
+            child.short_help = child.get_short_help_str(limit=sys.maxsize)
             adopt(child)
     return command
 
