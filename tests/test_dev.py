@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import termios
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -376,14 +377,19 @@ def test_dev_shows_the_live_view_on_a_terminal_and_ends_cleanly_on_ctrl_c(tmp_pa
     seen = bytearray()
 
     def read_until(words: bytes) -> None:
+        until_s = time.monotonic() + DEADLINE_S  # the view redraws its clock for ever
         while words not in seen:
-            ready, _, _ = select.select([ours], [], [], DEADLINE_S)
-            assert ready, bytes(seen[-2000:])
+            left_s = until_s - time.monotonic()
+            assert left_s > 0 and select.select([ours], [], [], left_s)[0], bytes(seen[-2000:])
             seen.extend(os.read(ours, 65536))
 
     try:
+        read_until(b"paste this")
+        read_until(b"credentials")
+        # 24 lines show only the newest event, which a later one may replace before it is drawn.
+        termios.tcsetwinsize(ours, (60, 80))
+        process.send_signal(signal.SIGWINCH)
         read_until(b"peer-2 ready")
-        assert b"paste this" in seen and b"credentials" in seen
         os.write(ours, b"\x03")
         read_until(b"stopping every peer")
         read_until(b"data")
