@@ -115,9 +115,8 @@ def start(context: click.Context, peer: str, data: Path | None) -> None:
     from tools.devserver import ask
 
     with _as_command_errors():
-        if (
-            listens
-        ):  # it remembers `cut` and `fill`, and would order them again from a peer that is started here
+        if listens:
+            # `atoll dev` remembers `cut` and `fill`, and would apply them again to a peer that is started here.
             ask(layout, "start", place.name)
             pid = live_pid(place)
         else:
