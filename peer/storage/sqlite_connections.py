@@ -85,7 +85,7 @@ def connect(path: Path, cache_bytes: int, statements: int) -> sqlite3.Connection
 
 
 def written_files(path: Path) -> tuple[Path, Path]:
-    """The files that commits and checkpoints write to."""
+    """The two files that commits and checkpoints write to: the write-ahead log, and the database at `path`."""
     return path.with_name(path.name + "-wal"), path
 
 
@@ -104,6 +104,7 @@ class Snapshot:
     """
 
     def __init__(self, path: Path, options: SqliteOptions) -> None:
+        """Open the connection, without a transaction. Creates the file if it is missing."""
         self._db = reader(path, options)
         self.execute = self._db.execute
 
@@ -122,6 +123,7 @@ class Snapshot:
             self._db.execute("rollback")  # works on a damaged database, too
 
     def close(self) -> None:
+        """End the read transaction, if one is open, and close the connection."""
         self.end()
         self._db.close()
 
@@ -209,9 +211,11 @@ class Writer:
         db.execute("commit")
 
     def write(self, batches: Iterable[Sequence[Write]], least_format: int = 0) -> int:
-        """Commit the batches as one transaction. Of several writes to a key only the last is executed. The transaction
-        also raises the database's format to `least_format` if it is lower (ROW-9). Return the number of distinct keys
-        put or deleted. If it raises sqlite3.Error, call `roll_back`: the transaction may still be open."""
+        """Commit the batches as one transaction, and advance `sequence`. Return the number of distinct keys put or deleted.
+
+        Of several writes to a key only the last is executed. The transaction also raises the database's format to at
+        least `least_format` (ROW-9). After a sqlite3.Error call `roll_back`: the transaction may still be open.
+        """
         folded: dict[str, dict[Key, bytes | None]] = {}
         for batch in batches:
             for table, key, value in batch:
@@ -259,8 +263,8 @@ class Writer:
         os.fdatasync(self._file)
 
     def finish_checkpoint(self) -> None:
-        """Copy what the checkpointer left, as far as readers allow, and update `wal_bytes`. That is 0 if all of the log
-        is copied; the next write then restarts the log. Raises sqlite3.Error."""
+        """Copy the rest of the log into the database, as far as readers allow, and update `wal_bytes`. That is 0 if all
+        of the log is copied; the next write can then restart the log. Raises sqlite3.Error."""
         busy, frames, copied = self._db.execute("pragma wal_checkpoint(passive)").fetchone()
         self.wal_bytes = 0 if not busy and frames == copied else frames * PAGE_BYTES
 
@@ -269,7 +273,7 @@ class Writer:
         return max(0, self.pages() * PAGE_BYTES - self._path.stat().st_size)
 
     def pages(self) -> int:
-        """Size of the database in pages."""
+        """Size of the database in pages, including new pages that are only in the log so far."""
         return int(self._db.execute("pragma page_count").fetchone()[0])
 
     def close(self) -> None:

@@ -76,6 +76,7 @@ class Readers:
             before.end()
 
     def get(self, table: str, key: Key) -> bytes | None:
+        """The committed value of the key; None if it has no row. Raises Corrupt, Unavailable."""
         rows = self._query(connections.GET[table], (key,))
         if not rows:
             return None
