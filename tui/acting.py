@@ -35,6 +35,7 @@ class Acting(Confirm, TellsTroubles):
     """
 
     def __init__(self, top: Top, client: AsyncClient, action: Action, peer: Peer | None) -> None:
+        """Prepare the question for `action` on `peer` (None: on all peers). No request is sent yet."""
         word = peer.name if action.typed and peer is not None else None
         super().__init__(
             f"{title(action, peer)}?", ["Asking for the plan ..."], word, yes=action.label.capitalize()
@@ -83,8 +84,8 @@ class Acting(Confirm, TellsTroubles):
         self._top.run_worker(self._do(), name=title(self._action, self._peer), exit_on_error=False)
 
     async def _do(self) -> None:
-        """Request the action, and write the result to the journal. A dialog that is still open closes, or shows the
-        error if the request failed."""
+        """Request the action, and note the request and its result in the journal. A dialog that is still open closes,
+        or shows the error if the request failed."""
         words = title(self._action, self._peer)
         self._top.say(f"{words}: requested")
         try:

@@ -66,8 +66,8 @@ ACTIONS: Mapping[str, Action] = {
 async def ask(client: AsyncClient, action: Action, peer: Peer | None, *, plan: bool) -> Json:
     """Request the action, and return the server's answer. Raises AtollError if the request fails.
 
-    A change of the ring needs a `peer`; with `plan` it is only planned, and nothing changes. For any other action
-    `plan` must be False, and `peer` None means all peers.
+    A change of the ring needs a `peer`, and returns before the data has moved. With `plan` it is only planned, and
+    nothing changes. For any other action `plan` must be False, and `peer` None means all peers.
     """
     if action.ring:
         assert peer is not None
@@ -130,9 +130,11 @@ def _fuller(peer: Peer | None, more: int) -> str:
 
 
 def _afterwards(cluster: Cluster, peer: Peer) -> list[str]:
-    """One line on the cluster without `peer`: how many peers keep how many copies, and how many copies may fail while a
-    majority remains. Peers whose `state` is dead, left, unknown or one of LEAVING do not count. Empty if the number of
-    replicas is not known."""
+    """One line on the cluster without `peer`: how many peers remain, how many copies they keep, and how many of these
+    may fail without losing the majority. Empty if the number of replicas is not known.
+
+    Peers that are dead, left, unknown or in a state of LEAVING do not count as remaining.
+    """
     staying = [
         one
         for one in cluster.peers
@@ -158,8 +160,8 @@ def _waiting(repair: Json | None, peer: Peer | None) -> list[str]:
 
 
 def refusal(action: Action, peer: Peer | None, error: AtollError) -> str:
-    """The server's message, without the prefix of the client. For a change of the ring that names the peer by its id;
-    for a command to the workers it says "all", which means all workers, even of one peer."""
+    """The error's message, escaped, without the prefix that the client adds. That prefix is "drain ID: " for a change
+    of the ring, and "pause all: " for a command to the workers (all workers, even of one peer)."""
     subject = peer.id if action.ring and peer is not None else "all"
     return clean(str(error).removeprefix(f"{action.name} {subject}: "))
 

@@ -14,7 +14,7 @@ APART = 3
 
 
 class Answers(Static):
-    """Hidden if the peer reports no answers."""
+    """Shows the questions and their answers. Hidden if the peer reports none."""
 
     def show(self, answers: Sequence[Answer]) -> None:
         """Draw the answers; hide the widget if there are none."""

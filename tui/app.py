@@ -90,6 +90,7 @@ class TopApp(Top, TellsTroubles):
         redraw_s: float = REDRAW_S,
         state: State | None = None,
     ) -> None:
+        """Set up the app on page 1. It receives events only after the first picture (`_begin`)."""
         super().__init__()
         self.source = source
         self.top_title = title
@@ -111,6 +112,7 @@ class TopApp(Top, TellsTroubles):
         self._soon: asyncio.TimerHandle | None = None
 
     def compose(self) -> ComposeResult:
+        """The header, page 1, the filter line, the newest lines of the journal, and the footer."""
         yield Header(id="header")
         with ContentSwitcher(id="pages", initial="page-1"):
             yield self._made(1)
@@ -119,7 +121,8 @@ class TopApp(Top, TellsTroubles):
         yield Footer(show_command_palette=False)
 
     def on_mount(self) -> None:
-        """Hide the filter line, start periodic redraws if `redraw_s` is set, and call `_begin` after the first draw."""
+        """Choose the ASCII style unless `unicode`, hide the filter line, and start periodic redraws if `redraw_s` is
+        set. `_begin` follows after the first picture."""
         self.set_class(not self.unicode, "-ascii")
         self.query_one("#filter", Input).display = False
         if self.redraw_s:
@@ -241,6 +244,8 @@ class TopApp(Top, TellsTroubles):
             self.page.open(peer_id, back_to=back_to)
 
     def get_system_commands(self, screen: Screen[object]) -> Iterable[SystemCommand]:
+        """The palette's commands: the current page's, then the app's. Pausing and resuming repair on all peers are left
+        out if the UI is read-only."""
         yield from self.page.commands()
         for number, page in PAGES.items():
             opens = partial(self.call_later, self.action_page, number)
@@ -257,16 +262,19 @@ class TopApp(Top, TellsTroubles):
         yield SystemCommand("Quit", "leave (q)", self.action_quit)
 
     def action_command_palette(self) -> None:
+        """Open the command palette, unless a palette is open already."""
         if not isinstance(self.screen, CommandPalette):
             self.push_screen(palette.commands())
 
     def search_themes(self) -> None:
+        """Open the palette in which the user chooses a theme."""
         self.push_screen(palette.themes())
 
     # --- keys
 
     def action_pause(self) -> None:
-        """Freeze the view below the header, or let it continue. Events are still applied to the state meanwhile."""
+        """Stop or resume the periodic drawing below the header. Events are still applied to the state meanwhile, so
+        switching pages or filtering shows the newest data."""
         self.paused = not self.paused
         self.redraw()
 
@@ -278,8 +286,8 @@ class TopApp(Top, TellsTroubles):
         self.say(f"copied {len(words.splitlines())} lines of {self.page.TITLE}")
 
     def action_help(self) -> None:
-        """Open the help: the enabled keys that are meant for the footer or have a tooltip, and what the current page's
-        drawings mean."""
+        """Open the help: the keys of the current page and of the app, and what the page's drawings mean. A key is
+        listed only if it is enabled, and is meant for the footer or has a tooltip."""
         own: dict[str, str] = {}
         everywhere = {"pages": f"1 to {max(PAGES)}"}
         for active in self.screen.active_bindings.values():

@@ -54,7 +54,8 @@ class Beliefs:
         return [one for one in self.observers if one.believes is not None]
 
     def opinions(self, member: str) -> dict[str, list[Observer]]:
-        """State -> the observers that believe the member to be in it."""
+        """State -> the observers that believe `member` to be in it. The member itself and observers whose view is
+        unknown are left out."""
         found: dict[str, list[Observer]] = {}
         for one in self.reporting:
             state = one.opinion_of(member)
@@ -109,7 +110,7 @@ class Differing:
 
 def differing(beliefs: Beliefs) -> Differing:
     """Find the usual state of each member, and the observers that deviate from it. The usual state is the one that most
-    observers report; in a tie, the better one."""
+    observers report; in a tie, the better one. A member has none if no other peer reports a view."""
     usual: dict[str, str] = {}
     odd: set[tuple[str, str]] = set()
     disputed: set[str] = set()
@@ -140,9 +141,11 @@ class Summary:
 
 
 def summary(beliefs: Beliefs, found: Differing) -> Summary:
-    """Say whether the reported views agree. If not, say in at most SENTENCES_MOST sentences which observers deviate,
-    and the fault if one is likely. Further sentences are about missing views, and about peers that answer although they
-    are considered gone."""
+    """Say whether the reported views agree. `found` is the result of `differing`.
+
+    If they differ, at most SENTENCES_MOST sentences name the observers that deviate, and the fault if one is likely.
+    Further sentences are about missing views, and about peers that answer although they are considered gone.
+    """
     reporting = beliefs.reporting
     if not beliefs.members or not reporting:
         return Summary(None, ("no peer has reported its view yet",))
@@ -219,8 +222,8 @@ def _disputes(beliefs: Beliefs, found: Differing) -> list[str]:
 
 
 def _cut_off(beliefs: Beliefs, found: Differing) -> list[Observer]:
-    """The observers that seem cut off. Each considers members gone whose usual state is "alive": at least two, and more
-    than half of the other members. Empty if that applies to half of the reporting observers or more."""
+    """The observers that seem cut off: each has lost (`_lost`) at least two members, and more than half of the others.
+    Empty unless they are a minority of the reporting observers."""
     reporting = beliefs.reporting
     cut = []
     for one in reporting:
@@ -244,8 +247,8 @@ def _dispute(
     """One sentence on the differing opinions about the peer `subject`, with the cause if one is likely. `opinions` maps
     a state to the observers that believe `subject` to be in it.
 
-    If the rarest opinion is that of a single observer, and it and `subject` consider each other gone, their ids are
-    added to `reported` as a pair. If the pair is there already, the result is "", so that it is told only once.
+    A broken link is assumed if one observer alone holds the rarest opinion, and it and `subject` consider each other
+    gone. Each link is told only once: its pair of ids is added to `reported`, and a repetition returns "".
     """
     name = subject.name
     parts = sorted(opinions.items(), key=lambda item: (len(item[1]), -_place(item[0])))

@@ -30,9 +30,11 @@ FOR_ALL: Final = {
 
 
 async def states(top: Top) -> dict[str, str]:
-    """Ask the cluster for its deliberate failures: peer name -> state, which is "runs" without a failure. Empty if the
-    UI is read-only or has no client, or if the request fails, as it does if `atoll dev` does not run the cluster or the
-    peers are too old."""
+    """Ask the cluster for its deliberate failures: peer name -> state, which is "runs" without a failure.
+
+    Empty if `atoll dev` does not run the cluster, or if the request fails, as it does with peers that are too old. Also
+    empty if the UI is read-only or has no client.
+    """
     client = top.source.client()
     if client is None or top.readonly:
         return {}
@@ -55,7 +57,7 @@ def commands(top: Top, known: Mapping[str, str]) -> Iterator[tuple[str, str, Cal
 
 
 def _begin(top: Top, verb: str, name: str | None) -> None:
-    """Run `_do` in a worker, without asking the user. Does nothing without a client."""
+    """Send the command `verb` in a worker (`_do`), without asking the user. Does nothing without a client."""
     if (client := top.source.client()) is not None:
         top.run_worker(_do(top, client, verb, name), name=verb, exit_on_error=False)
 

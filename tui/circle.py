@@ -56,7 +56,8 @@ Drawing = list[list[Cell]]
 
 
 def texture_of(state: str) -> str:
-    """How the arc of a peer in this state is filled: "solid", "chequered" or "hollow"."""
+    """How the arc of a peer in this state is filled: "solid" if it lives, "hollow" if it is dead or has left, and
+    "chequered" if it is suspect or its state is unknown."""
     if state in ("alive", "draining", "drained", "leaving"):
         return "solid"
     return "hollow" if state in ("dead", "left") else "chequered"

@@ -35,12 +35,14 @@ class Dialog(ModalScreen[T]):
     AUTO_FOCUS: ClassVar[str | None] = "#dialog-cancel"
 
     def __init__(self, title: str, lines: Lines, yes: str) -> None:
+        """`lines` are the text of the body; `yes` is the label of the accepting button."""
         super().__init__()
         self._title = title
         self._lines = _joined(lines)
         self._yes = yes
 
     def compose(self) -> ComposeResult:
+        """The title, the scrolling body, the widgets of `asked`, a line for `refuse`, and the two buttons."""
         with Vertical(id="dialog"):
             yield Static(Text(self._title, style="bold"), id="dialog-title")
             with VerticalScroll(id="dialog-body", can_focus=False):
@@ -73,6 +75,7 @@ class Dialog(ModalScreen[T]):
         getattr(body, f"scroll_{key.replace('page', 'page_')}")(animate=False)
 
     def on_button_pressed(self, event: Button.Pressed) -> None:
+        """Call `accept` for the accepting button, and cancel for the other."""
         event.stop()
         if event.button.id == "dialog-yes":
             self.accept()
@@ -85,7 +88,7 @@ class Dialog(ModalScreen[T]):
         self.accept()
 
     def say(self, lines: Lines) -> None:
-        """Replace the lines."""
+        """Replace the text of the dialog's body."""
         self.query_one("#dialog-lines", Static).update(_joined(lines))
 
     def refuse(self, problem: str) -> None:
@@ -94,6 +97,7 @@ class Dialog(ModalScreen[T]):
 
 
 def _joined(lines: Lines) -> Text:
+    """The lines as one text. Strings are taken literally, not as markup."""
     return Text("\n").join(Text(line) if isinstance(line, str) else line for line in lines)
 
 
@@ -119,6 +123,7 @@ class Confirm(Dialog[bool]):
             yield Input(id="dialog-input", compact=True)
 
     def on_mount(self) -> None:
+        """Choose the style as `Dialog` does, and disable the accepting button unless `allowed()`."""
         super().on_mount()
         self.changed()
 

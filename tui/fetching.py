@@ -27,6 +27,7 @@ class Fetching:
     """The current download, if there is one. `changed` is called when a download begins or ends."""
 
     def __init__(self, page: Page, changed: Callable[[], None]) -> None:
+        """`page` runs the download's worker and opens its dialogs."""
         self._page = page
         self._changed = changed
         self._transfer: Transfer | None = None
@@ -34,6 +35,7 @@ class Fetching:
 
     @property
     def under_way(self) -> bool:
+        """Whether a download is running; False while the user is still asked for the file."""
         return self._transfer is not None
 
     def words(self, now_s: float) -> str:
@@ -51,6 +53,7 @@ class Fetching:
         )
 
     def cancel(self) -> None:
+        """Cancel the download if one is `under_way`, without waiting for its end."""
         if self.under_way and self._worker is not None:
             self._worker.cancel()
 
@@ -114,4 +117,5 @@ class Fetching:
 
 
 def _bold(words: str) -> Text:
+    """The words in bold. A word that is longer than the line is wrapped, not cut."""
     return Text(words, style="bold", overflow="fold")

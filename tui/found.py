@@ -97,7 +97,7 @@ def _holders(peers: object) -> tuple[Holder, ...]:
 
 
 def summary(found: Found, *, unicode: bool) -> tuple[str, str]:
-    """The result in a sentence, and its colour."""
+    """The result of the lookup in a sentence, and its colour."""
     bucket = clean_name(found.bucket, unicode=unicode)
     if found.key is None:
         return f"bucket {bucket}: its first rows are in partition {_number(found.partition)}", ""
@@ -132,6 +132,7 @@ def rows_of(found: Found, peers: Mapping[str, Peer], *, unicode: bool) -> list[F
     that is newer than the answer."""
 
     def now(holders: Sequence[Holder]) -> tuple[Holder, ...]:
+        """The holders, each with its current state from `peers` if it is listed there."""
         return tuple(
             Holder(one.id, one.name, peers[one.id].state if one.id in peers else one.state, one.holds)
             for one in holders

@@ -19,9 +19,12 @@ STARTING_S = 10.0
 def view_line(
     title: str, state: State, now: float, *, reported_at: float | None, paused: bool, width: int
 ) -> Text:
-    """The top line: `title`, a note if `paused`, the peer that answers, the epoch, and the time since the shown data
-    was reported (`reported_at`). Peer and epoch are left out where they would leave no room for that age. Peer, epoch
-    and age are missing until the cluster is known."""
+    """The top line: `title`, a note if `paused`, the peer that answers, the epoch, and the age of the shown data, which
+    was reported at `reported_at`.
+
+    Peer and epoch are left out if they do not fit beside the age. Until the cluster is known there are only the title
+    and the note.
+    """
     text = Text(title, style="bold", no_wrap=True, overflow="crop")
     if paused:
         text.append("  PAUSED (p goes on)", style="bold yellow")
@@ -58,8 +61,8 @@ def verdict_line(state: State, now: float, *, unicode: bool) -> Text:
 
 
 def _outage_line(outage: Outage, now: float, *, unicode: bool, had_data: bool) -> Text:
-    """How long no peer has answered, as a red alarm. For the first STARTING_S it is only a yellow "waiting" if the
-    cluster was never reported (`had_data` is False)."""
+    """How long no peer has answered, as a red alarm. If the cluster was never reported (`had_data` is False), the first
+    STARTING_S seconds give only a yellow "waiting"."""
     down_s = now - outage.since
     if not had_data and down_s < STARTING_S:
         return Text(f"waiting for a peer to answer, {age_words(down_s)}", style="yellow")

@@ -82,8 +82,8 @@ def worst_in(ranks: bytes, within: range) -> int:
 
 
 def next_trouble(ranks: bytes, after: int) -> int | None:
-    """The first partition after the partition `after` that is not full, wrapping around and ending with `after` itself;
-    None if all are full."""
+    """The next partition whose health class is not FULL; None if there is none. The search begins behind the partition
+    `after`, wraps around, and ends with `after` itself."""
     order = (*range(after + 1, len(ranks)), *range(min(after + 1, len(ranks))))
     return next((partition for partition in order if class_of(ranks[partition]) != FULL), None)
 

@@ -21,12 +21,12 @@ COLUMN = 32
 
 class HelpScreen(ModalScreen[None]):
     def __init__(self, title: str, page: Keys, everywhere: Keys, meaning: str, *, columns: int) -> None:
-        """Show the keys and the `meaning` of the page called `title`. `page`: its own keys; `everywhere`: those of
-        every page. `columns`: how many keys stand side by side."""
+        """Prepare the text of the help. The arguments are those of `help_text`."""
         super().__init__()
         self._text = help_text(title, page, everywhere, meaning, columns)
 
     def compose(self) -> ComposeResult:
+        """The text of the help, in an area that scrolls."""
         with VerticalScroll(id="help"):
             yield Static(self._text)
 

@@ -37,6 +37,7 @@ class Entry:
 
     @property
     def colour(self) -> str:
+        """The colour of the entry's level; "" (the terminal's own) for info and unknown levels."""
         return LEVEL_COLOURS.get(self.level, "")
 
     @property
@@ -67,7 +68,7 @@ def entry_of(data: Mapping[str, Any]) -> Entry:
 
 
 def _sentence(message: object) -> str:
-    """One printable line."""
+    """The message as one line, with unprintable characters escaped."""
     return clean(as_line(message))
 
 
@@ -101,6 +102,7 @@ class Journal:
         return len(self._entries)
 
     def __iter__(self) -> Iterator[Entry]:
+        """The entries, oldest first."""
         return iter(self._entries)
 
     def newest(self, count: int) -> list[Entry]:

@@ -67,6 +67,7 @@ class Listing:
         self.items, self.next, self.asked, self.error, self.at = [], None, False, "", None
 
     def add_buckets(self, buckets: Iterable[BucketInfo], *, unicode: bool) -> None:
+        """Append an item for each bucket."""
         for bucket in buckets:
             shown = clean_name(bucket.name, unicode=unicode)
             self.items.append(Item("bucket", bucket.name, shown, unicode, bucket=bucket))
@@ -87,14 +88,14 @@ class Listing:
         return clean_name(name[len(self.prefix) :], unicode=unicode) or ITSELF
 
     def visible(self) -> Sequence[Item]:
-        """The items whose name, after `prefix`, begins with `filter`. The filter is applied here only to buckets, which
-        are all loaded; below a bucket the server applies it."""
+        """The items to show: those whose name, after `prefix`, begins with `filter`. Buckets are all loaded, so they
+        are filtered here. Keys and prefixes are returned as loaded, because the server has filtered them."""
         if self.bucket is None and self.filter:
             return [item for item in self.items if item.name.startswith(self.filter)]
         return self.items
 
     def path(self, *, unicode: bool) -> str:
-        """The place in words."""
+        """The place as it is displayed: "all buckets", or bucket/prefix with the prefix escaped."""
         if self.bucket is None:
             return "all buckets"
         return f"{self.bucket}/{clean_name(self.prefix, unicode=unicode)}"

@@ -69,6 +69,7 @@ class Log(Page):
     ]
 
     def __init__(self, id: str | None = None) -> None:
+        """Begin with all levels shown."""
         super().__init__(id=id)
         self._floor = 0
         self._last: Entry | None = None
@@ -77,6 +78,7 @@ class Log(Page):
         self._dated = False
 
     def compose(self) -> ComposeResult:
+        """The status line, the table, and the entry under the cursor in full."""
         yield Static(id="log-state")
         yield LogRows(log_columns(dated=False), key=lambda row: row.entry.id, empty="nothing found", id="log")
         yield Static(id="entry")
@@ -174,6 +176,7 @@ class Log(Page):
         self.top.redraw_page()
 
     def commands(self) -> Iterable[SystemCommand]:
+        """The palette's commands of this page: follow the newest line, and switch the level."""
         yield SystemCommand("Follow", "go to the newest line and stay there (f)", self.action_follow)
         yield SystemCommand("Level", "all, warnings and errors, errors only (l)", self.action_level)
 

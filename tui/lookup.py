@@ -22,8 +22,8 @@ class Lookup:
     """The question where a key or a bucket is stored, and the latest answer (`found`) or error (`problem`)."""
 
     def __init__(self, page: Page, answered: Callable[..., None]) -> None:
-        """`page` runs the requests. `answered(first=...)` is called after each answer or failed request; `first` is
-        True if `found` was None before the request. Without a client it is called with False."""
+        """`page` runs the requests. `answered(first=...)` is called after each answer or failure. `first` is True if a
+        request was sent while `found` was None."""
         self._page = page
         self._answered = answered
         self._at = 0
@@ -59,13 +59,14 @@ class Lookup:
         self._ask()
 
     def further(self) -> None:
-        """Ask for the next chunks, and after the last ones for the first again."""
+        """Ask for the next chunks, and after the last ones for the first again. Does nothing unless `has_further`."""
         if self.has_further and self.found is not None:
             self._at = self.found.next or 0
             self._ask()
 
     def refresh_if_old(self) -> None:
-        """Repeat the question if `AGAIN_S` has passed and no request is under way."""
+        """Repeat the question, if there is one, once `AGAIN_S` has passed since it was last sent and no request is
+        under way."""
         busy = self._worker is not None and not self._worker.is_finished
         if self.asked and not busy and self._page.top.clock() - self._asked_at >= AGAIN_S:
             self._ask()
@@ -79,7 +80,7 @@ class Lookup:
 
     async def _answer(self) -> None:
         """Make the request, set `found` or `problem`, and call `answered`. NotFound also clears `found`; any other
-        AtollError leaves the last answer."""
+        AtollError leaves the last answer. Without a client nothing is sent, and `problem` is set."""
         client = self._page.top.source.client()
         bucket, _, key = self.asked.partition("/")
         first = self.found is None

@@ -49,6 +49,7 @@ class Marks:
     spots: Mapping[int, str] | None = None
 
     def __bool__(self) -> bool:
+        """Whether `held` or `spots` is given, even if it is empty."""
         return self.held is not None or self.spots is not None
 
 
@@ -86,9 +87,11 @@ class MapView(Widget, can_focus=True):
 
         @property
         def control(self) -> MapView:
+            """The map that posted the message."""
             return self.map
 
     def __init__(self, *, id: str | None = None) -> None:
+        """Begin with an empty map, for a terminal with Unicode and colour."""
         super().__init__(id=id)
         self.unicode = self.colour = True
         self.digits = False
@@ -156,7 +159,8 @@ class MapView(Widget, can_focus=True):
         self.post_message(self.Moved(self))
 
     def go_to_trouble(self) -> bool:
-        """Put the cursor on the next partition that is not full, wrapping around. Returns False if all are full."""
+        """Put the cursor on the next partition whose health class is not FULL, wrapping around. Returns False if there
+        is none."""
         found = next_trouble(self._ranks, self.cursor or 0)
         if found is not None:
             self.go(found, exact=True)
@@ -170,12 +174,15 @@ class MapView(Widget, can_focus=True):
         self.post_message(self.Moved(self))
 
     def on_focus(self) -> None:
+        """Redraw, to show the cursor."""
         self.refresh()
 
     def on_blur(self) -> None:
+        """Redraw, to hide the cursor."""
         self.refresh()
 
     def render_line(self, y: int) -> Strip:
+        """Draw line `y`: its label if there is room for labels, then its cells as half blocks or glyphs."""
         columns = self._blocks(y) if self.blocks else self._glyphs(y)
         surface = self.rich_style
         segments = [Segment(self._label(y), surface + Style(dim=True))] if self._axis else []
@@ -248,7 +255,8 @@ class MapView(Widget, can_focus=True):
     # --- keys and mouse
 
     def action_move(self, across: int, down: int) -> None:
-        """Move the cursor by so many cells and rows. A move beyond the first or the last cell does nothing."""
+        """Move the cursor by `across` cells and `down` rows. A move past the end of a row continues in the adjacent
+        row. A move beyond the first or the last cell does nothing."""
         cell = self.fit.cell_of(self._cursor) + across + down * self.fit.columns
         if 0 <= cell < self.fit.cells:
             self.go(self.fit.within(cell).start, exact=False)

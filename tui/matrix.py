@@ -79,9 +79,11 @@ class Matrix(ScrollView, can_focus=True):
 
         @property
         def control(self) -> Matrix:
+            """The matrix that posted the message."""
             return self.matrix
 
     def __init__(self, *, id: str | None = None) -> None:
+        """Begin with an empty matrix, for a terminal with Unicode."""
         super().__init__(id=id)
         self.unicode = True
         self._shown: Shown | None = None
@@ -92,7 +94,8 @@ class Matrix(ScrollView, can_focus=True):
     # --- what is in it
 
     def show(self, shown: Shown, *, dim: bool) -> None:
-        """Replace everything. The cursor stays on its pair of peers if both are still shown."""
+        """Replace the contents, dimmed if `dim`. The cursor stays on its pair of peers if both are still shown. Does
+        not post `Moved`."""
         pair = self.pair
         self._shown, self._dim = shown, dim
         self._labels = labels_of(len(shown.beliefs.members))
@@ -147,11 +150,13 @@ class Matrix(ScrollView, can_focus=True):
                 self.virtual_size = size
 
     def on_resize(self) -> None:
+        """Compute the size of the whole matrix again, as the spacing of its cells depends on the width."""
         self._resize()
 
     # --- drawing
 
     def render_line(self, y: int) -> Strip:
+        """Draw line `y` of the visible area. The headings stay at the top while the rows scroll."""
         width, shown = self.size.width, self._shown
         if shown is None:
             return Strip.blank(width, self.rich_style)
@@ -226,6 +231,7 @@ class Matrix(ScrollView, can_focus=True):
     # --- keys and mouse
 
     def action_move(self, across: int, down: int) -> None:
+        """Move the cursor by `across` columns and `down` rows, at most to the edge."""
         self._go(self._at[0] + down, self._at[1] + across)
 
     def action_page(self, by: int) -> None:
@@ -249,9 +255,11 @@ class Matrix(ScrollView, can_focus=True):
             self._go(row, across if event.x >= self._side else self._at[1])
 
     def on_focus(self) -> None:
+        """Redraw, to show the cursor."""
         self.refresh()
 
     def on_blur(self) -> None:
+        """Redraw, to hide the cursor."""
         self.refresh()
 
     def _go(self, row: int, column: int) -> None:
