@@ -44,8 +44,8 @@ VERBS: Mapping[str, Verb] = {
 
 
 def where(line: Line, repair: Repair) -> str:
-    """The peers that a command on this row applies to, in words: "on peer-2", or "on all 5 peers". All includes those
-    that a filter hides and those that did not answer."""
+    """The peers that a command on this row applies to, in words such as "on peer-2" or "on all 5 peers". "All" includes
+    peers that a filter hides or that did not answer."""
     if line.peer is not None:
         return f"on {line.peer}"
     count = len(repair.of(line.worker)) + len(repair.silent)
@@ -53,8 +53,8 @@ def where(line: Line, repair: Repair) -> str:
 
 
 def question(verb: Verb, line: Line, repair: Repair, per_second: float | None) -> tuple[str, list[str]]:
-    """The title and the lines of the dialog. `per_second` is the new limit for "throttle" (0: no limit), and None for
-    other verbs."""
+    """The title and the lines of the dialog that asks to confirm a command. `per_second` is the new limit for
+    "throttle" (0: no limit), and None for other verbs."""
     title = f"{verb.verb.capitalize()} {line.worker} {where(line, repair)}?"
     lines = [verb.does if per_second is None else throttled(per_second) + ", also after a restart."]
     if line.peer is None and repair.silent:
@@ -81,8 +81,8 @@ def rate_problem(words: str) -> str:
 
 
 def outcome(verb: Verb, line: Line, answer: Mapping[str, Any]) -> tuple[str, str]:
-    """What the peers answered, as a sentence and its level in the journal. It names at most NAMED_MOST peers on which
-    the command failed."""
+    """The journal's sentence about the peers' answer to a command, and its level: "error" if it failed on any peer,
+    else "good", or "warning" if nothing was done. At most NAMED_MOST failed peers are named."""
     done = repair_of(answer)
     did = (
         f"{line.worker} {verb.did} on {_peers(done)}" if done.reports else f"{line.worker}: nothing was done"

@@ -104,7 +104,7 @@ def repair_of(answer: Json | None) -> Repair:
 
 
 def _report(entry: Json) -> WorkerReport:
-    """One entry of the answer; invalid values become unknown."""
+    """Parse the entry of one worker on one peer. Invalid values become unknown; invalid counters are left out."""
     node = as_mapping(entry.get("node"))
     state = _words(entry.get("state"))
     return WorkerReport(
@@ -129,9 +129,8 @@ def _report(entry: Json) -> WorkerReport:
 
 
 def lines_of(repair: Repair, unfolded: Collection[str], words: str, *, unicode: bool) -> list[Line]:
-    """The rows: one for each worker, followed by one for each of its peers if it is unfolded; at the end the peers that
-    did not answer. `words` is the filter: only matching reports are shown and summed, and their workers are unfolded.
-    It applies to the peers that did not answer, too."""
+    """The table's rows: each worker, followed by its peers if it is in `unfolded`; then the peers that did not answer.
+    With a filter (`words`), only matching reports and peers are shown and summed, and all workers are unfolded."""
     groups: dict[str, list[WorkerReport]] = {}
     for one in repair.reports:
         if matches(words, one.worker, one.peer, one.state, one.last_error):
@@ -167,14 +166,15 @@ def oldest(reports: Iterable[WorkerReport]) -> float | None:
 
 
 def left(reports: Iterable[WorkerReport]) -> float | None:
-    """Seconds until the last worker with a queue has finished; None if one of them makes no progress, or if no queue is
-    left. A worker whose queue is unknown is ignored."""
+    """Estimated seconds until all these queues are empty. Unknown queues are ignored. None if no queue is left, or if a
+    worker with a queue has no estimate, as while it makes no progress."""
     waiting = [one.left_s for one in reports if one.queue]
     return max((value or 0.0 for value in waiting), default=None) if None not in waiting else None
 
 
 def summary(repair: Repair) -> list[tuple[str, str]]:
-    """The sum over all workers as a sentence, in (words, style)."""
+    """The line above the table, as parts (words, style): how many workers are in each state, their total queue and
+    rate, and the time left."""
     if not repair.reports and not repair.silent:
         return [("the background workers are not known yet", "bright_black")]
     workers = len({one.worker for one in repair.reports})
@@ -218,7 +218,7 @@ def detail_lines(line: Line | None) -> list[tuple[str, str]]:
 
 
 def _counters(reports: Sequence[WorkerReport]) -> str:
-    """The workers' own counters, summed by name."""
+    """The workers' own counters, summed by name, as the end of a sentence: ", passes 3, removed 12"."""
     sums: dict[str, int] = {}
     for one in reports:
         for name, count in one.detail.items():
@@ -255,7 +255,8 @@ def _name(line: Line) -> Cell:
 
 
 def _state(line: Line) -> Cell:
-    """The worst state of the row's reports. If only some peers are in it, their number comes first: "2 failing"."""
+    """The state cell: the row's worst state. If only some of its peers are in that state, their number comes first: "2
+    failing"."""
     look = line.look
     glyph = look.glyph if line.unicode else look.plain
     same = sum(one.state == look.word for one in line.reports)
@@ -264,8 +265,8 @@ def _state(line: Line) -> Cell:
 
 
 def _error(line: Line) -> Cell:
-    """The last error of the first failing report that has one, else of the first report that has one. For a peer that
-    did not answer: the reason."""
+    """The cell with the row's last error; that of a failing peer is preferred. For a peer that did not answer, it has
+    the reason."""
     failing = next((one for one in line.reports if one.last_error and one.state == "failing"), None)
     shown = failing or next((one for one in line.reports if one.last_error), None)
     if shown is None:
@@ -280,6 +281,7 @@ def _of_ones(words: Callable[[Sequence[WorkerReport]], str]) -> Callable[[Line],
 
 
 def _left_words(left_s: float | None) -> str:
+    """The time left in words, such as "3 min left"; "time left not known" for None."""
     return f"{age_words(left_s)} left" if left_s is not None else "time left not known"
 
 
@@ -310,6 +312,7 @@ def _many(number: float | None) -> str:
 
 
 def _int(number: float | None) -> int | None:
+    """The number without its fraction; None stays None."""
     return None if number is None else int(number)
 
 
