@@ -91,9 +91,9 @@ class Credentials:
         return header is not None and hmac.compare_digest(_credentials_in(header), self._root)
 
     async def check(self, header: str | None) -> Principal:
-        """Return the sender of a request with this Authorization header. Raises Denied (401 without credentials, for an
-        ended session and for an invalid pass; 403 for an access key that is wrong or cannot be used now, and for
-        malformed credentials), Unavailable."""
+        """Return the sender of a request with this Authorization header. Raises Denied (401) for missing credentials,
+        an ended session or an invalid pass. Raises Denied (403) for malformed credentials, or an access key that is
+        wrong or cannot be used now. Also raises Unavailable."""
         if not header:
             raise Denied(
                 "this needs credentials: sign in, send Authorization: Bearer ACCESS:SECRET, or use curl -u ACCESS:SECRET",
@@ -169,10 +169,14 @@ class Credentials:
         return _principal(found[1], found[2], session=found[0])
 
     async def of_pass(self, text: str, path: str = "", *, renews: bool = False) -> Principal:
-        """Return the principal of the session for which the pass `text` was made, and note the session's use. `path`:
-        the path of the request if `text` is the signature of a signed address; "" for an ordinary pass. With `renews`,
-        accept a pass until `passes.RENEWED_S` after its end, to exchange it for a new one. Raises Denied (401) if the
-        pass is invalid, has expired, or was made for another path, or if the session has ended; Unavailable."""
+        """Return the principal of the session for which the pass `text` was made, and note the session's use.
+
+        `path`: the request's path if `text` is the signature of a signed address; "" for an ordinary pass. `renews`:
+        accept a pass until `passes.RENEWED_S` after its end, to exchange it for a new one.
+
+        Raises Denied (401) if the pass is invalid, has expired or was made for another path, or if the session has
+        ended; Unavailable.
+        """
         given = self._passes.open(text, renews=renews)
         found = await self._signed_in(given.row) if given.path == path else None
         if found is None:
@@ -185,16 +189,17 @@ class Credentials:
         return _principal(found[1], found[2], session=found[0])
 
     def of_views(self, text: str) -> Principal:
-        """Return a sender that may see the cluster and do nothing else. It is used while `check` raises Unavailable
-        (PASS-3). The session is not looked up. Raises Denied unless `text` is a valid pass for VIEWS."""
+        """Return an anonymous viewer for a pass for VIEWS, without looking up its session. It is used while `check`
+        raises Unavailable (PASS-3). The caller must let it see the cluster and do nothing else. Raises Denied unless
+        `text` is a valid pass for VIEWS."""
         given = self._passes.open(text)
         if given.path != VIEWS:
             raise _wrong()
         return Principal(NOBODY, "a viewer", operator=False, session=given.session, viewer=True)
 
     async def has_same_rights(self, principal: Principal) -> bool:
-        """Whether the credentials of a running request are still valid and give an equal principal. Raises
-        Unavailable."""
+        """Whether the access key or session of a running request is still valid and gives an equal principal. The
+        expiry of a pass is not checked. Always True for the root key. Raises Unavailable."""
         if principal is ROOT:
             return True
         if principal.access_key:
@@ -204,8 +209,8 @@ class Credentials:
         return found is not None and _principal(found[1], found[2], session=found[0]) == principal
 
     async def _signed_in(self, row: bytes) -> tuple[Session, User, Tenant] | None:
-        """Return the session of this row with its user and tenant; None if it has ended, or if the user or tenant is
-        gone or not ACTIVE."""
+        """Return the session whose record has the key `row`, with its user and tenant; None if it has ended, or if the
+        user or tenant is gone or not ACTIVE."""
         for _ in range(2):
             session = await self._sessions.fresh.get(row)
             user, tenant = (None, None) if session is None else await self._user(session.user)
@@ -219,8 +224,9 @@ class Credentials:
         return None
 
     async def without_session(self, user: bytes, grants: tuple[Grant, ...]) -> Principal | None:
-        """Return a principal that acts for a user without a session, as share links do, within `grants`. Return None if
-        the user or its tenant is gone or not ACTIVE. With ROOT_USER, it acts for the root key. Raises Unavailable."""
+        """Return a principal that acts for a user without a session, as share links do; with ROOT_USER, for the root
+        key. It is limited to `grants`, and is never an operator or viewer. None if the user or its tenant is gone or
+        not ACTIVE. Raises Unavailable."""
         if user == ROOT_USER:
             return Principal(ROOT.caller, ROOT.name, False, grants)
         found, tenant = await self._user(user)

@@ -54,6 +54,7 @@ class SecondFactorRequired(Denied):
     status = 401
 
     def __init__(self, challenge: str, factors: Sequence[str]) -> None:
+        """Make the error, with a message that names the accepted kinds of factors."""
         super().__init__(f"a code is needed as well: {' or '.join(factors)}")
         self.challenge = challenge
         self.factors = tuple(factors)
@@ -83,8 +84,9 @@ class Factors:
     # --- signing in
 
     async def ask(self, user: User, kinds: Sequence[str], origin: Origin) -> SecondFactorRequired:
-        """Make a sign-in wait for a code of one of these kinds, and return the error that tells the client. The code is
-        queued for sending at once, unless TOTP is among `kinds`. Raises Denied, Unavailable."""
+        """Make a sign-in wait for a code of one of these kinds, and return the error that tells the client. Unless TOTP
+        is among `kinds`, send a code at once (`_send`). Raises Denied if too many codes were sent (SENT_MOST);
+        Unavailable."""
         sent = () if TOTP in kinds else kinds
         code = await self._new_code(user, origin) if sent else ""
         ticket = await self._proofs.begin(user, SIGN_IN, CODE_S, code=code, about=" ".join(kinds))
@@ -92,8 +94,8 @@ class Factors:
         return SecondFactorRequired(ticket, kinds)
 
     async def send(self, ticket: str, kind: str, origin: Origin) -> None:
-        """Send a new code by `kind` (EMAIL or HOOK) for the waiting sign-in of this ticket; earlier codes are void.
-        Raises Invalid if the sign-in does not accept that kind; Denied, Unavailable."""
+        """Send a new code by `kind` for the waiting sign-in of this ticket. It replaces the code sent before. Raises
+        Invalid for TOTP, and for a kind that the sign-in does not accept; Denied, Unavailable."""
         proof, user = await self.waiting(ticket)
         if kind == TOTP or kind not in proof.about.split():
             raise Invalid(f"no code can be sent by {kind[:20]!r} here", code="InvalidArgument")
@@ -155,8 +157,8 @@ class Factors:
         return f"{secrets.randbelow(1_000_000):06d}"
 
     def _send(self, user: User, kinds: Sequence[str], code: str, life_s: float) -> None:
-        """Queue a code for sending by mail and by the hook, each if it is among `kinds`. The mail says that the code is
-        valid for `life_s`."""
+        """Queue a code for sending in each way that `kinds` names, EMAIL or HOOK. A way that this peer lacks is skipped
+        without an error. The mail says that the code is valid for `life_s`."""
         if EMAIL in kinds:
             self._outbox.mail(user.email, self._mails.code(code, life_s))
         if HOOK in kinds:
@@ -226,7 +228,7 @@ class Factors:
         return [f"{code[:5]}-{code[5:]}" for code in codes]
 
     def _check_kind(self, user: User, kind: str) -> None:
-        """Raise Invalid if the user cannot get codes of this kind."""
+        """Raise Invalid if this is no kind of factor, or if this peer cannot send its codes to the user."""
         wrong = {
             EMAIL: ""
             if user.email and self._outbox.mails

@@ -40,9 +40,9 @@ class Hits(NamedTuple):
 
 
 async def find(indexes: Sequence[Index], text: str, start: bytes, limit: int) -> Hits:
-    """Return up to `limit` owners of names that contain `text`: first those of the first index, then those of the next
-    one. There may be fewer although more follow, because one call stops after about READ_MOST names. `start`: b"" at
-    the beginning, else `next` of the page before. Raises Unavailable."""
+    """Return up to `limit` hits for names that contain `text`, regardless of capitals, one index after the other. There
+    may be fewer although more follow, because one call stops after about READ_MOST names. The caller must check that
+    each owner still has the name. `start`: b"" at the beginning, else `next` of the page before. Raises Unavailable."""
     wanted = folded(text.strip())
     found: list[Hit] = []
     number, at = (start[0], start[1:]) if start else (0, b"")

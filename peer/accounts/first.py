@@ -19,10 +19,12 @@ log = logging.getLogger(__name__)
 
 
 async def make_first(env: Env, users: Users, name: str, password: str) -> None:
-    """Create an operator of this name, unless the cluster has an operator, even a disabled one. All peers may do so at
-    once, and may die at any moment. If a user who is no operator or the root key has the name, only log an error. While
-    registers cannot be reached, or another peer is creating the operator, try again without a time limit. Any other
-    AtollError is logged and not raised."""
+    """Create an operator of this name, unless the cluster has one that is active or disabled. All peers may do so at
+    once, and may die at any moment.
+
+    While registers cannot be reached, or another peer is creating the operator, try again without a time limit. Any
+    other AtollError is only logged. So is a name that belongs to the root key, or to a user who is no operator.
+    """
     pause_s = PAUSE_S
     while True:
         try:
@@ -36,8 +38,8 @@ async def make_first(env: Env, users: Users, name: str, password: str) -> None:
 
 
 async def _make(users: Users, name: str, password: str) -> None:
-    """Look among all users for an operator that is not NEW. If there is none, create it, or activate one that another
-    peer has begun to create. If `name` belongs to a user who is no operator, or to the root key, only log an error."""
+    """Make one attempt of `make_first`. If another peer has begun to create the operator, activate that user instead of
+    creating one."""
     start: bytes | None = b""
     while start is not None:
         page = await users.page(start)

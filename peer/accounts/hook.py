@@ -50,7 +50,7 @@ class CodeHook:
             raise Unavailable(f"the hook for codes failed: {problem}")
 
     async def _post(self, content: bytes) -> str:
-        """Send the content to the URL. Return what went wrong, "" if nothing did."""
+        """POST the content to the URL. Return "" for a 2xx status, else the status in words. Network errors are raised."""
         headers = {"Content-Type": "application/json"}
         async with (
             aiohttp.ClientSession() as session,
@@ -59,7 +59,8 @@ class CodeHook:
             return "" if 200 <= answer.status < 300 else f"it answered {answer.status}"
 
     async def _run(self, content: bytes) -> str:
-        """Run the command with this content as its input. Return what went wrong, "" if nothing did."""
+        """Run the command with this content as its input, and kill it if cancelled. Return what went wrong, "" if
+        nothing did. Raises OSError if it cannot be started."""
         if not self._command:
             return "its command is empty"
         process = await asyncio.create_subprocess_exec(

@@ -98,6 +98,7 @@ class AccessKeys:
 
 
 def _no_key(access_key: str) -> NotFound:
+    """The error for an access key that does not exist."""
     return NotFound(
         f"there is no access key {access_key[:80]!r}; `atoll key list` shows yours", code="NoSuchAccessKey"
     )

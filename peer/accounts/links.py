@@ -157,9 +157,9 @@ class Links:
         return base64.urlsafe_b64encode(self._sealer.mark(link.password, link.user + link.id)).decode()
 
     async def _check(self, link: Link, password: str | None, network: str) -> None:
-        """Check the password of a link. The try is counted for this network; a right password resets the count and is
-        cached, so that it is neither counted nor hashed again. Raises PasswordNeeded if it is missing or wrong, and
-        Denied after TRIES."""
+        """Check the password of a link, and count the try for this network. A right password resets the count. This
+        peer also caches it, so that it is neither counted nor hashed again. Raises PasswordNeeded if it is missing or
+        wrong, and Denied after TRIES wrong ones within an hour."""
         if not password:
             raise PasswordNeeded("this link needs a password; with curl: -u :PASSWORD")
         given = link.user + link.id + password.encode("utf-8", "surrogateescape")
@@ -192,6 +192,8 @@ class Links:
         this = Download(secrets.token_bytes(8), mark, self._env.wall_us())
 
         def judge(now: Link | None) -> Link | NotFound:
+            """Add this download to the link unless it is counted already or continues one; NotFound if revoked or used
+            up."""
             if now is None:
                 return no_link()
             recent = self._recent(now)
@@ -204,9 +206,9 @@ class Links:
         await self._table.change(link.user + link.id, judge)
 
     async def check(self, link: Link, network: str, content: bytes | None = None) -> None:
-        """Raise NotFound (410) if this network can neither begin a download nor continue one of `content`. With None as
-        `content`, only a new download is considered. Nothing is counted. Also raises NotFound (404) if a link with a
-        limit was revoked, and Unavailable."""
+        """Check a link's limit of downloads, without counting one. Raises NotFound (410) if the limit is reached,
+        unless this network can continue a download of `content` (see `count`). Also raises NotFound (404) if the link
+        was revoked, and Unavailable. A link without a limit is not checked."""
         if not link.most:
             return
         now = await self._table.get(link.user + link.id)
@@ -238,6 +240,7 @@ class Links:
         for row, count in counted.items():
 
             def judge(now: Link | None, count: int = count) -> Link | NotFound:
+                """Add `count` downloads to the link's record; NotFound if the link is gone."""
                 return no_link() if now is None else now._replace(used=now.used + count)
 
             with contextlib.suppress(AtollError):  # it was revoked, or its owners do not answer

@@ -61,6 +61,7 @@ class Mails:
         )
 
     def password_changed(self, name: str) -> Mail:
+        """Compose the mail that tells the owner of the account `name` that its password was changed."""
         return self._mail(
             f"Your password at {self._host} was changed",
             f"The password of your account {name} was changed, and all other sessions have ended.",
@@ -78,8 +79,8 @@ class Mails:
 
 
 def _duration(seconds: float) -> str:
-    """A time in words, such as "5 minutes". It is rounded down to its unit, so that a code lasts as long as its mail
-    says. A second that has begun counts as whole."""
+    """A time in words, such as "5 minutes". From 2 minutes on it is rounded down to minutes or hours, so that a code
+    lasts as long as its mail says. A second that has begun counts as whole."""
     whole_s = max(0, math.ceil(seconds))
     for unit_s, units in ((3600, "hours"), (60, "minutes")):
         if whole_s >= 2 * unit_s:

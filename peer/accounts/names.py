@@ -86,6 +86,7 @@ async def claim(table: Table[Reference], key: bytes, owner: bytes, holds: Holds)
             return False
 
         def judge(current: Reference | None, seen: Reference | None = seen) -> Reference | None:
+            """Take the name if its entry is absent or still equal to `seen`; otherwise leave the entry alone."""
             return mine if current is None or current == seen else current
 
         if await table.change(key, judge) == mine:

@@ -23,14 +23,14 @@ class Carrier(Protocol):
     """Sends mails to a mail server."""
 
     async def send(self, to: str, mail: Mail) -> None:
-        """Raises Unavailable."""
+        """Hand a mail for the address `to` to the mail server. Raises Unavailable."""
 
 
 class Hook(Protocol):
     """Sends codes to users in the operators' own way, such as SMS."""
 
     async def send(self, user: User, code: str) -> None:
-        """Raises Unavailable."""
+        """Hand over a code for delivery to this user. Raises Unavailable."""
 
 
 class Outbox:

@@ -38,7 +38,9 @@ T = TypeVar("T")
 class Hasher(Protocol):
     """Hashes passwords and checks them. Both methods raise Unavailable while too many others wait."""
 
-    async def hash(self, password: str) -> str: ...
+    async def hash(self, password: str) -> str:
+        """Return a salted hash of the password, to be stored. Whether the password is allowed is not checked."""
+
     async def matches(self, hashed: str, password: str) -> bool:
         """Whether a password has this hash. With "" as `hashed`, return False after the same time as for a wrong
         password."""
@@ -48,6 +50,7 @@ class Argon2:
     """The `Hasher` that peers use: Argon2id, in a bounded pool of threads."""
 
     def __init__(self) -> None:
+        """Set up Argon2id and a pool of AT_ONCE threads with low priority."""
         self._hasher = PasswordHasher(time_cost=PASSES, memory_cost=MEMORY_KIB, parallelism=LANES)
         self._threads = ThreadPoolExecutor(
             AT_ONCE, thread_name_prefix="password", initializer=_lower_priority
@@ -57,6 +60,7 @@ class Argon2:
         """A hash to compare with if the account has none, so that it takes as long."""
 
     async def hash(self, password: str) -> str:
+        """Return a salted Argon2id hash of the password's `normal` form. Raises Unavailable while too many others wait."""
         return await self._run(lambda: self._hasher.hash(normal(password)))
 
     async def matches(self, hashed: str, password: str) -> bool:
@@ -107,7 +111,7 @@ def _common() -> frozenset[str]:
 
 
 def check_password(password: str) -> str:
-    """Return the password if it may be set. Raises Invalid."""
+    """Return the password unchanged. Raises Invalid if it is too common, too short or too long."""
     if normal(password).lower() in _common():
         raise Invalid("this password is one of the most common; choose another one", code="WeakPassword")
     if len(normal(password)) < LEAST_CHARACTERS:

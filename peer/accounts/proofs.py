@@ -109,6 +109,7 @@ class Proofs:
         is gone or has expired."""
 
         def judge(now: Proof | None) -> Proof | Denied:
+            """Add one try to the row; Denied if it is gone, has expired, or has had TRIES."""
             if now is None or self._env.wall_us() >= now.until_us:
                 return expired()
             if now.tries >= TRIES:
@@ -129,6 +130,7 @@ class Proofs:
         mark = self.mark(proof, code)
 
         def judge(now: Proof | None) -> Proof | Denied:
+            """Remove the code's HMAC from the row; Denied if the row is gone or lacks it."""
             if now is None or mark not in now.marks:
                 return wrong_code("this recovery code is wrong, or was used before; try another one")
             return now._replace(marks=tuple(one for one in now.marks if one != mark))
@@ -140,6 +142,7 @@ class Proofs:
         (PROOF-1), or if the row is gone."""
 
         def judge(now: Proof | None) -> Proof | Denied:
+            """Store `step` as the last one used; Denied if the row is gone or has this step or a later one."""
             if now is None or now.step >= step:
                 return wrong_code("this code was used already; wait until the app shows the next one")
             return now._replace(step=step)
@@ -147,20 +150,23 @@ class Proofs:
         await self._table.change(proof.key, judge)
 
     async def remove(self, user: bytes, kind: str, id: bytes = b"") -> None:
+        """Delete a row. Unlike `use`, it is no error if there is none."""
         await self._table.delete(Proof(user, kind, id).key)
 
 
 def expired() -> Denied:
+    """The error (CodeExpired) for a code or ticket that is too old, used up or void."""
     return Denied("this code is too old, or was used already; begin again", code="CodeExpired")
 
 
 def wrong_code(message: str = "this code is wrong; type the newest one") -> Denied:
+    """The error (InvalidCode) for a code that is not accepted."""
     return Denied(message, code="InvalidCode")
 
 
 def _unknown(kind: str) -> Denied:
     """The error for a ticket without a row. People copy tickets from mails and may miss a letter, so the message says
-    that. The ticket of a sign-in is kept by a page, so it can only be too old."""
+    that. For SIGN_IN it says that the code is too old or used, because a page keeps that ticket."""
     if kind == SIGN_IN:
         return expired()
     return Denied(

@@ -134,6 +134,7 @@ class Quotas:
     def __init__(
         self, replica: Replica, usage: Usage, tenants: Tenants, users: Users, buckets: Buckets
     ) -> None:
+        """Also sets `usage.reserved`, so that this peer's answers about usage include its reservations."""
         self._replica = replica
         self._env = replica.env
         self._usage = usage
@@ -147,10 +148,12 @@ class Quotas:
         usage.reserved = self._reserved
 
     async def of(self, bucket: Bucket, user: bytes) -> Allowance | None:
-        """Return the allowance through which a write of `user` (b"" for none) to this bucket reserves room within the
-        limits of bucket, tenant and user. Nothing is reserved yet. None if none of them has limits, if the ring's
-        format level is too low for accounts, or if no client caused the write, as in upkeep. Limits of a tenant or user
-        that cannot be read count as the last known ones, or as none (`_limits_in`)."""
+        """Return the allowance through which a write reserves room within the limits of this bucket, its tenant and
+        `user` (b"" for none). Nothing is reserved yet.
+
+        Return None if none of the three has limits, if the ring's format level is too low for accounts, or if no client
+        caused the write, as in upkeep. If a tenant or user cannot be read, its last known limits apply, if any.
+        """
         if CALLER.get() is None or self._replica.epoch.format_level < LEVEL:
             return None
         found = []
@@ -205,7 +208,8 @@ class Quotas:
     # --- reservations
 
     def ledger(self, account: bytes) -> Ledger:
-        """Return the ledger of an account. Create it if there is none, and forget unused ones above KNOWN_MOST."""
+        """Return the ledger of an account, and create it if there is none. If KNOWN_MOST exist already, all unused ones
+        are dropped before that."""
         found = self._ledgers.get(account)
         if found is None:
             if len(self._ledgers) >= KNOWN_MOST:
@@ -336,6 +340,7 @@ class Allowance:
         self._taken = self._taken.plus(wanted)
 
     def __enter__(self) -> Allowance:
+        """Return this allowance. Nothing is reserved before `need`."""
         return self
 
     def __exit__(
@@ -381,6 +386,7 @@ def _fixed_labels(*labels: bytes) -> Labels:
     """Return a `Labels` function that always gives these labels."""
 
     async def known(exact: bool) -> Sequence[bytes]:
+        """Return the labels, whatever `exact` is."""
         return labels
 
     return known

@@ -56,10 +56,12 @@ class Registration:
     async def register(
         self, name: str, email: str, password: str, origin: Origin, operation: bytes = b""
     ) -> User:
-        """Make an account. If the returned user is NEW, it cannot sign in before `confirm` gets the code that is mailed
-        to `email`. In any case the user has the address only after `confirm`. `operation`: a random id of the request,
-        so that a repeated request makes no second account. Raises Denied (RegistrationClosed, TooManyTries), Invalid,
-        Conflict (NameTaken), Unavailable."""
+        """Make an account. If the returned user is NEW, it cannot sign in before `confirm`. In any case the user gets
+        the address only by `confirm`, whose code is mailed in the background if that is possible (`_mail`).
+
+        `operation`: a random id of the request, so that a repeated request makes no second account. Raises Denied
+        (RegistrationClosed, TooManyTries), Invalid, Conflict (NameTaken), Unavailable.
+        """
         if self.mode == OFF:
             raise Denied("only operators can make accounts here; ask one", code="RegistrationClosed")
         new = NewUser(name, self._allowed(email), password=check_password(password), operation=operation)
@@ -69,8 +71,8 @@ class Registration:
         return user
 
     async def _open(self, new: NewUser, origin: Origin) -> User:
-        """Make an account that can be used at once. If this peer can send mails, `_mail_from` runs in the background
-        for its address, which is added once it is confirmed."""
+        """Make an account that can be used at once, without its e-mail address. If this peer can send mails, ask in the
+        background to confirm the address (`_mail_from`). Otherwise the address is dropped."""
         user = await self._users.create(new._replace(email=""))
         if new.email and self._outbox.mails:
             self._outbox.begin("a mail for a registration", partial(self._mail_from, origin, user, new.email))
@@ -99,10 +101,12 @@ class Registration:
         await self._mail(user, email)
 
     async def _begin(self, new: NewUser, origin: Origin) -> User:
-        """Make a NEW account, and mail a code to its address in the background (`_mail`, which may send a note or
-        nothing instead). If a NEW account has this name and password already, mail another code and return that
-        account. Raises Conflict if the name is taken otherwise, or if it is too late to confirm that account (USER-3);
-        Denied after REGISTERED_MOST."""
+        """Make a NEW account, and ask in the background to confirm its address (`_mail`). If a NEW account has this
+        name and password already, ask again and return that account.
+
+        Raises Conflict if the name is taken otherwise, or if it is too late to confirm that account (USER-3). Raises
+        Denied if the network has caused REGISTERED_MOST mails within an hour.
+        """
         await self._throttles.take("register", origin.network.encode(), REGISTERED_MOST)
         try:
             user = await self._users.create(new._replace(email=""), activate=False)
@@ -158,7 +162,8 @@ class Registration:
         return user
 
     def _allowed(self, email: str) -> str:
-        """Return the address if an account may have it. Raises Invalid."""
+        """Return the e-mail address without blanks around it. Raises Invalid if it is malformed, outside `domains`, or
+        missing where one is needed."""
         email = check_email(email)
         if not email and (self.domains or self.mode == CONFIRM):
             raise Invalid("an account here needs an e-mail address", code="InvalidArgument")

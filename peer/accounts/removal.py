@@ -26,6 +26,7 @@ async def delete_tenant(accounts: Accounts, buckets: Buckets, tenant: Tenant) ->
     await _check_empty(accounts, buckets, tenant)  # also first, as the mark locks out its users
 
     def mark(now: Tenant) -> Tenant | AtollError:
+        """Mark the tenant as DELETING; Conflict if its field `more` differs from that of `tenant`."""
         if now.more != tenant.more:
             return Conflict("the tenant was changed meanwhile; try again", code="TenantChanged", status=409)
         return now._replace(state=DELETING)
@@ -41,7 +42,7 @@ async def delete_tenant(accounts: Accounts, buckets: Buckets, tenant: Tenant) ->
 
 
 async def delete_user(accounts: Accounts, buckets: Buckets, user: User) -> None:
-    """Delete a user with all its credentials, and its own tenant if that is empty. Buckets stay."""
+    """Delete a user with its credentials and share links, and its own tenant if that is empty. Buckets stay."""
     await accounts.users.delete(user)
     await leave(accounts, buckets, user)
 
@@ -75,6 +76,7 @@ async def _check_empty(accounts: Accounts, buckets: Buckets, tenant: Tenant) -> 
 
 
 def _not_empty(tenant: Tenant, what: str) -> Conflict:
+    """The error for deleting a tenant that still has `what`, such as "bucket 'photos'"."""
     return Conflict(
         f"tenant {tenant.name!r} has {what}; move or delete its users and buckets first",
         code="TenantNotEmpty",

@@ -26,6 +26,7 @@ class Sealer:
     """Seals with AES-256-GCM, under a key that is derived from the cluster key and `label`."""
 
     def __init__(self, cluster_key: bytes, label: bytes = LABEL) -> None:
+        """Derive two keys from the cluster key and `label`: one for `seal` and `open`, one for `mark`."""
         self._cipher = AESGCM(HKDF(hashes.SHA256(), 32, salt=None, info=label).derive(cluster_key))
         self._marking = HKDF(hashes.SHA256(), 32, salt=None, info=label + b", marks").derive(cluster_key)
 

@@ -41,6 +41,7 @@ class Sessions:
     """The sessions, as one peer sees and changes them."""
 
     def __init__(self, env: Env, tables: Tables, *, idle_s: float, most_s: float) -> None:
+        """A session ends after `idle_s` without use, and at the latest `most_s` after it began."""
         self._env = env
         self._table = tables.sessions
         self._idle_us = int(idle_s * SECOND_US)
@@ -97,6 +98,7 @@ class Sessions:
         session that was void before that change stays void. Raises Unavailable."""
 
         def judge(now: Session | None) -> Session | None:
+            """Give the session the new generation, if it has the one just before."""
             if now is None or now.generation != generation - 1:
                 return now
             return now._replace(generation=generation)
@@ -125,6 +127,7 @@ class Sessions:
         """Store that a session was used. If that fails, a later request stores it."""
 
         def judge(current: Session | None) -> Session | None:
+            """Advance the session's last use to `now_us`. A deleted session stays deleted."""
             return None if current is None else current._replace(used_us=max(current.used_us, now_us))
 
         key = session.user + session.id

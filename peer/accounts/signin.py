@@ -92,7 +92,8 @@ class SignIn:
         return await self._begin(user, origin)
 
     async def code(self, challenge: str, code: str, origin: Origin) -> NewSession:
-        """Begin the session of a sign-in that waits for a code. Raises Denied, Unavailable."""
+        """Complete a sign-in with the code of a second factor, and begin its session. `challenge`: the ticket from
+        SecondFactorRequired. Raises Denied, Unavailable."""
         proof, user = await self._factors.waiting(challenge)
         return await self._noted("session.begin", user, origin, self._code(proof, user, code, origin))
 
@@ -110,9 +111,13 @@ class SignIn:
         return await self._proofs.begin(user, LINK, LINK_S)
 
     async def by_link(self, ticket: str, origin: Origin) -> NewSession:
-        """Begin a session with the ticket of a link. Raises Denied (CodeExpired) if the ticket is too old, if it was
-        used at any peer (PROOF-1), or if the user's sessions were all ended since it was made (USER-2); other Denied,
-        as for an account that cannot be used; SecondFactorRequired, which uses the ticket up; Unavailable."""
+        """Begin a session with a ticket from `make_link`. Raises SecondFactorRequired if the user has second factors;
+        that uses the ticket up, too.
+
+        Raises Denied (CodeExpired) if the ticket is too old or was used at any peer (PROOF-1), or if all sessions of
+        the user were ended since it was made (USER-2). Also raises other Denied, as for a disabled account, and
+        Unavailable.
+        """
         proof = await self._proofs.find(LINK, ticket)
         user = await self._proofs.owner(proof)
         if user.generation != proof.generation:

@@ -69,11 +69,11 @@ def ended(kept_s: float = 0.0) -> Callable[[int, Any], bool]:
 
 
 def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
-    """When the records of each table are removed."""
+    """Return a rule for each table of accounts, which says when its records are removed."""
     tables, users = accounts.tables, accounts.users
 
     def user_of(key: bytes, record: tuple[Any, ...]) -> tuple[Table[Any], bytes] | None:
-        """The user whose id a record begins with; none for what the root key made."""
+        """The table and id of the user whose id is the record's first field; None for what the root key made."""
         return None if record[0] == ROOT_USER else (tables.users, record[0])
 
     def named(key: bytes, reference: Reference) -> tuple[Table[Any], bytes]:
@@ -124,8 +124,8 @@ class Sweep(PassWorker):
         self.detail = dict.fromkeys(("passes", "records", "removed"), 0)
 
     async def step(self) -> bool:
-        """Look at some records, if a pass is due, the ring is not changing, and its format level allows accounts.
-        Return whether to go on at once."""
+        """Examine the next records, and remove those that have expired or lost their owner. Do nothing unless a pass is
+        due, the ring is not changing, and its format level allows accounts. Return whether to go on at once."""
         epoch = self._replica.epoch
         if epoch.previous is not None or epoch.format_level < LEVEL or self.env.now() < self._next_s:
             return False  # while owners change, a new one may not have its rows yet
@@ -142,8 +142,8 @@ class Sweep(PassWorker):
         self._turn = (self._turn + 1) % PASSES
 
     def _examine(self, rule: Rule[Any]) -> list[Job]:
-        """Look at the next records of a rule's table, and return the removals that may be needed. The position of the
-        pass advances; after the table's last shard it moves to the next rule."""
+        """Look at the next records of a rule's table in the shards that this peer sweeps, and return the removals that
+        may be needed. The position of the pass advances; after the table's last shard it moves to the next rule."""
         jobs: list[Job] = []
         space = rule.table.space
         for _ in range(SHARDS_A_STEP):
