@@ -26,13 +26,15 @@ OF_STREAM = 2
 class Run(Protocol):
     """`Client._run`: runs one call, with retries at other peers."""
 
-    def __call__(self, call: Call[T], body: Metered | None = None) -> T: ...
+    def __call__(self, call: Call[T], body: Metered | None = None) -> T:
+        """Send the request, with `body` if it is a put, and return its parsed answer. Raises the final error."""
 
 
 class RunSteps(Protocol):
     """`Client._run_steps`."""
 
-    def __call__(self, steps: Steps[T]) -> T: ...
+    def __call__(self, steps: Steps[T]) -> T:
+        """Run the steps of an operation in order, and return its result."""
 
 
 class UploadBase:
@@ -52,6 +54,7 @@ class UploadBase:
         progress: Progress | None,
         tell: Callable[[str], None],
     ) -> None:
+        """Prepare to upload `source` with the requests of `assembly`. Reads and sends nothing yet."""
         self._assembly = assembly
         self._source = source
         self._streams = self._pieces() is None
@@ -78,11 +81,10 @@ class UploadBase:
         return True
 
     def _begin_again(self, problem: AtollError) -> Steps[None]:
-        """Begin a new upload and reset the progress, if `problem` means that the present upload cannot be used any more
-        (`is_gone`).
+        """Recover from `problem` by beginning a new upload, and reset the progress.
 
-        Raises `problem` otherwise, and for a stream, whose first bytes are gone. If it is Unavailable and parts were
-        stored, first tells the user that they are kept (`Assembly.kept_message`).
+        Raises `problem` instead if it does not call for a new upload (`is_gone`), or if the body is a stream, which
+        cannot be read again. For Unavailable, first tells the user `Assembly.kept_message`, if there is one.
         """
         if isinstance(problem, Unavailable) and (kept := self._assembly.kept_message()):
             self._tell(kept)
@@ -112,6 +114,7 @@ class Uploading(UploadBase):
     def __init__(
         self, run: Run, run_steps: RunSteps, assembly: Assembly, source: Source, **options: Any
     ) -> None:
+        """`run` and `run_steps` send the requests. `options` are the keyword arguments of `UploadBase`."""
         super().__init__(assembly, source, **options)
         self._run = run
         self._run_steps = run_steps
@@ -120,11 +123,11 @@ class Uploading(UploadBase):
         self._stopped = False
 
     def run(self) -> Stored | Source:
-        """Send the body. Returns what was stored. If the upload cannot be used any more (`is_gone`), it is begun anew
-        once, unless the body is a stream.
+        """Send the body in parts, and return what was stored. If the upload cannot be used any more (`is_gone`), it is
+        begun anew once, unless the body is a stream.
 
-        Returns a source instead if the body has to be put with one request: it is a short stream, or the peers are too
-        old to take parts.
+        Returns a source instead if the caller must put the body with one request: it is empty, it is a stream shorter
+        than one part, or the peers are too old to take parts.
         """
         pieces = self._pieces() or self._cut()
         first = next(pieces, None)
@@ -142,7 +145,7 @@ class Uploading(UploadBase):
         return self._send(self._pieces() or iter(()))
 
     def _cut(self) -> Iterator[Piece]:
-        """The parts of a stream."""
+        """Read the stream, and yield its parts as they become complete."""
         cutter = Cutter()
         for block in self._body.blocks():
             yield from cutter.take(block)

@@ -170,7 +170,8 @@ def lookup_path(bucket: str, key: str | None) -> str:
 
 
 def conditions(if_match: str | None, if_none_match: str | None) -> dict[str, str]:
-    """The headers If-Match and If-None-Match. Each value is an ETag, with or without quotes, or `*`. Raises Invalid."""
+    """The headers If-Match and If-None-Match, each only if its argument is not None. An argument is one ETag, with or
+    without quotes, or `*`. Raises Invalid for a malformed one."""
     headers = {}
     for name, etag in (("If-Match", if_match), ("If-None-Match", if_none_match)):
         if etag is not None:
@@ -182,18 +183,23 @@ def conditions(if_match: str | None, if_none_match: str | None) -> dict[str, str
 
 
 def operation_header() -> dict[str, str]:
-    """A header with a new id for one write. All attempts of the write have the same id, and peers do not apply it again
-    while it is among the last 16 changes of the key. Until then, an attempt that arrives late does not overwrite what
-    others have written since."""
+    """A header with a new id for one write. Send the same header with every attempt of the write.
+
+    Peers do not apply a write again while its id is among the last 16 changes of the key. Within that limit, a late
+    attempt does not overwrite what others have written since.
+    """
     return {OPERATION: secrets.token_hex(8)}
 
 
 def metadata_headers(
     metadata: Mapping[str, str] | None, described: Mapping[str, str | None] | None = None
 ) -> dict[str, str]:
-    """The headers that a peer stores with an object: user metadata, and the standard headers in `described`, such as
-    Content-Type, that are not None. A value must have no control characters but tabs, and no blanks or tabs at its
-    ends. Raises Invalid for a name or a value that cannot be sent."""
+    """The headers that a peer stores with an object: the user `metadata`, with names in lower case, and `described`.
+
+    `described` has standard headers such as Content-Type; those that are None are left out. Raises Invalid for two
+    metadata names that differ only in case, and for a name or value that cannot be sent. A value must have no control
+    characters but tabs, and no blanks or tabs at its ends.
+    """
     headers: dict[str, str] = {}
     if metadata is not None and not isinstance(metadata, Mapping):
         raise Invalid(f"metadata is a dict of names and values, not {type(metadata).__name__}")
@@ -312,7 +318,10 @@ _UNKNOWN = re.compile(r"unknown (?:query parameter|field) '([^']*)'")
 
 
 def error_of(status: int, headers: Mapping[str, str], body: bytes, what: str) -> AtollError:
-    """The exception for an error answer. Names in `headers` are in lower case. `what` is the request in words."""
+    """Return the exception for an error answer. Names in `headers` are in lower case. `what` is the request in words.
+
+    A body that is not the API's JSON error is taken to come from a proxy or a wrong port, and the message says so.
+    """
     code, words = _WORDS.get(status, ("", ""))
     message, request_id, unknown = "", headers.get("x-request-id", ""), ""
     retry: bool | None = None
@@ -348,7 +357,8 @@ def error_of(status: int, headers: Mapping[str, str], body: bytes, what: str) ->
 
 
 def error_of_one(details: Mapping[str, Any], what: str) -> AtollError:
-    """The exception for an error that an answer reports about one of several objects."""
+    """Return the exception for an error that an answer reports about one of several objects. `details` is that error's
+    JSON, with `code`, `message` and `retry`. `what` begins the message."""
     code, retry = str(details.get("code", "")), bool(details.get("retry"))
     kind = _CODES.get(code) or _OF_ONE.get(code) or (Unavailable if retry else AtollError)
     error = kind(f"{what}: {details.get('message', '')}", code=code or kind.code)
