@@ -118,7 +118,7 @@ def _part(part: str) -> str:
 
 
 def _numbered(name: str, number: int) -> str:
-    """`a/b.txt` as `a/b (2).txt`."""
+    """Insert `number` before the extension of a name: `a/b.txt` becomes `a/b (2).txt`."""
     folder, slash, last = name.rpartition("/")
     stem, dot, kind = last.rpartition(".")
     if not stem:
@@ -191,6 +191,7 @@ class Archive:
     bytes and the name for each member."""
 
     def __init__(self) -> None:
+        """Begin an archive without members."""
         self._at = 0
         self._central = bytearray()
         self._count = 0
@@ -219,7 +220,7 @@ class Archive:
         return self._moved(head + self._name + self._extra + sizes)
 
     def add(self, piece: bytes) -> None:
-        """Note the next bytes of the member's content, which the caller sends."""
+        """Add the next bytes of the member's content to its checksum and length. The caller sends them itself."""
         self._crc = zlib.crc32(piece, self._crc)
         self._left -= len(piece)
         self._at += len(piece)

@@ -103,7 +103,8 @@ def file_page(file: File) -> str:
 
 
 def folder_page(folder: Folder) -> str:
-    """The HTML page that lists a shared folder. If there are entries, it has a button that downloads a zip file."""
+    """The HTML page that lists `folder.entries`, with a link to the next page if there is one. If there are entries, it
+    has a button that downloads the folder as a zip file."""
     rows = [] if folder.is_top else [f'<li><a href="../">{icon("back")}<span>Up</span></a></li>']
     rows += [_row(folder.here, one) for one in folder.entries]
     if folder.next is not None:
@@ -162,7 +163,7 @@ def style_hash() -> str:
 
 
 def size_text(size: float) -> str:
-    """A number of bytes as the console shows it: `4.2 GB`."""
+    """A number of bytes as the console shows it, rounded and in powers of 1,000: `4.2 GB`."""
     unit = 0
     while size >= 999.5 and unit < len(UNITS) - 1:
         size, unit = size / 1000, unit + 1
@@ -182,8 +183,8 @@ def _named(name: str) -> str:
 
 
 def _preview(file: File) -> str:
-    """The HTML that shows a file: its `text`, else a picture, player or PDF frame. An icon for any other type, for an
-    empty file, and without `previews`."""
+    """The HTML that shows a file: its `text`, if it has any. Else a picture, player or PDF frame, if the file has such a
+    type, is not empty and allows `previews`. Else an icon."""
     kind, name = kind_of(file.content_type), _named(file.name)
     if file.text:
         return f'<pre tabindex="0">{escape(file.text)}</pre>'
