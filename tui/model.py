@@ -139,7 +139,8 @@ class Cluster:
 
 
 def cluster_of(document: Json) -> Cluster:
-    """The answer of `GET /v1/cluster` as view data. Unknown keys are ignored; missing ones become unknown values."""
+    """Parse the answer of `GET /v1/cluster`, with the peers sorted by name. Unknown keys are ignored; missing ones
+    become unknown values."""
     epoch = as_mapping(document.get("epoch"))
     number = as_epoch([epoch.get("generation"), epoch.get("number")])
     partitions = as_mapping(document.get("partitions"))
@@ -162,9 +163,8 @@ def cluster_of(document: Json) -> Cluster:
 
 
 def _peer(node: Json, index: int, newest: tuple[int, int] | None) -> Peer:
-    """Parse one entry of `nodes`. `index`, its position in the table, chooses label and colour. An alive peer that is
-    draining, drained or leaving gets that as its `state`. The peer is `behind` if its epoch is older than `newest`, the
-    cluster's."""
+    """Parse one entry of `nodes`. `index` is the peer's position in the table, and chooses its label and colour.
+    `newest` is the cluster's epoch. If an alive peer is draining, drained or leaving, that becomes its `state`."""
     flags = tuple(str(flag) for flag in as_list(node.get("flags")))
     state = str(node.get("state") or "unknown")
     if state == "alive" and node.get("ring") in LEAVING:
@@ -201,8 +201,8 @@ def _reason(value: object) -> Reason:
 
 
 def refreshed(cluster: Cluster, requests: Json) -> Cluster:
-    """The cluster with the newer values of the event `requests`, which comes every second: when each peer was last heard,
-    and how much it stores."""
+    """A copy of the cluster, updated from the event `requests`: when each peer was last heard, and how much it stores.
+    That event comes every second."""
     nodes = {str(one.get("id")): one for one in map(as_mapping, as_list(requests.get("nodes")))}
     if not nodes:
         return cluster
@@ -239,7 +239,7 @@ def _table_order(node: Json) -> tuple[list[tuple[int, str]], str]:
 
 
 def headline(cluster: Cluster) -> str:
-    """The verdict, and how many more failures are tolerated."""
+    """The verdict and the words of `tolerance`, in one line."""
     return f"{cluster.look.word}  {tolerance(cluster.tolerates, cluster.verdict)}"
 
 
@@ -314,8 +314,8 @@ def share_words(share: float | None) -> str:
 
 
 def epoch_words(epoch: tuple[int, int] | None, kind: str = "final") -> str:
-    """Generation and number, such as "1.7", or "1.7 joint" while owners change. The kinds "final" and "unknown" are
-    left out. A dash for None."""
+    """An epoch as "generation.number", followed by its kind unless that is "final" or "unknown": "1.7", "1.7 joint". A
+    dash for None."""
     if epoch is None:
         return DASH
     return f"{epoch[0]}.{epoch[1]}" + ("" if kind in ("final", "unknown") else f" {kind}")

@@ -29,12 +29,13 @@ class Newest(Static):
     """Shows as many of the newest lines as it has rows."""
 
     def show(self, journal: Journal) -> None:
+        """Draw as many lines as fit, folded from the journal's newest LOOKED_MOST entries."""
         self.update(entry_lines(folded(journal.newest(LOOKED_MOST), max(self.size.height, 1))), layout=False)
 
 
 def folded(entries: Sequence[Entry], count: int) -> list[FoldedEntry]:
-    """The last `count` lines, oldest first. Equal messages of different peers within SAME_S are one line, at the time of the
-    first."""
+    """Fold journal entries into lines, and return the last `count`, oldest first. An entry joins an earlier line if it
+    has the same kind, code and message, comes from another peer, and is at most SAME_S later."""
     lines: list[FoldedEntry] = []
     same: dict[tuple[str, str, str], FoldedEntry] = {}
     for entry in entries:
@@ -50,8 +51,8 @@ def folded(entries: Sequence[Entry], count: int) -> list[FoldedEntry]:
 
 
 def entry_lines(lines: Sequence[FoldedEntry]) -> Text:
-    """A line for each: time, peer and message. The peer is left out if the message names it. If several peers reported
-    the message, their number follows it instead."""
+    """The lines as text, each with time, peer and message. The peer is left out if the message names it. If several
+    peers reported the message, their number follows it instead."""
     text = Text(no_wrap=True, overflow="crop")
     for number, line in enumerate(lines):
         entry = line.entry

@@ -61,7 +61,8 @@ class Endless(Rows[Item]):
 
 
 class Objects(Page):
-    """The current place and its contents, the details of the object under the cursor, and the current download."""
+    """The object browser: the current place (all buckets, one bucket or a prefix), the details of one object, and the
+    running download."""
 
     TITLE: ClassVar[str] = "Objects"
     PROMPT: ClassVar[str] = "names that begin with"
@@ -75,6 +76,7 @@ class Objects(Page):
     ]
 
     def __init__(self, id: str | None = None) -> None:
+        """Begin at the list of all buckets. Nothing is requested until the page is mounted."""
         super().__init__(id=id)
         self._places = [Listing()]
         self._details: ObjectInfo | None = None
@@ -83,6 +85,7 @@ class Objects(Page):
         self._fetching = Fetching(self, self.redraw)
 
     def compose(self) -> ComposeResult:
+        """Yield the path, the table, the details pane and the line of the download."""
         yield Static(id="where")
         with Container(id="browser"):
             yield Endless(BUCKET_COLUMNS, key=lambda item: item.name, id="objects")
@@ -102,6 +105,7 @@ class Objects(Page):
 
     @property
     def table(self) -> Endless:
+        """The table that shows the listing."""
         return self.query_one(Endless)
 
     @property
@@ -184,8 +188,8 @@ class Objects(Page):
             self._more()
 
     def _more(self) -> None:
-        """Request the next page if there is one and the end of the table is near, unless a request is running or has
-        failed."""
+        """Request the next page if there is one and the end of the table is near. Does nothing while a request is
+        running, after one has failed, or once KEPT entries are loaded."""
         place = self.place
         if self.table.is_near and place.has_more and not place.loading and not place.error:
             self._load(place)
@@ -196,7 +200,8 @@ class Objects(Page):
 
     def _go(self, place: Listing) -> None:
         """Enter a bucket or a prefix, without a filter, and request its first page. The cursor's row is remembered for
-        the way back. If the places above hold more than ALL_KEPT entries, the outermost drop theirs."""
+        the way back. If the parent listings together hold more than ALL_KEPT entries, the outermost ones are
+        emptied."""
         self.place.cursor = self.table.current.name if self.table.current is not None else ""
         self._places.append(place)
         total = sum(len(each.items) for each in self._places)
@@ -217,7 +222,8 @@ class Objects(Page):
             self._open_details(self._details)
 
     def action_up(self) -> None:
-        """Close the details; if none are open, clear the filter; if there is none, return to the previous place."""
+        """Go back one step: close the details, or else clear the filter, or else return to the parent listing, if there
+        is one."""
         if self._details is not None:
             self._close_details()
         elif self.filter:
@@ -234,8 +240,8 @@ class Objects(Page):
     # --- filter
 
     def set_filter(self, words: str) -> None:
-        """Filter the buckets here, as all are loaded. Below a bucket request only the names with this beginning. A
-        changed filter closes the details."""
+        """Show only the names that begin with `words`. Buckets are filtered locally. Inside a bucket the listing is
+        requested anew after TYPING_S. A changed filter closes the details."""
         if words == self.filter:
             return
         self.filter = words
@@ -277,7 +283,7 @@ class Objects(Page):
             self._open_details(item.object)
 
     def _open_details(self, info: ObjectInfo) -> None:
-        """Show what the listing says about an object, and request the rest."""
+        """Open the details pane with what `info` says about the object, and request the rest in a worker."""
         self._details = info
         self.set_class(True, "-details")
         self.query_one("#details").display = True
@@ -289,7 +295,8 @@ class Objects(Page):
 
     async def _detailed(self, client: AsyncClient, info: ObjectInfo) -> None:
         """After TYPING_S, request and show what a listing does not contain: user metadata, partition, owners. An
-        AtollError is shown among the details. The version that the peer reports becomes the `chosen` object."""
+        AtollError is shown among the details. The object's current version becomes `chosen`, and may be newer than
+        `info`."""
         await asyncio.sleep(TYPING_S)
         head, lookup = await asyncio.gather(
             client.stat(info.bucket, info.key),
@@ -332,8 +339,8 @@ class Objects(Page):
 
     @property
     def chosen(self) -> ObjectInfo | None:
-        """The object that the keys apply to: the one in the details, else the one under the cursor. None if that is no
-        object."""
+        """The object that download and delete apply to: the one in the details, else the one under the cursor. None if
+        that is no object."""
         item = self.table.current
         return self._details or (item.object if item is not None else None)
 
@@ -346,6 +353,7 @@ class Objects(Page):
         return action != "cancel" or self._fetching.under_way
 
     def commands(self) -> Iterable[SystemCommand]:
+        """The palette's commands for the `chosen` object: download and, unless the UI is read-only, delete."""
         yield SystemCommand("Download", "the object under the cursor (d)", self.action_download)
         if not self.top.readonly:
             yield SystemCommand("Delete", "the object under the cursor (D)", self.action_delete)
@@ -374,9 +382,9 @@ class Objects(Page):
             self.run_worker(self._delete(client, info), group="delete", exit_on_error=False)
 
     async def _confirmed(self, client: AsyncClient, info: ObjectInfo, name: str) -> bool:
-        """Ask the user whether to delete the object that is shown as `name`. The question says what becomes of the
-        object, for which the bucket's versioning is read first. If that fails or takes over VERSIONING_S, it says that
-        this is not known."""
+        """Ask the user whether to delete the object, which the question calls `name`. The bucket's versioning is read
+        first, so that the question can say whether the object is lost. If that read fails or takes over VERSIONING_S,
+        the question says that this is not known."""
         try:
             async with asyncio.timeout(VERSIONING_S):
                 versioning = (await client.bucket(info.bucket)).versioning
@@ -388,8 +396,9 @@ class Objects(Page):
         return bool(yes)
 
     async def _delete(self, client: AsyncClient, info: ObjectInfo) -> None:
-        """Delete the object after a yes, on condition that its ETag is still that of `info` (if `info` has one). Write
-        the result to the journal. After success, remove its row and close its details."""
+        """Ask the user, and delete the object after a yes. If `info` has an ETag, the object must still have it.
+        Success or an AtollError is written to the journal. After success, remove the object's row and close its
+        details."""
         name = f"{info.bucket}/{clean_name(info.key, unicode=self.unicode)}"
         try:
             if not await self._confirmed(client, info, name):
@@ -414,5 +423,5 @@ class Objects(Page):
         self._show_place()
 
     def copied(self) -> str:
-        """The text for the clipboard: the details if they are open, else the table."""
+        """The text for the clipboard: the details if they are open, else the rows that are loaded."""
         return self._detail_text.plain if self._details is not None else self.table.plain()

@@ -48,7 +48,8 @@ def deletion_words(size: int, versioning: str) -> str:
 
 
 def owner_lines(lookup: Mapping[str, Any], *, unicode: bool) -> list[Line]:
-    """The object's partition and owners, and whether each owner holds a copy, where that is reported."""
+    """The partition and the owners of an object's head, with their states, from the answer of a lookup. If reported,
+    each line says whether the owner holds the newest head. Chunks are not considered."""
     partition = lookup.get("partition")
     lines = [(f"{'partition':<{LABEL}} {partition if isinstance(partition, int) else DASH}", "")]
     owners = lookup.get("owners")

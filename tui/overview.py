@@ -52,6 +52,7 @@ class Overview(ActsOnPeers):
     _layout = ""
 
     def compose(self) -> ComposeResult:
+        """Yield the answers, reasons, ring, facts, table of peers, lines of `atoll dev` and newest journal lines."""
         yield Answers(id="answers")
         yield Reasons(id="reasons")
         with Container(id="body"):
@@ -62,6 +63,7 @@ class Overview(ActsOnPeers):
         yield Newest(id="latest")
 
     def on_mount(self) -> None:
+        """Tell the ring whether it may use Unicode, and show the lines of `atoll dev`."""
         self.query_one(RingView).unicode = self.unicode
         self.panel(self.top.panel)
 
@@ -77,6 +79,7 @@ class Overview(ActsOnPeers):
         return self.app.size.height < (LOW_WITH_PANEL if self.top.panel else LOW)
 
     def show(self, state: State) -> None:
+        """Draw the state. The four answers are hidden if the terminal is `low` or the data is stale."""
         self.set_class(self.low, "-short")
         room = 0 if self.low else self.app.size.height // REASONS_PART
         answers = () if self.low or state.stale or state.cluster is None else state.cluster.summary.answers
@@ -89,9 +92,12 @@ class Overview(ActsOnPeers):
             self.query_one(Newest).show(state.journal)
 
     def _peers(self, state: State) -> None:
-        """Fill the table of peers, and share the page's height between it and the ring. The table's share is at most
-        half, or FEW rows if that is more. If not all peers fit that share, those in trouble come first. In a wide
-        terminal the table also gets the rows that the facts leave."""
+        """Fill the table of peers, and divide the height between it and the ring.
+
+        The table gets at most half, or FEW rows if that is more. If the peers need more rows, those in trouble come
+        first. In a wide terminal the table also gets the rows that the facts leave. In any other the ring is hidden if
+        fewer than RING_LEAST rows are left for it.
+        """
         peers = state.cluster.peers if state.cluster is not None else ()
         body, rows = self.query_one("#body"), self.query_one("#overview-peers", Rows)
         height, wide = body.size.height, self.screen.has_class("-wide")
@@ -119,7 +125,7 @@ class Overview(ActsOnPeers):
             await self.top.open_peer(row.peer.id, back_to=1)
 
     def panel(self, lines: Lines) -> None:
-        """Show these lines of `atoll dev` below the peers."""
+        """Show these (heading, text) lines of `atoll dev` below the peers; hide the panel if there are none."""
         panel = self.query_one("#panel", Static)
         panel.set_class(bool(lines), "shown")
         text = Text(overflow="fold")
@@ -130,8 +136,8 @@ class Overview(ActsOnPeers):
         panel.update(text)
 
     def copied(self) -> str:
-        """What the key for copying puts into the clipboard: verdict, answers, reasons, facts, peers and the last 50
-        events, as text."""
+        """The text for the clipboard: verdict, answers, the first reasons (`reason_lines`), facts, peers and the last
+        50 journal entries."""
         state = self.top.state
         parts = [headline(state.cluster)] if state.cluster is not None else []
         if state.cluster is not None:

@@ -14,8 +14,8 @@ from tui.troubles import TellsTroubles
 
 
 class Page(Container, TellsTroubles):
-    """One of the pages behind the keys 1 to 7. `show` is called when the page is opened, and once a second while it is
-    open and the view is not paused."""
+    """One of the pages behind the keys 1 to 7. `show` is called when the page is opened, and at least once a second
+    while it is open and the view is not paused."""
 
     TITLE: ClassVar[str] = "?"
     PROMPT: ClassVar[str] = "filter"
@@ -33,6 +33,7 @@ class Page(Container, TellsTroubles):
 
     @property
     def unicode(self) -> bool:
+        """Whether the page may draw characters outside ASCII."""
         return self.top.unicode
 
     @property
@@ -50,7 +51,7 @@ class Page(Container, TellsTroubles):
         self.top.redraw_page()
 
     def submit_filter(self, words: str) -> None:
-        """The user pressed Enter in the line of the filter."""
+        """Called when the user presses Enter in the line of the filter. Does nothing by default."""
 
     def take_focus(self) -> None:
         """The page was opened: focus the widget that its keys apply to, by default the first that can take the focus."""
@@ -60,7 +61,7 @@ class Page(Container, TellsTroubles):
                 return
 
     def commands(self) -> Iterable[SystemCommand]:
-        """What the command palette offers while this page is open."""
+        """The commands that this page adds to the palette while it is open; none by default."""
         return ()
 
     def copied(self) -> str:

@@ -23,6 +23,7 @@ def _imported(title: str, module: str, name: str = "") -> PageLoader:
     """A page whose class `name` (default: `title`) is imported from `module` when the page is opened."""
 
     def load() -> type[Page]:
+        """Import the module, and return the page's class."""
         return cast("type[Page]", getattr(import_module(module), name or title))
 
     return PageLoader(title, load)

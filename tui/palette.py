@@ -37,11 +37,13 @@ class PeerCommands(Provider):
     _broken: Mapping[str, str] = MappingProxyType({})
 
     async def startup(self) -> None:
-        """Fetch the peers' injected failures when the palette opens."""
+        """Fetch the peers' injected failures when the palette opens. None are known if the UI is read-only or `atoll
+        dev` does not run the cluster."""
         self._broken = await breaking.states(cast("Top", self.app))
 
     async def search(self, query: str) -> Hits:
-        """The matching commands: open a peer, act on one (unless read-only), or inject or end a failure."""
+        """Yield the commands that match `query`: open a peer, act on one, and those of `breaking.commands`. A read-only
+        UI can only open a peer."""
         top = cast("Top", self.app)
         matcher = self.matcher(query)
         for peer in top.state.cluster.peers if top.state.cluster is not None else ():

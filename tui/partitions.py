@@ -64,6 +64,7 @@ class Table:
 
     @property
     def partitions(self) -> int:
+        """The number of partitions."""
         return len(self.now.rows)
 
     @property
@@ -72,8 +73,8 @@ class Table:
         return max(0, self.partitions - 1).bit_length()
 
     def owners(self, partition: int, *, before: bool = False) -> list[tuple[str, str]]:
-        """(id, name) of the partition's owners in order of preference; [] if they are not known. Invalid entries of its
-        row are left out. With `before`, the owners before the current change; [] if there is no change."""
+        """(id, name) of the partition's owners, in order of preference; [] if they are not known. Invalid entries are
+        left out. `before` selects the owners before the current change of the ring, which are [] without a change."""
         table = self.before if before else self.now
         if table is None or not 0 <= partition < len(table.rows):
             return []
@@ -139,8 +140,11 @@ def _index(value: object, count: int) -> bool:
 
 
 def pending_in(ring: Json, partitions: int) -> list[int]:
-    """The partitions of which a new owner has still to fetch its copy; [] also if the field `pending` is missing or
-    invalid. It is a bitmap in base64: partition p is bit p & 7 of byte p >> 3."""
+    """The partitions of which a new owner has still to fetch its copy. `partitions` is the number of all partitions.
+
+    The ring's field `pending` is a bitmap in base64: partition p is bit p & 7 of byte p >> 3. The result is [] if that
+    field is missing or invalid.
+    """
     pending = ring.get("pending")
     try:
         bits = b64decode(pending, validate=True) if isinstance(pending, str) else b""
@@ -175,9 +179,9 @@ def standing_of(cluster: Cluster | None) -> Standing:
 
 
 def ranks_of(table: Table, standing: Standing) -> bytes:
-    """One byte for each partition; greater is worse. The upper three bits are the class, the lower five grow as fewer
-    replicas live. A partition whose owners change gets the worse rank of its two sets of owners, and at least MOVED;
-    `with_pending` adds MOVING."""
+    """The rank of each partition, one byte each; greater is worse. The upper three bits are the class, the lower five
+    grow as fewer replicas live. A partition whose owners change gets the worse rank of its two sets of owners, and at
+    least MOVED. `with_pending` adds MOVING."""
     ranks = _ranks(table.now, standing)
     if table.before is not None:
         former = _ranks(table.before, standing)
@@ -238,9 +242,9 @@ def counts_of(ranks: bytes) -> Counts:
 
 
 def agreed(counts: Counts, cluster: Cluster | None) -> tuple[Counts, int]:
-    """Return the map's `counts` corrected by those of `cluster` where these are worse, and by how much that lowers the
-    count of full partitions. The peer knows of some faults that it does not report by partition. Returns (`counts`, 0)
-    if the peer reports another total, or none."""
+    """Correct the map's `counts` where the cluster reports worse ones: the peer knows of faults that it does not report
+    by partition. Returns the corrected counts, and how many fewer partitions are full in them. Returns (`counts`, 0) if
+    the cluster reports another total, or none."""
     reported = cluster.partitions if cluster is not None else {}
     total = sum(counts.values())
     if reported.get("total") != total:
@@ -262,6 +266,6 @@ def agreed(counts: Counts, cluster: Cluster | None) -> tuple[Counts, int]:
 
 
 def hash_range(partition: int, power: int) -> tuple[str, str]:
-    """The first and the last hash of a partition, by their first 32 bits, in hexadecimal."""
+    """The first and the last hash of a partition in a ring of 2**`power`, as their first 32 bits in hexadecimal."""
     shift = max(0, 32 - power)
     return f"{partition << shift:08x}", f"{((partition + 1) << shift) - 1:08x}"

@@ -53,8 +53,11 @@ TITLES: Mapping[str, str] = {"name": "", "self": "", "host": ""}
 def page_of(
     fields: Json, workers: Iterable[Json], entries: Sequence[Entry], load: Json, width: int
 ) -> list[Text]:
-    """The whole page. `fields`: the peer's fields; `load`: the peer's part of the event `requests`. `entries`: its part
-    of the journal, of which the last ENTRIES are shown. Of a group of counters the first NESTED_MOST are shown."""
+    """The lines of a peer's page, laid out for `width` columns.
+
+    `fields` is what the API reports about the peer; of each group of counters the first NESTED_MOST are shown.
+    `entries` is its part of the journal; the last ENTRIES are shown. `load` is its part of the event `requests`.
+    """
     facts = [(label, _words(name, fields[name])) for name, label in FACTS.items() if name in fields]
     lines = _columns(facts, width, LABEL)
     lines += _section("Clients, a second", _load(load), width)
@@ -70,8 +73,8 @@ def page_of(
 
 
 def flattened(value: object, prefix: str = "") -> Iterator[Fact]:
-    """A tree of counters as (label, value), each label with `prefix` and the names of its groups in front. Fields
-    called "name" are left out. A value that is no mapping becomes one fact."""
+    """Yield a tree of counters as (label, value). A label begins with `prefix` and the names of the counter's groups.
+    Fields called "name" are left out. A `value` that is no mapping yields one pair."""
     if isinstance(value, Mapping):
         for name, inner in value.items():
             if isinstance(inner, Mapping):
@@ -105,7 +108,7 @@ def _words(name: str, value: object) -> str:
 
 
 def _label(name: str) -> str:
-    """A field's name in words, without its unit."""
+    """A field's name in words, without the ending "_bytes" or "_s"."""
     for unit in ("_bytes", "_s"):
         if name.endswith(unit):
             name = name.removesuffix(unit)

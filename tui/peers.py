@@ -33,6 +33,7 @@ class PeerRow:
 
     @property
     def id(self) -> str:
+        """The peer's id, which identifies the row."""
         return self.peer.id
 
 
@@ -43,6 +44,7 @@ def peer_rows(top: Top, peers: Iterable[Peer]) -> list[PeerRow]:
 
 
 def _state(row: PeerRow) -> Cell:
+    """The peer's state as glyph and word, in the state's colour."""
     look = row.peer.look
     return f"{look.glyph if row.unicode else look.plain} {look.word}", look.colour
 
@@ -54,7 +56,8 @@ def _name(row: PeerRow) -> Cell:
 
 
 def _heard(row: PeerRow) -> Cell:
-    """How long ago the reporting peer last heard from this one."""
+    """How long ago the reporting peer last heard from this one, including the age of the report. "itself" for the
+    reporting peer; a dash if unknown."""
     if row.peer.is_self:
         return "itself", ""
     heard_s = row.peer.last_heard_s
@@ -64,7 +67,7 @@ def _heard(row: PeerRow) -> Cell:
 def _plain(
     words: Callable[[Peer], str], style: Callable[[Peer], str] = lambda _: ""
 ) -> Callable[[PeerRow], Cell]:
-    """A column's cell from functions that return its words and its style."""
+    """Make a column's cell function from two functions that return a peer's words and their style."""
     return lambda row: (words(row.peer), style(row.peer))
 
 
@@ -173,6 +176,7 @@ class Peers(ActsOnPeers):
     ]
 
     def __init__(self, id: str | None = None) -> None:
+        """Begin with the table, sorted by name."""
         super().__init__(id=id)
         self._by = "peer"
         self._backwards = False
@@ -180,11 +184,13 @@ class Peers(ActsOnPeers):
         self._from = 0
 
     def compose(self) -> ComposeResult:
+        """Yield the table and the page of one peer. Only one of them is shown at a time."""
         yield Rows(PEER_COLUMNS, key=lambda row: row.id, empty="no peer is known yet", id="peers")
         yield PeerView(id="peer")
 
     def show(self, state: State) -> None:
-        """Draw the opened peer's details, or else the filtered and sorted table of peers."""
+        """Draw the filtered and sorted table of peers. If a peer is open, draw its page instead, which requests newer
+        data when that is due."""
         table, view = self.query_one(Rows), self.query_one(PeerView)
         table.display, view.display = not self._opened, bool(self._opened)
         if self._opened:
@@ -240,6 +246,7 @@ class Peers(ActsOnPeers):
         self.refresh_bindings()
 
     def take_focus(self) -> None:
+        """Focus the page of the open peer, or else the table."""
         self.query_one("#peer-body" if self._opened else "#peers").focus()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
@@ -263,12 +270,13 @@ class Peers(ActsOnPeers):
         self._sorted(self._by, backwards=not self._backwards)
 
     def _sorted(self, by: str, *, backwards: bool) -> None:
-        """Sort the table by this column."""
+        """Sort the table by the column `by`, a key of `SORTS`, and mark that column with an arrow."""
         self._by, self._backwards = by, backwards
         self.query_one(Rows).replace_columns(marked(by, backwards=backwards, unicode=self.unicode))
         self.top.redraw_page()
 
     def commands(self) -> Iterable[SystemCommand]:
+        """The palette's commands: the actions on the selected peer, if allowed, and one for each sort order."""
         yield from super().commands()
         for by in SORTS:
             yield SystemCommand(f"Sort by {by}", "peers (s, r)", partial(self._sorted, by, backwards=False))

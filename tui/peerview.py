@@ -25,6 +25,7 @@ class PeerView(Container, TellsTroubles):
     """`open` chooses the peer. `show` draws it, and requests its data again when that is due."""
 
     def __init__(self, *, id: str | None = None) -> None:
+        """Begin without a peer."""
         super().__init__(id=id)
         self._peer_id = ""
         self._fields: Json = {}
@@ -46,12 +47,14 @@ class PeerView(Container, TellsTroubles):
         return self._peer_id
 
     def compose(self) -> ComposeResult:
+        """Yield the title and, below it, the scrolling facts."""
         yield Static(id="peer-title")
         with VerticalScroll(id="peer-body"):
             yield Static(id="peer-facts")
 
     def open(self, peer_id: str) -> None:
-        """Show this peer from now on; "" for none. The caller shows or hides the widget."""
+        """Choose the peer that `show` draws ("" for none), and scroll to the top. The data of another peer is dropped.
+        The caller shows or hides the widget."""
         if peer_id != self._peer_id:
             self._peer_id, self._fields, self._problem = peer_id, {}, ""
             self._asked_at = self._answered_at = None
@@ -90,8 +93,8 @@ class PeerView(Container, TellsTroubles):
         return self._shown
 
     def _title(self, peer: Peer | None, now: float) -> Text:
-        """The peer's name and state, and the age of the data below; on a second line the reason if there is no newer
-        data."""
+        """The peer's name and state, or a note if it is no known member, and the age of the last answer. A second line
+        says why data is missing or old."""
         text = Text()
         if peer is None:
             text.append("not a member any more" if self._fields else "not known", style="bold yellow")
@@ -140,6 +143,6 @@ class PeerView(Container, TellsTroubles):
 
 
 def _load(requests: Json | None, peer_id: str) -> Json:
-    """The part of the event `requests` that is about this peer."""
+    """The part of the event `requests` that is about this peer; empty if there is none."""
     nodes = as_mappings((requests or {}).get("nodes"))
     return next((node for node in nodes if node.get("id") == peer_id), {})

@@ -28,6 +28,7 @@ class Reasons(Static):
     """Takes as many rows as it needs, within the limits of `reason_lines`."""
 
     def __init__(self, *, id: str | None = None) -> None:
+        """Begin without lines."""
         super().__init__(id=id)
         self._lines: list[Line] = []
 
@@ -44,12 +45,12 @@ class Reasons(Static):
 
 
 def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -> list[Line]:
-    """The state of redundancy, the first SHOWN reasons and warnings, and the first HINTS remedies. If no peer answers:
-    the first SHOWN endpoints that were tried, and why they failed. If no more events will come: only the reason for
-    that.
+    """Lines on what is wrong: the state of redundancy, the first SHOWN reasons and warnings, and the first HINTS
+    remedies. The warning ANSWERED is left out if the peer reports answers. If the lines exceed `room` rows, each reason
+    is cut to one row and only one remedy is shown. They may still exceed `room`.
 
-    If they need more than `room` rows, each reason is cut to one row and only one remedy is shown. The result may still
-    exceed `room`.
+    If no peer answers, the lines instead name the first SHOWN endpoints that were tried, and why they failed. If no
+    more events will come, they only say why.
     """
     if state.refused:
         return _bounded([(Reason("", state.refused), "red")], width, rows=ROWS_EACH)
@@ -76,7 +77,7 @@ def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -
 
 
 def _redundancy(cluster: Cluster, width: int) -> list[Line]:
-    """The API's sentence about missing copies, on ROWS_EACH rows at most."""
+    """The API's sentence on whether all copies exist, on at most ROWS_EACH rows; nothing if it was not reported."""
     redundancy = cluster.redundancy
     if not redundancy.message:
         return []

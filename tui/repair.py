@@ -38,17 +38,20 @@ class RepairPage(Page):
     ]
 
     def __init__(self, id: str | None = None) -> None:
+        """Begin with no worker known and all rows folded."""
         super().__init__(id=id)
         self._repair = Repair()
         self._unfolded: set[str] = set()
         self._drawn: object = None
 
     def compose(self) -> ComposeResult:
+        """Yield the summary, the table of workers and the details of the selected row."""
         yield Static(id="repair-sum")
         yield Rows(WORKER_COLUMNS, key=lambda line: line.key, empty="no worker is known", id="workers")
         yield Static(id="worker")
 
     def show(self, state: State) -> None:
+        """Draw the summary, the filtered table of workers and the selected row's details, unless nothing has changed."""
         redundancy = state.cluster.redundancy if state.cluster is not None else None
         drawn = (state.changed.get("repair"), redundancy, self.filter, frozenset(self._unfolded), state.stale)
         if drawn == self._drawn:
@@ -74,6 +77,7 @@ class RepairPage(Page):
         return current if isinstance(current, Line) else None
 
     def _show_detail(self) -> None:
+        """Show `detail_lines` of the row under the cursor, below the table."""
         text = Text()
         for words, style in detail_lines(self.line):
             text.append("\n" if text else "")
@@ -89,8 +93,8 @@ class RepairPage(Page):
         self.action_unfold()
 
     def action_unfold(self) -> None:
-        """Show or hide the rows of the peers of the worker under the cursor. From a peer's row the cursor moves to the
-        worker's. While a filter is set, the change shows only after the filter is cleared."""
+        """Fold or unfold the worker under the cursor; an unfolded worker has a row for each peer. If the cursor is on a
+        peer's row, it moves to the worker's. A filter keeps all workers unfolded until it is cleared."""
         line = self.line
         if line is None or not line.worker:
             return
@@ -127,8 +131,8 @@ class RepairPage(Page):
             )
 
     async def _command(self, verb: Verb, line: Line) -> None:
-        """Ask the user to confirm, send the command and report the result, or the server's error as it is. For
-        "throttle", ask for the rate first."""
+        """Ask the user to confirm `verb` for the row `line`, and send it after a yes. For "throttle", ask for the rate
+        first. The result or the AtollError is written to the journal."""
         per_second = None
         if verb.verb == "throttle":
             per_second = await self._rate(line)

@@ -58,6 +58,7 @@ class Ring(Page):
     ]
 
     def __init__(self, *, id: str | None = None) -> None:
+        """Begin with no ring known, no peer selected and no key looked up."""
         super().__init__(id=id)
         self._lookup = Lookup(self, self.found_anew)
         self._table: Table | None = None
@@ -70,6 +71,7 @@ class Ring(Page):
         self._most_pending = 0
 
     def compose(self) -> ComposeResult:
+        """Yield the legend, the progress bar, the map, the partition's description and the lookup's result."""
         yield Static(id="ring-legend")
         yield Static(id="ring-progress")
         with Container(id="ring-body"):
@@ -80,6 +82,7 @@ class Ring(Page):
                 yield Rows(FOUND_COLUMNS, key=lambda row: row.key, id="ring-rows")
 
     def on_mount(self) -> None:
+        """Tell the map whether it may use Unicode and colour, and hide the progress bar and the lookup's result."""
         view = self.query_one(MapView)
         view.unicode, view.colour = self.unicode, not self.app.no_color
         for hidden in ("#ring-progress", "#ring-found", "#ring-rows"):
@@ -97,8 +100,8 @@ class Ring(Page):
         self._draw(state)
 
     def _learn(self, state: State) -> None:
-        """Take the peers, the table and the pending partitions from the state, and compute the ranks again if something
-        they depend on has changed. Keeps the peak of pending partitions for the progress bar."""
+        """Take the peers, the table of owners and the pending partitions from the state. Rank the partitions again if
+        their inputs have changed. Also keep the peak number of pending partitions, for the progress bar."""
         if state.cluster is not None:
             self._peers = {peer.id: peer for peer in state.cluster.peers}
         if state.ring is None or state.cluster is None:
@@ -118,6 +121,7 @@ class Ring(Page):
     # --- drawing
 
     def _draw(self, state: State) -> None:
+        """Draw all parts of the page, with the ranks that `_learn` computed last."""
         view = self.query_one(MapView)
         view.show(self._ranks, self._marks(), dim=state.stale)
         self._write("#ring-legend", self._legend(state, view))
@@ -141,8 +145,8 @@ class Ring(Page):
         return Marks() if found is None else Marks(spots=found.spots)
 
     def _legend(self, state: State, view: MapView) -> Text:
-        """The number of partitions in each class, the selected peer, and a note if the ring's epoch is not the
-        cluster's."""
+        """The number of partitions in each class, how many the selected peer owns, and a note if the ring's epoch is
+        not the cluster's. Until the ring is known, only a sentence that says so."""
         if self._table is None or not self._ranks:
             return Text("the ring is not known yet")
         counts, fewer = agreed(counts_of(self._ranks), state.cluster)
@@ -208,7 +212,7 @@ class Ring(Page):
         self._draw_about()
 
     def set_filter(self, words: str) -> None:
-        """Nothing is requested while the user types (see `submit_filter`). Clearing the line removes the last result."""
+        """Keep the typed text; only `submit_filter` looks it up. An empty text ends the lookup and removes its result."""
         self.filter = words
         if not words:
             self._lookup.forget()
@@ -223,8 +227,8 @@ class Ring(Page):
             self.top.redraw_page()
 
     def found_anew(self, *, first: bool) -> None:
-        """The lookup has an answer or has failed: draw the page. After the `first` answer to a question, put the cursor
-        on the partition that was found."""
+        """Draw the page; called when the lookup has an answer or has failed. After the `first` answer to a question,
+        put the cursor on the partition that was found."""
         found = self._lookup.found
         if first and found is not None and found.partition is not None:
             self.query_one(MapView).go(found.partition, exact=True)
@@ -250,8 +254,8 @@ class Ring(Page):
         self.top.redraw_page()
 
     def action_trouble(self) -> None:
-        """Put the cursor on the next partition that is not full, or say that all are. Does nothing until the ring is
-        known."""
+        """Put the cursor on the next partition that the map does not show as full, wrapping around. If there is none,
+        say so in the journal. Does nothing until the ring is known."""
         if self._ranks and not self.query_one(MapView).go_to_trouble():
             self.top.say("every partition has all its live replicas")
 
@@ -272,13 +276,15 @@ class Ring(Page):
         return self._lookup.has_further if action == "further" else True
 
     def commands(self) -> Iterable[SystemCommand]:
+        """The palette's commands: look up a key, and go to the next partition that is not full."""
         yield SystemCommand(
             "Where is a key", "owners of bucket/key and its chunks (/)", self.top.action_filter
         )
         yield SystemCommand("Next trouble", "the next partition that is not full (n)", self.action_trouble)
 
     def copied(self) -> str:
-        """The legend, the progress of a change, the partition under the cursor, and the result of the lookup."""
+        """The text for the clipboard: the legend, the progress of a change, the partition under the cursor, and the
+        result of the lookup."""
         parts: Iterable[str] = (
             str(self.query_one(where, Static).content)
             for where in ("#ring-legend", "#ring-progress", "#ring-about", "#ring-found")

@@ -21,6 +21,7 @@ class RingView(Widget):
     unicode = True
 
     def __init__(self, *, id: str | None = None) -> None:
+        """Begin with an empty drawing."""
         super().__init__(id=id)
         self._arcs: list[Arc] = []
         self._health: list[str] = []
@@ -30,7 +31,8 @@ class RingView(Widget):
         self._table: Table | None = None
 
     def show(self, state: State) -> None:
-        """Draw again if the cluster, the ring or the connection changed."""
+        """Compute the arcs and the partitions' health, and draw. Does nothing unless a `cluster` or `ring` event has
+        come, or `state.stale` has changed."""
         drawn = (state.changed.get("cluster"), state.changed.get("ring"), state.stale)
         if drawn == self._drawn:
             return
@@ -57,6 +59,7 @@ class RingView(Widget):
         self.refresh()
 
     def render(self) -> Text:
+        """The ring at the widget's current size, dimmed if the data is stale."""
         width, height = self.size
         return drawing_text(
             draw(width, height, self._arcs, self._health, self._middle, braille=self.unicode), dim=self._stale

@@ -30,8 +30,9 @@ SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)
 
 
 def legend(counts: Counts, fewer: int, *, blocks: bool) -> Text:
-    """Each class with its count and its sign, or with `blocks` a block of its colour. Empty classes are left out,
-    except those of SHOWN_ALWAYS. `fewer`: how many partitions the map shows as full although they are not."""
+    """The map's legend: each class with its count, and its sign if it has one. With `blocks`, a block of the class's
+    colour replaces the sign. Empty classes are left out, except those of SHOWN_ALWAYS. `fewer`: how many partitions the
+    map shows as full although they are not."""
     text = Text()
     for number, name in enumerate(CLASSES):
         if not counts[name] and number not in SHOWN_ALWAYS:
@@ -53,8 +54,8 @@ def legend(counts: Counts, fewer: int, *, blocks: bool) -> Text:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """A change of the ring, or chunks that still move after one. `total` and `pending` count partitions; `pending` is
-    None if the peer does not report it."""
+    """A change of the ring (`joint`), or chunks that still move after one. `total` and `pending` count partitions;
+    `pending` is None if the peer does not report it."""
 
     total: int
     pending: int | None
@@ -94,9 +95,9 @@ class Under:
 def about(
     table: Table, under: Under, pending: Collection[int], peers: Mapping[str, Peer], *, unicode: bool
 ) -> Text:
-    """A description of the partition under the cursor: its number and state, its owners with their states, also the
-    former owners if they are changing, and its range of hashes. `pending`: the partitions that a new owner has still to
-    fetch. `peers`: by id."""
+    """Describe the partition under the cursor: its number, state, owners and range of hashes. Each owner is shown with
+    its state. While the owners change, the former ones are shown too. `pending`: the partitions that a new owner has
+    still to fetch. `peers`: by id."""
     partition, rank = under.partition, under.rank
     text = Text(f"partition {partition:,}  ", style="bold")
     text.append(_state(rank, table), style=colour_of(rank))
@@ -132,7 +133,7 @@ def _state(rank: int, table: Table) -> str:
 def _append_owners(
     text: Text, owners: Collection[tuple[str, str]], peers: Mapping[str, Peer], *, unicode: bool
 ) -> None:
-    """Add the owners (id, name) with their current states."""
+    """Append the owners (id, name) to `text`, each with its current state; "not known" if there are none."""
     for member, name in owners:
         peer = peers.get(member)
         look = peer.look if peer is not None else LOOKS["unknown"]

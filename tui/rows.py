@@ -80,6 +80,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
 
         @property
         def control(self) -> Rows:  # type: ignore[type-arg]
+            """The table that sent the message."""
             return self.rows
 
     @dataclass
@@ -90,6 +91,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
 
         @property
         def control(self) -> Rows:  # type: ignore[type-arg]
+            """The table that sent the message."""
             return self.rows
 
     def __init__(
@@ -111,8 +113,8 @@ class Rows(ScrollView, Generic[T], can_focus=True):
     # --- what is in it
 
     def show(self, rows: Sequence[T], *, dim: bool = False) -> None:
-        """Replace the rows. The cursor stays on the row with the same key; if that is gone, it keeps its position. Does
-        not post `Moved`."""
+        """Replace the rows; `dim` draws them faintly. The cursor stays on the row with the same key; if that is gone,
+        it keeps its position as far as possible. Does not post `Moved`."""
         before = self.current
         self._rows, self._dim = rows, dim
         if before is not None:
@@ -136,6 +138,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
 
     @property
     def rows(self) -> Sequence[T]:
+        """All rows, including those scrolled out of view."""
         return self._rows
 
     def choose(self, key: str) -> bool:
@@ -188,6 +191,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
 
     @property
     def _unicode(self) -> bool:
+        """Whether the app allows characters outside ASCII; True if it has no such setting."""
         return bool(getattr(self.app, "unicode", True))
 
     def _cut(self, words: str, room: int) -> str:
@@ -197,6 +201,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         return set_cell_size(words, room - 1) + ("…" if self._unicode else "~")
 
     def on_resize(self) -> None:
+        """Fit the scrollable area to the new width."""
         self._resize()
 
     def _resize(self) -> None:
@@ -234,9 +239,11 @@ class Rows(ScrollView, Generic[T], can_focus=True):
                 self.action_choose()
 
     def on_focus(self) -> None:
+        """Draw again, to show the cursor."""
         self.refresh()
 
     def on_blur(self) -> None:
+        """Draw again, to hide the cursor."""
         self.refresh()
 
     def _go(self, number: int) -> None:

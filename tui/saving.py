@@ -23,8 +23,8 @@ def file_name(key: str) -> str:
 
 
 def target_of(typed: str, key: str) -> Path:
-    """The file that the user means. For a directory, or a path that ends with "/", that is a file in it, named after
-    the key. Raises ValueError if `typed` is no valid path."""
+    """The absolute path of the file to download to, with "~" expanded. If `typed` is a directory or ends with "/", that
+    is a file in it, named after the key. Raises ValueError if `typed` is no valid path."""
     try:
         path = Path(typed).expanduser().absolute()
         return path / file_name(key) if typed.endswith("/") or path.is_dir() else path
@@ -34,7 +34,7 @@ def target_of(typed: str, key: str) -> Path:
 
 def target_problem(typed: str, key: str) -> str:
     """What is wrong with the typed target: it is empty or invalid, its directory is missing, or the file is a
-    directory. "" otherwise; the permission to write is not checked."""
+    directory. "" otherwise, also for an existing file. The permission to write is not checked."""
     if not typed.strip():
         return "Enter a file or a directory."
     try:

@@ -24,13 +24,17 @@ WAIT_S = 0.1
 class Source(Protocol):
     """An endless stream of events, and the client."""
 
-    def events(self) -> AsyncIterator[Event]: ...
+    def events(self) -> AsyncIterator[Event]:
+        """The events, without end. The iterator raises an error if no more can come."""
+        ...
 
     def client(self) -> AsyncClient | None:
         """The client; None while there are no credentials yet, and for recordings."""
         ...
 
-    async def close(self) -> None: ...
+    async def close(self) -> None:
+        """Close the client, if there is one."""
+        ...
 
 
 class Live:
@@ -79,6 +83,7 @@ class Live:
         return self._client
 
     async def close(self) -> None:
+        """Close the client, if it was created."""
         if self._client is not None:
             await self._client.close()
 
@@ -106,6 +111,7 @@ class Recorded:
         return None
 
     async def close(self) -> None:
+        """Do nothing: a recording has no client."""
         return None
 
 

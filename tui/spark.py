@@ -25,7 +25,7 @@ def peak(values: Sequence[float | None]) -> float:
 
 
 def _step(value: float | None, top: float, steps: str) -> str:
-    """The character for one value; `top` is the value of full height."""
+    """The character of `steps` for one value; `top` is the value of full height. A blank for None."""
     if value is None:
         return " "
     if value <= 0 or top <= 0:

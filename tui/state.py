@@ -73,12 +73,12 @@ class State:
         return list(islice(values, max(0, len(values) - count), None))
 
     def say(self, message: str, level: str = "info") -> None:
-        """Add a line of this program's own to the journal."""
+        """Add a line of this program's own to the journal. `level`: info, good, warning or error."""
         self.journal.say(self.wall(), message, level)
 
     def apply(self, event: Event, now: float) -> None:
-        """Apply an event that arrived at `now`, in monotonic seconds. Unknown kinds are only counted in `changed`, as a
-        newer peer may send more."""
+        """Update the state with an event that arrived at `now`, in monotonic seconds. Every event is counted in
+        `changed`. An unknown kind has no other effect, as a newer peer may send more kinds."""
         kind, data = event.kind, event.data
         self.changed[kind] = self.changed.get(kind, 0) + 1
         match kind:
@@ -124,8 +124,8 @@ class State:
         self.endpoint, self.answering, self.outage = url, "", None
 
     def _unreachable(self, data: Json, now: float) -> None:
-        """No peer answers: set `outage` with the first FAILURES_MOST failures of this event. The first such event
-        begins the outage, and is written to the journal."""
+        """Record in `outage` that no peer answers, with the event's first FAILURES_MOST failures. Only the beginning of
+        an outage is written to the journal."""
         failures = tuple((str(url), str(why)) for url, why in as_list(data.get("failures")))
         if self.outage is None:
             self.say("no peer answers; still trying", "error")

@@ -26,7 +26,7 @@ class Top(App[None]):
     """What `atoll dev` adds to the overview: headings and texts."""
 
     def say(self, message: str, level: str = "info") -> None:
-        """Add a line of this program's own to the journal."""
+        """Add a line of this program's own to the journal. `level`: info, good, warning or error."""
         raise NotImplementedError
 
     def redraw_page(self) -> None:

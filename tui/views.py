@@ -33,6 +33,7 @@ class Views(Page):
     BINDINGS: ClassVar[list[BindingType]] = [Binding("d", "differences", "differences only")]
 
     def __init__(self, *, id: str | None = None) -> None:
+        """Begin with no views known, and with "differences only" off."""
         super().__init__(id=id)
         self._beliefs = Beliefs((), ())
         self._found: Differing = differing(self._beliefs)
@@ -40,12 +41,14 @@ class Views(Page):
         self._only = False
 
     def compose(self) -> ComposeResult:
+        """Yield the summary, the legend, the matrix and the details of the pair under the cursor."""
         yield Static(id="views-summary")
         yield Static(id="views-legend")
         yield Matrix(id="views-matrix")
         yield Static(id="views-pair")
 
     def on_mount(self) -> None:
+        """Tell the matrix whether it may use Unicode, and draw the legend."""
         self.query_one(Matrix).unicode = self.unicode
         self.query_one("#views-legend", Static).update(self._legend())
 
@@ -80,6 +83,7 @@ class Views(Page):
         return Shown(self._beliefs, self._found, kept, columns)
 
     def _legend(self) -> Text:
+        """The glyph and the word of each state, and the mark of a difference."""
         text = Text()
         for state in ("alive", "suspect", "dead", "left", "unknown"):
             look = LOOKS[state]
@@ -94,8 +98,9 @@ class Views(Page):
         self.query_one("#views-pair", Static).update(text, layout=False)
 
     def _pair(self, one: Observer, member: str) -> Text:
-        """What the observer believes of the other peer and when it last heard from it; the reverse; and what the others
-        believe. Only a short note if the two are the same peer, or the observer's view is unknown."""
+        """Describe what the observer `one` and the peer with the id `member` believe of each other, and what the others
+        believe of `member`. If reported, also say when `one` last heard from it. Only a short note if the two are the
+        same peer, or the observer's view is unknown."""
         known = dict(self._beliefs.members)
         name = clean(known.get(member, "?"), unicode=self.unicode)
         mine = clean(one.name, unicode=self.unicode)
@@ -143,7 +148,8 @@ class Views(Page):
         )
 
     def copied(self) -> str:
-        """The summary, and every opinion that is not "alive"."""
+        """The text for the clipboard: the summary, every opinion that is not "alive", and the observers whose view is
+        unknown. The filter does not apply."""
         lines = list(summary(self._beliefs, self._found).sentences)
         known = dict(self._beliefs.members)
         for one in self._beliefs.observers:
