@@ -31,6 +31,7 @@ class Operation:
     __slots__ = ("codes", "took")
 
     def __init__(self) -> None:
+        """Begin with no requests counted."""
         self.codes: dict[int, int] = {}
         self.took = Durations(REQUEST_S)
 
@@ -59,6 +60,7 @@ class Requests:
 
     @property
     def in_flight(self) -> int:
+        """The number of requests that have begun and not ended, including open event streams."""
         return self.begun - sum(one.took.count for one in self.operations.values())
 
     def end(self, operation: str, code: int, took_s: float) -> None:
@@ -73,7 +75,8 @@ class Requests:
 
     def summary(self) -> dict[str, int]:
         """Return the counts that are not 0: ended requests by kind, errors by status ("status 404"), `clients_gone` and
-        `idle_bodies`. GONE and the answers to health probes do not count as errors."""
+        `idle_bodies`. An operation without a kind adds only its errors. GONE and the answers to health probes do not
+        count as errors."""
         found = {"clients_gone": self.clients_gone, "idle_bodies": self.idle_bodies}
         for name, one in self.operations.items():
             if kind := self._kinds[name]:
@@ -123,6 +126,7 @@ def _columns(rows: Iterable[Sequence[int]]) -> list[int]:
 
 
 def _sum(counts: Iterable[dict[str, int]]) -> dict[str, int]:
+    """Add up counts that have the same name."""
     found: dict[str, int] = {}
     for one in counts:
         for name, count in one.items():

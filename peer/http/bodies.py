@@ -38,6 +38,7 @@ class Transfers:
     """All bodies that are being transferred on one port, in both directions."""
 
     def __init__(self, objects: Objects, requests: Requests, limits: HttpLimits) -> None:
+        """`objects` tells whether requests wait for buffers. `requests` counts received bytes and stalled clients."""
         self.moving: dict[Transfer, None] = {}
         self.requests = requests
         self._objects = objects
@@ -75,6 +76,7 @@ class Transfer:
     __slots__ = ("_request", "_transfers", "_why", "lease", "lent", "since_s")
 
     def __init__(self, request: web.BaseRequest, transfers: Transfers) -> None:
+        """Register the body with `transfers`, which watches it until `done` is called."""
         self._request = request
         self._transfers = transfers
         self._why = ""
@@ -126,6 +128,7 @@ class Body(Transfer):
     __slots__ = ("_digests", "_expected", "_held_bytes", "_held_s", "_left", "size")
 
     def __init__(self, request: web.BaseRequest, transfers: Transfers) -> None:
+        """Register the body with `transfers`; nothing is read yet. `size` is its Content-Length, or None without one."""
         super().__init__(request, transfers)
         self.size = request.content_length
         self._left = self.size

@@ -65,8 +65,9 @@ def write_conditions(headers: Any) -> Conditions | None:
 
 
 def read_status(headers: Any, etag: str, modified_us: int) -> int:
-    """Return 200, 304 or 412 for a GET or HEAD with conditions, judged in the order of RFC 9110, section 13.2.2. `etag`
-    has no quotes. Raises Invalid for a malformed If-Match or If-None-Match."""
+    """Return 200, 304 or 412 for a GET or HEAD, by its conditions in the order of RFC 9110, section 13.2.2. `etag` has
+    no quotes. Dates are compared in whole seconds, and an unreadable one is ignored. Raises Invalid for a malformed
+    If-Match or If-None-Match."""
     if not (
         hdrs.IF_NONE_MATCH in headers
         or hdrs.IF_MATCH in headers

@@ -60,15 +60,18 @@ class Call(Generic[ContextT_co]):
     """The action for the audit log, and what it is done to (see `audit`); None if the request is not audited."""
 
     def act_for(self, principal: Principal) -> None:
-        """Handle the request on behalf of `principal`, which sees only the buckets of its own tenant."""
+        """Record `principal` as the sender, and set CALLER, which limits the look-up of buckets to its tenant. Checks no
+        credentials or rights."""
         self.principal = principal
         CALLER.set(principal.caller)
 
     def audit(self, kind: str, about: str = "") -> None:
-        """Mark the request for the audit log. The server writes the row when the handler has ended, also with an error.
-        It writes none if the handler is cancelled or raises ConnectionError, or for failures beyond the limit of
-        `Audit.note`. `kind` is subject and verb, as in `user.create`; `about` names the person or thing that the action
-        is done to. A second call replaces the first."""
+        """Mark the request for the audit log. A second call replaces the first. `kind` is subject and verb, as in
+        `user.create`. `about` names the person or thing that the action is done to.
+
+        The server writes the row when the handler has ended, also with an error. It writes none if the handler is
+        cancelled or raises ConnectionError, or for failures beyond the limit of `Audit.note`.
+        """
         self.audited = kind, about
 
     @property

@@ -43,6 +43,7 @@ class Digest:
         return base64.b64encode(self._wanted).decode()
 
     def update(self, piece: bytes) -> None:
+        """Hash the next bytes of the body."""
         self._hash.update(piece)
 
     def check(self) -> None:

@@ -54,8 +54,11 @@ def _parameters(header: str, form: re.Pattern[str]) -> dict[str, str]:
 
 
 def _plain(value: str) -> str:
-    """Undo the escapes in a value: %22, %0D and %0A unless it has a quote after a backslash; then backslashes, if each
-    of them escapes a quote or a backslash."""
+    """Undo the escapes in the value of a parameter.
+
+    %22, %0D and %0A are decoded, unless the value has a quote after a backslash. Backslash escapes are undone only if
+    every backslash escapes a quote or a backslash.
+    """
     if '\\"' not in value:
         value = re.sub("%(22|0[AaDd])", lambda match: chr(int(match[1], 16)), value)
     return re.sub(r'\\([\\"])', r"\1", value) if _ESCAPED.fullmatch(value) else value

@@ -17,6 +17,7 @@ class MethodNotAllowed(Invalid):
     status = 405
 
     def __init__(self, method: str, allowed: Iterable[str]) -> None:
+        """Word the refusal of `method`, and keep `allowed` as the value of the Allow header."""
         self.allowed = ", ".join(allowed)
         super().__init__(f"{method[:20]} is not allowed here; allowed: {self.allowed}")
 
@@ -28,6 +29,7 @@ class RangeNotSatisfiable(Invalid):
     status = 416
 
     def __init__(self, header: str, size: int) -> None:
+        """`header` is the value of the request's Range header, for the message."""
         super().__init__(f"the object has {size} bytes; none of them lies in {header[:80]}")
         self.size = size
 

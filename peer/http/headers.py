@@ -37,12 +37,12 @@ def content_type_of(headers: Any, default: str) -> str:
 
 
 def metadata_of(headers: Any, prefix: str) -> dict[str, str] | None:
-    """Return the metadata that the head of an object stores (`peer.objects.metadata`); None if a put's headers have
-    none.
+    """Return the metadata to store in an object's head (`peer.objects.metadata`), from the headers of a put; None if
+    they have none.
 
-    It consists of the user's metadata and the headers that describe the content. The user's headers begin with
-    `prefix`; the rest of the name is stored in lower case. Lines of one name are joined. Raises Invalid if either part
-    takes more than 2 KiB, if a name is reserved, or if a name or value could not be sent as a header.
+    The metadata has two parts: the user's metadata, and the headers that describe the content. The user's headers begin
+    with `prefix`; the rest of the name is stored in lower case. Repeated headers are joined with commas. Raises Invalid
+    if either part takes more than 2 KiB, if a name is reserved, or if a name or value could not be sent as a header.
     """
     if prefix not in " ".join(headers).lower() and not any(map(headers.__contains__, HEADERS.values())):
         return None  # as for most puts; found without a loop in Python
@@ -101,7 +101,7 @@ UNTRUSTED = {"Content-Security-Policy": "sandbox", "X-Content-Type-Options": "no
 
 
 def http_time(us: int) -> str:
-    """Format microseconds since 1970 as in Last-Modified (RFC 9110)."""
+    """Format microseconds since 1970 as in Last-Modified (RFC 9110). A time after LAST_SECOND is shown as that limit."""
     return _http_second(us // 1_000_000)
 
 

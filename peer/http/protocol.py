@@ -47,6 +47,7 @@ class HttpServer(web.Server):
     request."""
 
     def __init__(self, handler: Handler, refuse: Refuse, **options: Any) -> None:
+        """`options` go to aiohttp. This module's limits for a request's head override them, and decompression is off."""
         super().__init__(handler, request_factory=self._request, **options)
         self.refuse = refuse
         self._leaving = False
@@ -106,6 +107,7 @@ class Connection(RequestHandler):
     """One connection of a client."""
 
     def __init__(self, server: HttpServer, **options: Any) -> None:
+        """`server` renders the refusals of this connection. `options` are those of aiohttp's RequestHandler."""
         super().__init__(server, **options)
         self._refuse = server.refuse
         self._ended = False
@@ -114,8 +116,8 @@ class Connection(RequestHandler):
         self._head_bytes = 0  # received of the next request's head
 
     async def shutdown(self, timeout: float | None = 15.0) -> None:
-        """End within `timeout` s, whatever the client does. aiohttp alone waits twice as long for a handler that is
-        sending."""
+        """Close the connection once its request is answered. After `timeout` s, cancel the handler, whatever the client
+        does; None sets no limit. aiohttp alone waits twice as long for a handler that is sending."""
         late = None if timeout is None else self._loop.call_later(timeout, self._break_off)
         try:
             await super().shutdown(timeout)
@@ -130,7 +132,7 @@ class Connection(RequestHandler):
 
     def data_received(self, data: bytes) -> None:
         """Parse received bytes. Close the connection (`_end_head`) if a request's line and headers are still incomplete
-        after more than MAX_HEAD_BYTES."""
+        after more than MAX_HEAD_BYTES. Bytes that come while earlier requests are queued are not counted."""
         in_head = self._newest is None or self._newest.is_eof()
         known = len(self._messages)
         self._parse(data)
@@ -154,8 +156,8 @@ class Connection(RequestHandler):
         self.transport.close()
 
     def _parse(self, data: bytes) -> None:
-        """Pass received bytes to aiohttp. Once the server stops, aiohttp would drop them; this makes it read the body of the
-        request that is being answered to its end."""
+        """Pass received bytes to aiohttp's parser. While the server stops, aiohttp would drop them. They are parsed
+        anyway as long as the body of the request being answered is incomplete."""
         if self.owed is None or self.owed.is_eof() or not (self._close or self._force_close):
             return super().data_received(data)
         close, force_close = self._close, self._force_close
@@ -197,9 +199,11 @@ class Connection(RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Return the answer to bytes that are no HTTP/1.1 request, or to a request with too large a head. An error that
-        a handler raises gets the same 400, as `status` is ignored. Raises ConnectionError if an answer has already
-        begun."""
+        """Return a refusal that closes the connection: 431 for too long a line or too many headers, else 400.
+
+        aiohttp calls this for bytes that are no HTTP/1.1 request, and for an error that a handler raises. `status` is
+        ignored. Raises ConnectionError if an answer has already begun.
+        """
         if request.writer.output_size > 0:
             raise ConnectionError("the answer had begun already")
         if isinstance(exc, LineTooLong):

@@ -41,12 +41,12 @@ Permit = Callable[[], Awaitable[None]]
 async def answer_object(
     call: Call[Context], found: Found, headers: dict[str, str], permit: Permit | None = None
 ) -> web.StreamResponse:
-    """Answer a GET or HEAD of an object: check its conditions and range, and send the bytes. The range is ignored for
-    HEAD, and with an If-Range other than the ETag, such as a date.
+    """Answer a GET or HEAD of an object: check its conditions and range, and answer with its bytes or with 304. The
+    range is ignored for HEAD, and with an If-Range other than the ETag, such as a date.
 
     `headers` describe the object; for a range, Content-Range is added to them in place. `permit` is awaited only for a
-    GET that gets 200 or 206. Raises Invalid for a failed condition (412) or a malformed header, RangeNotSatisfiable,
-    and as `send_object`.
+    GET that gets 200 or 206. A streamed response is already sent when this returns (`send_object`). Raises Invalid for a
+    failed condition (412) or a malformed header, RangeNotSatisfiable, and as `send_object`.
     """
     request, head = call.request, found.head
     status = read_status(request.headers, head.etag, head.modified_us)
@@ -138,6 +138,7 @@ class _Sender:
     """One answer that is streamed in several writes."""
 
     def __init__(self, call: Call[Context], found: Found, stop: int) -> None:
+        """Prepare to send `found` up to the offset `stop`. The caller must end the watch for stalls with `transfer.done`."""
         self._call = call
         self._found = found
         self._stop = stop
@@ -149,8 +150,11 @@ class _Sender:
     async def begin(
         self, start: int, status: int, headers: dict[str, str], view: memoryview, release: Callable[[], None]
     ) -> None:
-        """Send the status, the headers and the first piece, `view`, as `_lend` does: a slow client gets only part of it
-        here. `start` is its offset in the object. `release` is called to give its buffer back, also if sending fails."""
+        """Send the status, the headers and the first piece, `view`, whose offset in the object is `start`.
+
+        A slow client may get only part of the piece here (`_lend`). `release` is called to give its buffer back, also if
+        sending fails.
+        """
         self._at = start
         self._response = web.StreamResponse(
             status=status, headers=headers | self._call.extra_headers | {"x-request-id": self._call.id}
@@ -225,6 +229,7 @@ class _Sender:
         self._call.context.requests.body_bytes_out += count
 
     async def end(self) -> web.StreamResponse:
+        """Finish the response, whose bytes are all written, and return it."""
         await self._response.write_eof()
         return self._response
 

@@ -128,10 +128,15 @@ class Server(ABC, Generic[ContextT]):
     # --- requests
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer one request: call `answer`, render its error if any, count it, and audit it as `Call.audit` says. Its
-        id is the client's x-request-id if that is usable, else a new one. A Transfer-Encoding other than chunked gets
-        501. Raises only CancelledError, and any ConnectionError of `answer`, which counts as a client that disconnected
-        (GONE). So does a 400 after the connection broke, as in the middle of an upload; that answer is still returned."""
+        """Answer one request: call `answer`, render its error if any, count it, and audit it as `Call.audit` says.
+
+        The request's id is the client's x-request-id if that is usable, else a new one. A Transfer-Encoding other than
+        chunked gets 501. If the request's body has not arrived completely, an answer that is not yet sent closes the
+        connection.
+
+        Raises only CancelledError, and any ConnectionError of `answer`. Both are counted as GONE. A 400 after the
+        connection broke, as in the middle of an upload, is returned, but also counted as GONE.
+        """
         began_s = perf_counter()
         requests = self.context.requests
         requests.begun += 1
@@ -203,13 +208,15 @@ class Server(ABC, Generic[ContextT]):
         return self.render(failure, call.id, call.method)
 
     def _next_id(self) -> str:
+        """Return a new request id: this server's prefix and a counter in hex."""
         self._requests += 1
         return f"{self._request_prefix}-{self._requests:x}"
 
     # --- what never becomes a request
 
     def _refuse(self, status: int, code: str, message: str) -> web.Response:
-        """Return the answer to bytes that are no HTTP request, and count them as a request of the operation OTHER."""
+        """Return the error answer to bytes that never reach `handle`: they are no HTTP request, or have too large
+        a head. Count them as a request of the operation OTHER."""
         request_id = self._next_id()
         response = self.render(Invalid(message, code=code, status=status), request_id)
         response.headers[REQUEST_ID] = request_id
@@ -237,6 +244,7 @@ class TlsSite(web.BaseSite):
     """A site of aiohttp that takes its connections from a `TlsListener`, after their handshakes."""
 
     def __init__(self, runner: web.ServerRunner, host: str, port: int, listener: TlsListener) -> None:
+        """Prepare a site that `start` opens on `host` and `port`."""
         super().__init__(runner, backlog=BACKLOG)
         self._where = host, port
         self._listener = listener
@@ -247,6 +255,7 @@ class TlsSite(web.BaseSite):
         return "https://{}:{}".format(*self._where)
 
     async def start(self) -> None:
+        """Register the site with its runner, and open the listener. Raises OSError if the address cannot be used."""
         await super().start()
         await self._listener.open(*self._where, self._backlog)
         self._server = self._listener  # type: ignore[assignment]  # aiohttp closes it, and looks at its sockets

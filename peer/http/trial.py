@@ -30,15 +30,18 @@ class _Wire(asyncio.Transport):
     """A transport without a socket, which keeps what the server writes."""
 
     def __init__(self, protocol: asyncio.Protocol) -> None:
+        """`protocol` is the server's connection, which `close` notifies."""
         super().__init__()
         self._protocol = protocol
         self.written = b""
         self.closed = asyncio.Event()
 
     def write(self, data: Any) -> None:
+        """Append the bytes to `written`."""
         self.written += bytes(data)
 
     def writelines(self, list_of_data: Any) -> None:
+        """Append all pieces to `written`."""
         self.written += b"".join(list_of_data)
 
     def is_closing(self) -> bool:
@@ -53,7 +56,7 @@ class _Wire(asyncio.Transport):
     abort = close
 
     def pause_reading(self) -> None:
-        """Nothing more is received anyway."""
+        """Do nothing: the trial has delivered all its bytes at once."""
 
     resume_reading = pause_reading
 
