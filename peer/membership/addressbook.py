@@ -31,6 +31,7 @@ class AddressBook:
     """Addresses of the other members, of this peer itself, and of the seeds."""
 
     def __init__(self) -> None:
+        """Make an empty book. `restore` loads that of an earlier start."""
         self.changed = asyncio.Event()
         """Set when there is something new to write to disk. The task that writes it clears it."""
         self.seeds: tuple[Address, ...] = ()

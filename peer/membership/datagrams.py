@@ -38,6 +38,7 @@ class Datagrams:
     """
 
     def __init__(self, keyring: Keyring, receive: Callable[[Packet, Address], None]) -> None:
+        """`keyring` encrypts and decrypts the datagrams. There is no socket until `open`."""
         self.keyring = keyring
         self.counters: Counter[str] = Counter()
         self._receive = receive
@@ -101,7 +102,7 @@ class Datagrams:
         return most
 
     def _accept(self, data: bytes, source: Address) -> None:
-        """Decrypt a datagram and pass it on, or drop and count it."""
+        """Decrypt a datagram and pass its packet to `receive`. One that is foreign or malformed is dropped and counted."""
         self.counters["packets_in"] += 1
         self.counters["bytes_in"] += len(data)
         try:
@@ -133,8 +134,8 @@ class Datagrams:
         self.counters["bytes_out"] += len(sealed)
 
     def renew(self, address: Address) -> None:
-        """Have the host's name resolved anew with the next datagram to it, which still goes to the old address. Call it
-        when a member's state has changed: it may have moved."""
+        """Expire the cached look-up of a host name. The next datagram to it starts a new look-up, but still goes to the
+        old address. Call it when a member's state has changed: it may have moved."""
         known = self._names.get(address)
         if known is not None and known[0] != address:
             self._names[address] = known[0], 0.0

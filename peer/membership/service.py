@@ -122,6 +122,7 @@ class Membership:
         on_superseded: Callable[[], None] = lambda: None,
         book: AddressBook | None = None,
     ) -> None:
+        """Prepare gossip for the peer with the record `me`. Nothing is bound or sent until `start`."""
         self._book = book or AddressBook()
         self._config = config or Config()
         self._cluster_id = transport.cluster_id
@@ -142,6 +143,7 @@ class Membership:
         self._logged: dict[str, tuple[str, Address]] = {}  # by member: state and address as logged last
 
     def _new_swim(self, me: Record) -> Swim:
+        """Make a gossip state machine for `me` that knows no other member, and whose clock starts now."""
         return Swim(me, self._cluster_id, self._config, self._rng, time.monotonic())
 
     # Life
@@ -227,11 +229,13 @@ class Membership:
         return self._swim.superseded
 
     def _view(self, member: Member) -> MemberView:
+        """A snapshot of another member, with the state, boot and incarnation that this peer believes it has."""
         boot, incarnation, _ = member.belief
         age = max(0.0, self._swim.timers.now - member.heard_at)
         return _view_of(member.record, member.state_name, boot, incarnation, age)
 
     def _own_view(self) -> MemberView:
+        """A snapshot of this peer itself: "alive", or "left" once it has begun to leave."""
         me = self._swim.me
         return _view_of(me, "left" if self._swim.leaving else "alive", me.boot, me.incarnation, 0.0)
 
@@ -254,7 +258,7 @@ class Membership:
         self._flush()
 
     async def handle_exchange(self, payload: bytes) -> bytes:
-        """Answer another peer's exchange.
+        """Return the reply to another peer's gossip request over TCP: a probe, or a member list, which is merged first.
 
         Raises Refused for another cluster and while gossip is not running, ProtocolError for a malformed request.
         """
@@ -327,7 +331,8 @@ class Membership:
         task.add_done_callback(self._tasks.discard)
 
     async def _do_exchange(self, request: Exchange) -> None:
-        """Make an exchange that the state machine wants, and pass it the reply, or None."""
+        """Send a request that the state machine wants over TCP, and pass it the reply; None if there was none. A reply
+        that it refuses is counted and logged."""
         reply = await self._ask(request.address, request.payload, request.timeout_s)
         try:
             self._swim.answered(time.monotonic(), request.token, reply)
@@ -384,12 +389,12 @@ class Membership:
             )  # fmt: skip
 
     async def _call_missing(self) -> None:
-        """If members of the ring are not alive, contact some of their addresses, and then the seeds. Members that left
-        on purpose count, too.
+        """Look for members of the ring that are not alive, including those that left on purpose. Does nothing while this
+        peer is leaving.
 
-        A random draw decides whether this peer calls, so that about CALLERS peers of the cluster do. If it does not, or
-        no member is missing, it occasionally contacts one random address (RESEED_S). Does nothing while this peer is
-        leaving.
+        A random draw picks about CALLERS peers of the cluster. If this peer is picked, it contacts some addresses of the
+        missing members, then some seeds. If it is not, or no member is missing, it contacts one random address about
+        every RESEED_S.
         """
         missing = self._book.places(lambda member: not self.is_alive(member))
         if self._swim.leaving:
@@ -417,11 +422,11 @@ class Membership:
         return [*addresses[first:], *addresses[:first]][:most]
 
     async def _contact(self, addresses: Iterable[Address]) -> int:
-        """Exchange member lists with up to ADDRESSES_MOST addresses at the same time. Returns how many other peers
-        answered.
+        """Resolve `addresses`, and exchange member lists with up to ADDRESSES_MOST of the results at the same time.
+        Returns how many other peers answered.
 
-        Once one has answered, the rest are cancelled when none of them ends within `probe_timeout_s`: a dead seed must
-        not delay a start.
+        After the first answer, each further wait is limited to `probe_timeout_s`. If no exchange ends in that time, the
+        rest are cancelled: a dead seed must not delay a start.
         """
         targets = await self._resolve_all(addresses)
         waiting = {asyncio.ensure_future(self._meet(target)) for target in targets}
@@ -476,6 +481,7 @@ class Membership:
 
 
 def _view_of(record: Record, state: str, boot: int, incarnation: int, last_heard_s: float) -> MemberView:
+    """Make a MemberView from a record. `boot` and `incarnation` replace the record's own."""
     return MemberView(
         id=record.id, name=record.name, host=record.host, peer_port=record.peer_port, s3_port=record.s3_port,
         api_port=record.api_port, state=state, incarnation=incarnation, version=record.version,
