@@ -28,6 +28,7 @@ class Durations:
     __slots__ = ("bounds_s", "counts", "total_s")
 
     def __init__(self, bounds_s: tuple[float, ...]) -> None:
+        """Make an empty histogram."""
         self.bounds_s = bounds_s
         self.counts = [0] * (len(bounds_s) + 1)
         self.total_s = 0.0
@@ -39,6 +40,7 @@ class Durations:
 
     @property
     def count(self) -> int:
+        """The number of durations counted, in all classes together."""
         return sum(self.counts)
 
     def cumulative(self) -> Iterator[tuple[str, int]]:

@@ -32,6 +32,7 @@ class AtollError(Exception):
     retry = False
 
     def __init__(self, message: str, *, code: str | None = None, status: int | None = None) -> None:
+        """`code` and `status`, if given, replace those of the class for this error."""
         super().__init__(message)
         if code is not None:
             self.code = code
@@ -53,6 +54,7 @@ class UnknownArgument(Invalid):
     def __init__(
         self, message: str, *, argument: str = "", code: str | None = None, status: int | None = None
     ) -> None:
+        """`argument` names the unknown parameter or field. `code` and `status` replace those of the class."""
         super().__init__(message, code=code, status=status)
         self.argument = argument
 

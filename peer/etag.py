@@ -67,6 +67,7 @@ class EtagHasher:
     __slots__ = ("_chunk", "_chunk_bytes", "_count", "_names", "_room", "size")
 
     def __init__(self, chunk_bytes: int = DEFAULT_CHUNK_BYTES) -> None:
+        """`chunk_bytes` is the cluster's chunk size. Raises ValueError unless it is positive."""
         if chunk_bytes < 1:
             raise ValueError(f"chunk_bytes must be positive, not {chunk_bytes}")
         self._chunk_bytes = chunk_bytes
@@ -102,5 +103,5 @@ class EtagHasher:
 
 
 def shown_etag(etag: str) -> str:
-    """The ETag as S3 shows it: `-3` for an object in three parts, which is stored as `-03`."""
+    """The ETag as S3 shows it: `-3` for an object in three parts, which is stored as `-03`. Other ETags are unchanged."""
     return re.sub("-0([0-9]+)$", r"-\1", etag) if "-0" in etag else etag

@@ -48,6 +48,7 @@ class Failures:
     and so are faults of this software."""
 
     def __init__(self) -> None:
+        """Begin with no errors counted."""
         self.faults = 0
         self._places: dict[Key, _Place] = {}
         self._refusals: dict[Key, _Place] = {}

@@ -22,6 +22,7 @@ class LoggingPeer:
     """Name and id of the peer that logs, "" until they are known."""
 
     def __init__(self) -> None:
+        """Begin without name and id, and with `debugs` off."""
         self.name = ""
         self.id = ""
         self.debugs = False
@@ -36,6 +37,7 @@ class TextLines(logging.Formatter):
     """One line of text for each entry, and more lines for a traceback."""
 
     def __init__(self) -> None:
+        """Set the format of a line: local time, level, logger and message."""
         super().__init__("%(asctime)s %(levelname)s %(name)s %(message)s")
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
@@ -49,6 +51,7 @@ class JsonLines(logging.Formatter):
     """One JSON object a line, whatever the message holds."""
 
     def __init__(self, who: LoggingPeer) -> None:
+        """`who` gives the peer's name and id. They are read anew for each line."""
         super().__init__()
         self._who = who
 
@@ -82,6 +85,7 @@ class ThreadHandler(logging.StreamHandler[TextIO]):
     """Writes the log in a thread of its own, so that a disk that does not answer cannot block the event loop."""
 
     def __init__(self, stream: TextIO) -> None:
+        """Start the thread that writes to `stream`. It runs until the process ends."""
         super().__init__(stream)
         self._lines: queue.Queue[str | threading.Event] = queue.Queue(LINES_KEPT)
         self._dropped = 0
