@@ -95,6 +95,7 @@ class Table(Generic[R]):
         need(self._replica.epoch, LEVEL)
 
         def judge(current: Current) -> Assign | type[Keep] | AtollError:
+            """Apply `change` to the register's decoded value; assign the result, unless it is an error or the same."""
             known = None if current.payload is None else decode(self.kind, current.payload)
             wanted = change(known)
             if isinstance(wanted, AtollError):
@@ -156,6 +157,7 @@ class Tables:
     """All kinds of records; one for each peer."""
 
     def __init__(self, replica: Replica) -> None:
+        """Make the `Table` of each kind; no row is read or written."""
         self.tenants = Table(replica, 2, Tenant)
         self.users = Table(replica, 3, User)
         self.emails = Table(replica, 4, Reference, None)

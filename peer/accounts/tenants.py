@@ -36,6 +36,7 @@ class Tenants:
     """Creates, finds and changes tenants; one for each peer."""
 
     def __init__(self, env: Env, tables: Tables) -> None:
+        """Set up `fresh`, which caches the results of `get` for a few seconds."""
         self._env = env
         self._tables = tables
         self.fresh = Fresh(env, self.get)
@@ -77,8 +78,8 @@ class Tenants:
         """Create a bucket for the caller's tenant (`Buckets.create`). Return it, and whether it was created: a bucket
         that the tenant has already is returned as it is.
 
-        Peers accept requests of a tenant's users for some seconds after the tenant is gone. In that case, remove the
-        new bucket again and raise NotFound (TENANT-1).
+        If the tenant turns out to be gone or being deleted, remove the new bucket again and raise NotFound (TENANT-1).
+        That can happen because peers accept the requests of its users for some more seconds.
         """
         bucket, created = await buckets.create(name, shards, operation, more)
         if created and bucket.tenant != OPERATORS:
@@ -91,9 +92,12 @@ class Tenants:
         return bucket, created
 
     async def create(self, name: str, limits: Limits = UNLIMITED, *, user: User | None = None) -> Tenant:
-        """Create a tenant. With `user`, it is marked as made for this user (MADE_FOR), and has the id that the user's
-        record names. Raises Conflict if the name is taken, Conflict or NotFound if the sweep deletes the unfinished
-        tenant, and Invalid."""
+        """Create a tenant, and return it. With `user`, it gets the id `user.tenant`, and is marked as made for this
+        user (MADE_FOR).
+
+        Raises Invalid for a name that is not allowed, and Conflict for one that is taken. Raises Conflict or NotFound
+        if the sweep deletes the unfinished tenant.
+        """
         name = check_name(name)
         tenant = Tenant(
             secrets.token_bytes(ID_BYTES) if user is None else user.tenant,
@@ -143,6 +147,7 @@ class Tenants:
         error that `change` returns."""
 
         def judge(now: Tenant | None) -> Tenant | AtollError:
+            """Apply `change`. A missing record gives NotFound, except that the operators' tenant starts as FOUNDERS."""
             if now is None and tenant != OPERATORS:
                 return NotFound("the tenant was deleted meanwhile", code="NoSuchTenant")
             return change(now or FOUNDERS)
@@ -154,7 +159,7 @@ class Tenants:
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[Tenant]:
         """One page of the tenants that have a record, in the order of their ids. The operators' tenant has none until
-        it is changed."""
+        it is changed. A page may be short or empty although more follow."""
         return await self._tables.tenants.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[Tenant]:

@@ -52,6 +52,7 @@ class Throttles:
         now_us = self._env.wall_us()
 
         def judge(known: Tries | None) -> Tries | Denied:
+            """The count with one more try; Denied, with the minutes to wait, if it has reached `most`."""
             count, until_us = _current(known, now_us)
             if count >= most:
                 minutes = math.ceil((until_us - now_us) / (60 * SECOND_US))
@@ -67,14 +68,14 @@ class Throttles:
         return _current(await self._table.get(_key(kind, subject)), self._env.wall_us())[0]
 
     async def clear(self, kind: str, subject: bytes) -> None:
-        """Reset the count."""
+        """Forget the tries that `take` has counted for this kind and subject."""
         await self._table.delete(_key(kind, subject))
 
     # --- passwords
 
     async def enter(self, account: bytes, network: str) -> None:
         """Count a try of this network at the password of an account, before the password is checked. Raises Denied
-        (TooManyTries) if it has had `tries` within the hour already; Unavailable."""
+        (TooManyTries) if `tries` were counted within the hour and not reset by `passed`; Unavailable."""
         await self.take("own", account + network.encode(), self._tries)
 
     async def is_pressed(self, account: bytes, network: str) -> bool:

@@ -18,8 +18,8 @@ def row_of(secret: bytes) -> bytes:
 
 
 def row_of_token(token: str, secret_bytes: int) -> bytes | None:
-    """Return the key of the session or link that a token names; None if the text is no token with this many random
-    bytes."""
+    """Return the key of the session or link that a token names; None if the text is not in the form of a token with
+    `secret_bytes` random bytes. Nothing is looked up."""
     if len(token) != -(-(ID_BYTES + secret_bytes) * 4 // 3):
         return None
     try:

@@ -41,6 +41,7 @@ class Amount(NamedTuple):
     objects: int = 0
 
     def plus(self, other: Amount) -> Amount:
+        """The sum of both amounts, field by field."""
         return Amount(self.bytes + other.bytes, self.objects + other.objects)
 
 
@@ -85,6 +86,7 @@ class Usage:
     """
 
     def __init__(self, replica: Replica, counting: Counting, lacks: Callable[[], MissingRows]) -> None:
+        """Register the handler that answers the USAGE messages of peers."""
         self._replica = replica
         self._counting = counting
         self._lacks = lacks
@@ -151,10 +153,13 @@ class Usage:
         return told._replace(held=[total], complete=told.complete and complete)
 
     async def ask(self, labels: Sequence[bytes], accounts: Sequence[bytes], *, tight: bool = False) -> Totals:
-        """Ask the peers what the labels hold and what is reserved for the accounts, and add up the answers. Dead
-        members, and those silent within PASSED_OVER_S, are left out. Ask again, up to TRIES rounds in all, if members
-        turn out to be silent or to lack rows. With `tight`, peers first give up reservations that no request uses.
-        Raises Unavailable, and 501 below format level 3."""
+        """Ask the peers what the labels hold and what is reserved for the accounts, and add up the answers. With
+        `tight`, peers first give up reservations that no request uses.
+
+        Members that are dead, or were silent within PASSED_OVER_S, are not asked. The round is repeated if further
+        members turn out to be silent or to lack rows. Raises Unavailable after TRIES rounds, and 501 below format level
+        3.
+        """
         replica = self._replica
         need(replica.epoch, LEVEL)
         behind = self._behind

@@ -72,6 +72,7 @@ class Users:
     """The users, as one peer sees and changes them."""
 
     def __init__(self, env: Env, tables: Tables, tenants: Tenants, hasher: Hasher) -> None:
+        """Set up `fresh`, which caches the records of users for a few seconds."""
         self._env = env
         self._tables = tables
         self._tenants = tenants
@@ -109,7 +110,8 @@ class Users:
         return user
 
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[User]:
-        """One page of all users, in the order of their ids."""
+        """One page of all users, in whatever state, in the order of their ids. A page may be short or empty although
+        more follow."""
         return await self._tables.users.page(b"", start, limit)
 
     async def search(self, text: str, start: bytes, limit: int) -> Page[User]:
@@ -134,10 +136,13 @@ class Users:
     # --- creating
 
     async def create(self, new: NewUser, *, activate: bool = True) -> User:
-        """Create a user: ACTIVE if `activate`, else NEW until `Users.activate` is called. It may get a new tenant
-        (`NewUser`). Raises Invalid, Conflict (NameTaken, EmailTaken), NotFound if the given tenant is gone,
-        Unavailable; the creation is then undone as far as possible (`_undo`). If an earlier request with the same
-        `operation` has created the user, return that one."""
+        """Create a user, and return it. It is ACTIVE if `activate`, else NEW until `Users.activate` is called. It may
+        get a new tenant (`NewUser`). If an earlier request with the same `operation` has created the user, return that
+        one.
+
+        Raises Invalid, Conflict (NameTaken, EmailTaken), Unavailable, and NotFound if the given tenant is gone or being
+        deleted. A failed creation is undone as far as possible (`_undo`).
+        """
         name, email, phone = check_name(new.name), check_email(new.email), check_phone(new.phone)
         check_role(new.role)
         if folded(name) == folded(ROOT.name):  # the audit log names both alike
@@ -179,9 +184,11 @@ class Users:
         return await self._activate(user)
 
     async def _activate(self, user: bytes) -> User:
-        """Make a NEW user ACTIVE. Raises NotFound if the user has been NEW for too long (USER-3)."""
+        """Make a NEW user ACTIVE, and return it; any other user is returned unchanged. Raises NotFound if the user is
+        gone, or has been NEW for too long (USER-3)."""
 
         def judge(now: User) -> User | AtollError:
+            """Turn NEW into ACTIVE, or give NotFound after NEW_FOR_S. Any other state stays."""
             if now.state == NEW and self._env.wall_us() > now.created_us + NEW_FOR_S * SECOND_US:
                 return _no_user(now.name)
             return now._replace(state=ACTIVE) if now.state == NEW else now
@@ -205,6 +212,7 @@ class Users:
         name; for the e-mail address use `set_email`. Raises NotFound, and the error that `change` returns."""
 
         def judge(now: User | None) -> User | AtollError:
+            """Apply `change` to the record; NotFound if there is none."""
             return _no_user("") if now is None else change(now)
 
         stands = await self._tables.users.change(user, judge)
@@ -219,6 +227,7 @@ class Users:
         hashed = await self.hasher.hash(check_password(password))
 
         def judge(now: User) -> User | AtollError:
+            """Set the new hash and raise the generation, unless that is done; Conflict if another password was set."""
             if now.password == hashed:
                 return now  # this change was made already, but its answer was lost
             if now.password != user.password:
@@ -255,8 +264,8 @@ class Users:
             raise
 
     async def sign_out_everywhere(self, user: bytes) -> User:
-        """End all sessions of a user, and return the new record. Its sign-in links and codes for a new password become
-        void too."""
+        """End all sessions of a user, and return the new record. Its sign-in links, its sign-ins that wait for a code,
+        and its codes for a new password become void too. Its access keys stay valid."""
         return await self.change(user, lambda now: now._replace(generation=now.generation + 1))
 
     async def set_state(self, user: bytes, state: str) -> User:
@@ -264,6 +273,7 @@ class Users:
         for a NEW user, whose names may not be claimed yet."""
 
         def judge(now: User) -> User | Conflict:
+            """Set the state, and raise the generation if that disables the user; Conflict for a NEW user."""
             if now.state == NEW:
                 return Conflict(
                     f"{now.name} has not confirmed the e-mail address yet; wait, or delete the account",
@@ -352,17 +362,20 @@ class Users:
         await self._release_email(user.id, user.email)
 
     async def _release_email(self, user: bytes, email: str) -> None:
-        """Free an address, unless the user has it again."""
+        """Free an address that a user had, unless it has or wants it again, or another user has claimed it."""
         if email:
             holds = partial(self._holds, _has_email, folded(email))
             await release(self._tables.emails, folded(email), user, holds)
 
     async def _holds(self, has: Callable[[User, bytes], bool], name: bytes, user: bytes) -> bool:
-        """Whether a user has a name or address, as `has` finds out. An expired claim is ended first (USER-3): the
-        record of a user that `is_stale` is deleted, and an address that was wanted for longer than WANTED_FOR_S is
-        dropped."""
+        """Whether a user exists and has the `folded` name or address `name`, as `has(record, name)` finds out.
+
+        If it has, its expired claims are ended first (USER-3). The record of a user that `is_stale` is deleted. An
+        address that was wanted for longer than WANTED_FOR_S is dropped.
+        """
 
         def judge(now: User | None) -> User | None:
+            """The record without a wanted address that has expired; None, which deletes it, if the user `is_stale`."""
             if now is None or self.is_stale(now):
                 return None
             wanted = _wanted_email(now)
@@ -394,7 +407,7 @@ def _is_called(user: User, name: bytes) -> bool:
 
 
 def _has_email(user: User, email: bytes) -> bool:
-    """Whether a user has an address, or wants it."""
+    """Whether a user has or wants this address, which must already be `folded`."""
     wanted = _wanted_email(user)
     return folded(user.email) == email or (wanted is not None and folded(wanted[0]) == email)
 
@@ -411,5 +424,6 @@ def _with_wanted(user: User, wanted: list[Any] | None) -> User:
 
 
 def _no_user(login: str) -> NotFound:
+    """The error for a user that does not exist. It shows `login`, a name or address, unless that is ""."""
     shown = f"no user {login[:80]!r}" if login else "no such user"
     return NotFound(f"there is {shown}; `atoll user list` shows all", code="NoSuchUser")
