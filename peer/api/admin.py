@@ -16,8 +16,8 @@ from peer.status.journal import ADMIN, INFO, WARNING
 
 
 async def change_node(call: Call, name: str, action: str) -> web.StreamResponse:
-    """POST /v1/cluster/nodes/{node}/{action}: drain, undrain, remove, or set its capacity or zone; a dry run with
-    `plan=true`."""
+    """POST /v1/cluster/nodes/{node}/{action}: drain, undrain or remove a node, or set its capacity or zone; a dry run
+    with `plan=true`. The answer does not wait for data to move."""
     plan = _plan(call)
     ring = call.context.ring
     wanted = await read_json(call)
@@ -31,7 +31,8 @@ async def change_node(call: Call, name: str, action: str) -> web.StreamResponse:
 
 
 async def set_replicas(call: Call) -> web.StreamResponse:
-    """Change the number of copies that the cluster keeps; a dry run with `plan=true`."""
+    """Change the number of copies that the cluster keeps; a dry run with `plan=true`. The answer does not wait for data
+    to move."""
     plan = _plan(call)
     wanted = await read_json(call)
     with _noted(call, "replicas", plan):
@@ -39,7 +40,8 @@ async def set_replicas(call: Call) -> web.StreamResponse:
 
 
 async def upgrade(call: Call) -> web.StreamResponse:
-    """Raise the ring's format level; a dry run with `plan=true`."""
+    """Raise the ring's format level to the highest that this peer reads, which cannot be undone; a dry run with
+    `plan=true`. It is refused unless every member is known to read that level."""
     plan = _plan(call)
     with _noted(call, "upgrade", plan):
         return web.json_response(await call.context.ring.upgrade(plan=plan))

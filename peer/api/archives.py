@@ -89,9 +89,12 @@ class ArchivedObject(NamedTuple):
 
 
 async def plan_archive(call: Call) -> web.StreamResponse:
-    """Answer with the number and size of an archive's objects, and the URL path that sends it. For a sender with a
-    session, the path is signed. Raises Invalid (SelectionTooLarge) if the names do not fit into a URL, and as
-    `_planned`."""
+    """Answer with the number and size of the objects that the body selects, and the URL path that sends their archive.
+    For a sender with a session, the path is signed.
+
+    If the names do not fit into a URL, the path lists what is left out instead (`_inverted`). Raises Invalid
+    (SelectionTooLarge) if that fails too, and as `_planned`.
+    """
     call.only()
     asked = Fields(await read_json(call, 4 * SELECTED_BYTES), "the archive")
     bucket, prefix, title = asked.need("bucket"), asked.text("prefix") or "", asked.text("title")
@@ -158,8 +161,8 @@ async def get_signed_archive(call: Call, path: str, seal: str) -> web.StreamResp
 
 
 def _title(selection: Selection) -> str:
-    """The name of an archive, without `.zip`, if the request gives none: that of the only selected folder, or of the
-    folder around all names, or else of the bucket."""
+    """The name of an archive, without `.zip`, if the request gives none. If the selection names one folder and nothing
+    else, it is that folder's name. Otherwise it is that of the prefix's folder, or of the bucket if there is none."""
     (one, *more) = selection.names or ("",)
     within = selection.folder.decode() if more or not one.endswith("/") else one
     return within.removesuffix("/").rpartition("/")[2] or selection.bucket

@@ -14,7 +14,8 @@ from peer.times import DAY_US, iso_time
 
 
 async def search(call: Call) -> web.StreamResponse:
-    """List a page of the audit log from `since` to `until`, by default of the last day."""
+    """List a page of the audit log from `since` to `until`, oldest first; by default of the last day. `user` and `kind`
+    filter the rows (`Audit.search`). A page may be short or empty although more follow."""
     call.only("since", "until", "user", "kind", "after", "limit")
     now_us = call.context.replica.env.wall_us()
     start, limit = page_of(call)
@@ -28,6 +29,7 @@ async def search(call: Call) -> web.StreamResponse:
 
 
 def _entry(row: Audited) -> dict[str, Any]:
+    """A row of the audit log as answers describe it."""
     return {
         "time": iso_time(row.time_us),
         "kind": row.kind,

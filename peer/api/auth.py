@@ -36,8 +36,8 @@ async def register(call: Call) -> web.StreamResponse:
 
 
 async def login(call: Call) -> web.StreamResponse:
-    """Check name and password, and begin a session. If a code is needed as well, answer with a challenge instead. A
-    user without a second factor may need one, too (THROTTLE-3)."""
+    """Check name and password, and begin a session. If a code is needed as well, answer with an error that has a
+    challenge instead. After many wrong passwords, even a user without a second factor may need a code (THROTTLE-3)."""
     call.only()
     fields = await _fields(call)
     name, password = fields.need("user"), fields.need("password")
@@ -87,8 +87,11 @@ async def code(call: Call) -> web.StreamResponse:
 
 
 async def reset(call: Call) -> web.StreamResponse:
-    """Mail a code for a new password, if the account is active and has an address. The answer does not reveal whether
-    it is sent. With `code`, set the new password, which ends all sessions."""
+    """Mail a code for a new password. Nothing is sent unless the account is active and has an address, nor without a
+    mail server or above the hourly limit of such mails. The answer reveals none of this.
+
+    If the body has `code`, set the new password instead, which ends all sessions of the user.
+    """
     call.only()
     fields, signin = await _fields(call), call.context.accounts.signin
     if (shown := fields.text("code")) is not None:
@@ -104,7 +107,7 @@ async def reset(call: Call) -> web.StreamResponse:
 
 async def logout(call: Call) -> web.StreamResponse:
     """End the session of this request, or with `everywhere` all sessions of the user. With an access key and without
-    `everywhere`, nothing ends."""
+    `everywhere`, nothing ends. Raises Denied for the root key, and for an access key with grants."""
     call.only("everywhere")
     await call.context.accounts.signin.logout(
         call.principal, call.origin, everywhere=truth(call, "everywhere")
@@ -113,7 +116,7 @@ async def logout(call: Call) -> web.StreamResponse:
 
 
 async def set_password(call: Call) -> web.StreamResponse:
-    """Change the sender's password. All its other sessions end."""
+    """Check the sender's old password, and set the new one. All its other sessions end; its access keys stay valid."""
     call.only()
     fields = await _fields(call)
     old, new = fields.need("old"), fields.need("new")
@@ -123,8 +126,9 @@ async def set_password(call: Call) -> web.StreamResponse:
 
 
 async def set_email(call: Call) -> web.StreamResponse:
-    """Check the sender's password, and mail a code to a new address. If the address has an account already, a note is
-    mailed instead. The address takes effect when `register` receives the code."""
+    """Check the sender's password, and mail a code to a new address. The address takes effect when `register` receives
+    the code. If it has an account already, a note is mailed instead. Above the hourly limits of mails, nothing is sent.
+    The answer is the same in all three cases."""
     call.only()
     fields, accounts = await _fields(call), call.context.accounts
     email, password = fields.need("email"), fields.need("password")
@@ -155,8 +159,8 @@ async def begin_factor(call: Call) -> web.StreamResponse:
 
 
 async def confirm_factor(call: Call) -> web.StreamResponse:
-    """Switch a second factor on, with a code that proves that it works. The answer has recovery codes if it is the
-    user's first factor."""
+    """Switch a second factor on, with a code that proves that it works. A new authenticator app replaces the former
+    one. The answer has recovery codes if it is the user's first factor."""
     call.only()
     fields = await _fields(call)
     kind, shown = fields.need("kind"), fields.need("code")
@@ -230,7 +234,8 @@ async def sessions(call: Call) -> web.StreamResponse:
 
 
 async def end_others(call: Call) -> web.StreamResponse:
-    """End all sessions of the sender except the one of this request."""
+    """End all sessions of the sender except the one of this request; with an access key, all of them. Raises Denied for
+    the root key, and for an access key with grants."""
     call.only()
     call.audit("session.end", "all others")
     call.principal.need_user()

@@ -60,9 +60,12 @@ async def get_bucket(call: Call, name: str) -> web.StreamResponse:
 
 
 async def change_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Change the title of a bucket of the sender's tenant. Operators can change the limits or the tenant of any bucket.
-    A title has to be the only field of the body. Limits and tenant are separate writes, so after an error the limits
-    may have changed."""
+    """Change a bucket's title, limits or tenant, and answer with the bucket.
+
+    A title has to be the only field of the body, and the bucket has to belong to the sender's tenant. Only operators
+    can change limits and tenant, but of any bucket. These two are separate writes, so after an error the limits may
+    have changed.
+    """
     call.only()
     call.audit("bucket.change", name)
     given = await read_json(call)
@@ -123,7 +126,8 @@ def _title(given: object) -> str:
 
 
 async def delete_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Delete a bucket of the sender's tenant. Raises Conflict if it still has objects, versions or delete markers."""
+    """Delete a bucket of the sender's tenant. Raises Conflict if it still has objects, versions or delete markers.
+    Unfinished uploads do not prevent the deletion."""
     call.only()
     await call.context.objects.buckets.delete(name)
     return web.Response(status=204)

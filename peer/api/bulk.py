@@ -23,9 +23,12 @@ JSON_BYTES = 8 << 20
 
 
 async def delete_objects(call: Call, bucket: str) -> web.StreamResponse:
-    """Delete objects. The status is 200 even if some could not be deleted: the answer has a result for each. If an
-    entry is malformed, or the sender may not write its key, the whole request is refused and nothing is deleted. The
-    JSON body lists at most 1,000 under `objects`."""
+    """Delete the objects or versions that the JSON body lists under `objects`, at most 1,000. In a bucket that keeps
+    versions, an entry without `version` adds a delete marker.
+
+    The status is 200 even if some could not be deleted: the answer has a result for each. If an entry is malformed, or
+    the sender may not write its key, the whole request is refused and nothing is deleted.
+    """
     call.only()
     operation = operation_of(call.request.headers)
     asked = Fields(await read_json(call, JSON_BYTES), "the body")

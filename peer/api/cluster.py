@@ -22,6 +22,7 @@ async def overview(call: Call) -> web.StreamResponse:
 
 
 async def nodes(call: Call) -> web.StreamResponse:
+    """List all members of the ring with their state, as this peer sees them."""
     call.only()
     return web.json_response({"nodes": await call.context.cluster.nodes()})
 
@@ -33,6 +34,7 @@ async def node(call: Call, name: str) -> web.StreamResponse:
 
 
 async def ring(call: Call) -> web.StreamResponse:
+    """Answer with this peer's ring: the owners of the partitions, and which partitions still have data to move."""
     call.only()
     return web.json_response(await call.context.cluster.ring())
 
@@ -51,7 +53,8 @@ async def lookup(call: Call) -> web.StreamResponse:
 
 
 async def views(call: Call) -> web.StreamResponse:
-    """Answer with the view in gossip of each peer that answers: the members that it does not believe alive."""
+    """Answer with each peer's view in gossip: the members that it does not believe alive. The view is null for a peer
+    that does not answer."""
     call.only()
     return web.json_response(await call.context.cluster.views())
 

@@ -94,12 +94,14 @@ def _cookie(call: Call) -> str:
 
 async def console(call: Call) -> web.StreamResponse:
     """POST /v1/console: answer with the cluster's members and settings, the user of the page, and a new pass, which the
-    page sends as its credentials.
+    page sends as its credentials. Operators and viewers also get a pass for the views (PASS-3). `user` and `pass` are
+    null without a valid session, or if the body has `leave`.
 
-    The user comes from the Authorization header, else from the cookie if a page of this cluster sends it. `user` and
-    `pass` are null without a valid session, and with `leave`. A pass in the header is accepted until `passes.RENEWED_S`
-    after its end. A session token in the header is stored in the cookie; an invalid header raises Denied. The cookie is
-    deleted if it is invalid, or if the body has `leave`, which does not end the session itself.
+    The user comes from the Authorization header, and an invalid one raises Denied. A pass there is accepted until
+    `passes.RENEWED_S` after its end. Without that header the cookie counts, if a page of this cluster sends it.
+
+    A session token in the header is stored in the cookie. A cookie that is checked and invalid is deleted. `leave`
+    always deletes the cookie, but does not end the session.
     """
     call.only()
     request, accounts = call.request, call.context.accounts
@@ -153,7 +155,8 @@ async def console(call: Call) -> web.StreamResponse:
 
 
 def over_tls(call: Call) -> bool:
-    """Whether the browser that sends the request uses TLS, to this peer or to a proxy in front of it."""
+    """Whether the browser that sends the request uses TLS, to this peer or to a proxy in front of it. For a proxy this
+    is inferred from the request's Origin, or else from the cluster's public URL."""
     origin = call.request.headers.get("Origin")
     return call.context.certificates is not None or by_https(origin, call.context.accounts.public_url)
 
@@ -198,8 +201,8 @@ async def signed(call: Call, path: str) -> web.StreamResponse:
 
 
 async def sign(call: Call) -> web.StreamResponse:
-    """Answer with signed URL paths under which a browser can read objects, in the order of the body. They work for
-    SIGNED_S seconds, or until the session ends. The objects are not looked up. Raises Denied if the sender has no
+    """Answer with signed URL paths under which a browser can read objects, in the order of the body. They work while
+    the session lasts, for at most SIGNED_S seconds. The objects are not looked up. Raises Denied if the sender has no
     session."""
     call.only()
     if not call.principal.session:

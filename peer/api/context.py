@@ -61,6 +61,7 @@ class ArchiveNames:
     """The part of MOST that archives for people with only a share link may use."""
 
     def __init__(self) -> None:
+        """Begin with no room reserved."""
         self.count = 0
         self._guests = 0
 

@@ -21,7 +21,9 @@ from peer.objects.tags import check_tags
 
 
 async def copy_object(call: Call, bucket: str) -> web.StreamResponse:
-    """Copy an object of this bucket, or one of its versions. Conditions in the headers apply to the target."""
+    """Copy an object of this bucket, or one of its versions, to the bucket and key that the body names. The body can
+    replace the content type, tags, stored headers and metadata. Conditions in the request's headers apply to the
+    target."""
     call.only()
     asked = Fields(await read_json(call), "the body")
     source, version, to_bucket, to_key = _names(asked, bucket)
@@ -49,9 +51,12 @@ async def copy_object(call: Call, bucket: str) -> web.StreamResponse:
 
 
 async def move_object(call: Call, bucket: str) -> web.StreamResponse:
-    """Copy an object of this bucket, then delete it here unless it has changed since. Conditions in the headers apply
-    to the target. A retry with the same operation id succeeds although the source is gone, if the target exists and
-    still remembers that id (`Copies.made_by`)."""
+    """Copy an object of this bucket, then delete it here unless it has changed since. In a bucket that keeps versions,
+    the deletion adds a delete marker. Conditions in the headers apply to the target.
+
+    A retry with the same operation id succeeds although the source is gone, if the target exists and still remembers
+    that id (`Copies.made_by`).
+    """
     call.only()
     asked = Fields(await read_json(call), "the body")
     source, _, to_bucket, to_key = _names(asked, bucket, versions=False)

@@ -26,6 +26,7 @@ class _Listener:
     """The listener of one stream, whose rights are checked repeatedly."""
 
     def __init__(self, call: Call) -> None:
+        """Note the rights with which the stream begins, and the pass for the views if the request has one."""
         self._credentials = call.context.accounts.credentials
         self._principal = call.principal
         self._view = call.request.headers.get(VIEW)
@@ -59,8 +60,12 @@ class _Listener:
 
 
 async def stream(call: Call) -> web.StreamResponse:
-    """Send events until the client disconnects, stops reading or has its rights changed, or until this peer stops. The
-    stream also ends if the client's account cannot be read, unless it has sent a valid pass for the views."""
+    """Send the events that the parameter `types` selects, by default all. `hello` and `lost` are sent regardless. Only
+    operators get the log entries about mails.
+
+    The stream ends when the client disconnects, stops reading or has its rights changed, or when this peer stops. It
+    also ends if the client's account cannot be read, unless it has sent a valid pass for the views.
+    """
     call.only("types")
     types = [kind for kind in call.argument("types").split(",") if kind] or TYPES
     if unknown := set(types).difference(TYPES):

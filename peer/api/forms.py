@@ -111,6 +111,7 @@ class FormFiles:
     to AT_ONCE of them are stored at the same time."""
 
     def __init__(self, call: Call, bucket: str, conditions: Conditions | None, operation: bytes) -> None:
+        """`conditions` apply to each file. `operation`: the form's id, from which each file gets its own; b"" for none."""
         self._call = call
         self._bucket = bucket
         self._conditions = conditions
@@ -179,6 +180,7 @@ class FormFiles:
             self._error = self._error or task.exception()
 
     async def __aenter__(self) -> FormFiles:
+        """Return this object. Leaving the block waits for the files under way."""
         return self
 
     async def __aexit__(
@@ -196,6 +198,7 @@ class ReadAhead:
     """A body whose first bytes are read in advance."""
 
     def __init__(self, source: FormPart) -> None:
+        """Wrap `source`; nothing is read in advance before `fill`."""
         self._source = source
         self._pieces: deque[bytes] = deque()
         self._ended = False

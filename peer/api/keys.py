@@ -21,7 +21,7 @@ PREFIX_BYTES: Final = 1024
 
 async def list_keys(call: Call) -> web.StreamResponse:
     """List the sender's keys, including recently expired ones. Operators can ask for those of another user, or for a
-    page of all keys. Raises Denied for an access key with grants."""
+    page of all keys. Raises Denied for an access key with grants, and Invalid if the root key asks for its own."""
     call.only("user", "all", "after", "limit")
     accounts = call.context.accounts
     if not truth(call, "all"):
@@ -71,7 +71,7 @@ async def get_key(call: Call, access_key: str) -> web.StreamResponse:
 
 
 async def revoke_key(call: Call, access_key: str) -> web.StreamResponse:
-    """Delete a key. A few seconds later no peer accepts it."""
+    """Delete a key of the sender; operators can delete any user's. A few seconds later no peer accepts it."""
     call.only()
     call.audit("key.revoke", access_key)
     key, _ = await _find(call, access_key)

@@ -26,4 +26,5 @@ def limits_in(asked: Fields, now: Limits = UNLIMITED) -> Limits:
 
 
 def limits_out(limits: Limits) -> dict[str, int]:
+    """Limits as answers describe them."""
     return limits._asdict()

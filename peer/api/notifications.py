@@ -17,7 +17,8 @@ async def get_notifications(call: Call, bucket: str) -> web.StreamResponse:
 
 
 async def set_notifications(call: Call, bucket: str) -> web.StreamResponse:
-    """Replace all rules of the bucket; an empty list removes them."""
+    """Replace all notification rules of the bucket; an empty list removes them. Raises Invalid for a target that the
+    bucket's tenant may not use."""
     call.only()
     rules = parse(await read_json(call))
     context = call.context

@@ -39,7 +39,8 @@ _OPERATION = re.compile(r"[0-9a-fA-F]{16}")
 
 
 async def put_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Store the body as an object."""
+    """Store the body as an object, if the conditions and checksums in the headers hold. An earlier object with this key
+    is lost, unless the bucket's versioning keeps it as an old version."""
     call.only()
     request = call.request
     headers = request.headers
@@ -98,7 +99,8 @@ async def delete_object(call: Call, bucket: str, key: bytes) -> web.StreamRespon
 
 
 async def list_bucket(call: Call, bucket: str) -> web.StreamResponse:
-    """List a page of a bucket's objects, sorted by key. With `metadata=true`, include their user metadata."""
+    """List a page of a bucket's objects, sorted by key. Keys that have the `delimiter` after the `prefix` are rolled up
+    into `prefixes`. With `metadata=true`, the objects include their user metadata."""
     call.only("prefix", "delimiter", "after", "limit", "metadata")
     limit = parse_int(call.argument("limit", str(MAX_LIMIT)), "limit", 0, MAX_LIMIT)
     with_metadata = truth(call, "metadata")

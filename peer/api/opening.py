@@ -70,8 +70,11 @@ WHY: Final = {
 
 
 async def open_link(call: Call, token: str, name: bytes) -> web.StreamResponse:
-    """Answer with what a link opens. `name`: the path after the token, relative to the shared prefix's folder. With the
-    prefix `a/b`, the name `bc` means the key `a/bc`. For a link to one object, `name` must be empty."""
+    """Answer with what a link opens; a browser gets errors as a page (`_for_people`).
+
+    `name`: the path after the token, relative to the shared prefix's folder. With the prefix `a/b`, the name `bc` means
+    the key `a/bc`. For a link to one object, `name` must be empty.
+    """
     return await _for_people(call, _open(call, token, name))
 
 
@@ -100,11 +103,12 @@ async def _for_people(call: Call, answer: Awaitable[web.StreamResponse]) -> web.
 
 
 def _is_person(call: Call) -> bool:
-    """Whether the request accepts text/html, as a browser's does. False for HEAD."""
+    """Whether the request's Accept header names text/html, as a browser's does. False for HEAD."""
     return call.method != "HEAD" and "text/html" in call.request.headers.get("Accept", "")
 
 
 def _page(page: str, status: int = 200) -> web.Response:
+    """Answer with this HTML, under the headers of a link's page, which allow no scripts (`link_headers`)."""
     return web.Response(
         status=status, body=page.encode("utf-8", "replace"), headers=link_headers(style_hash())
     )
@@ -119,8 +123,8 @@ def _cookie(token: str) -> str:
 
 
 async def _enter(call: Call, token: str) -> web.StreamResponse:
-    """Check the password in a form, set the cookie, and redirect to the same path. Raises PasswordNeeded if it is
-    wrong, and otherwise as `Links.open`."""
+    """Check the password in a form, set the cookie if the link has a password, and redirect to the same path. Raises
+    PasswordNeeded if the password is wrong or missing, and otherwise as `Links.open`."""
     call.only()
     sent = await read_body(call, FORM_BYTES)
     password = parse_qs(sent.decode("utf-8", "replace")).get("password", [""])[0]
@@ -177,9 +181,12 @@ def _folder(link: Link) -> bytes:
 
 
 async def _object(call: Call, link: Link, key: bytes, version: str | None) -> web.StreamResponse:
-    """Answer with the object: as a page for people, as a download, or as the content that the page shows. Sending the
-    content counts as a download of the link, except for a Range that continues a download. For a link without a limit,
-    no Range and no preview (`show`) counts."""
+    """Answer with the object as a download. A browser gets the object's page instead, unless the query has `download`
+    or `show`. With `show`, the content is sent as the page's preview.
+
+    Sending the content counts as a download of the link. If the link has a limit, only a Range request that continues a
+    download is exempt (GUEST-3). Without a limit, all Range requests and previews are.
+    """
     call.only("download", "show")
     _check(link, key)
     shows, reads = truth(call, "show"), call.method == "GET"
@@ -201,6 +208,7 @@ async def _object(call: Call, link: Link, key: bytes, version: str | None) -> we
         await links.check(link, network, content)
 
     async def permit() -> None:
+        """Count the download (`Links.count`, which may refuse it), unless it is a preview of a link without a limit."""
         if link.most or not shows:
             await links.count(link, network, content, continued="Range" in call.request.headers)
 
@@ -260,7 +268,8 @@ async def _same_bucket(call: Call, link: Link) -> None:
 
 
 def _hidden(error: NotFound) -> NotFound:
-    """The error without the names of bucket and key."""
+    """The error to show to a guest in place of `error`. It names neither bucket nor key, and reports a missing bucket
+    as a missing link."""
     if error.code in ("NoSuchLink", "LinkUsedUp"):
         return error
     if error.code == "NoSuchBucket":
@@ -342,6 +351,7 @@ async def _whole(call: Call, link: Link, prefix: bytes, title: str) -> web.Strea
     )  # refuse before all objects are looked up
 
     async def permit() -> None:
+        """Count one download. Raises NotFound if the link is used up, or its bucket was deleted or replaced."""
         await _same_bucket(call, link)
         await call.context.accounts.links.count(link, call.origin.network, b"zip\0" + prefix, continued=False)
 
@@ -356,6 +366,7 @@ def _listing_fields(listing: Listing, behind: int) -> dict[str, Any]:
     out."""
 
     def name(key: bytes) -> str:
+        """The key as text, without its first `behind` bytes."""
         return key[behind:].decode("utf-8", "replace")
 
     return {
