@@ -25,7 +25,7 @@ def families(ports: Sequence[Requests], events: Events) -> Families:
 
 
 def of_requests(apis: Sequence[Requests]) -> Families:
-    """The families about requests, for each port that counts them."""
+    """Metrics of the number, duration and body bytes of client requests, by API. Event streams have no duration."""
     yield counters(
         "atoll_http_requests",
         "Requests that have ended, by operation and status code; 499: the client went away before its answer.",

@@ -69,6 +69,7 @@ def _gossip(replica: Replica, membership: Membership | None) -> Families:
 
 
 def _ring(replica: Replica) -> Families:
+    """Metrics of the epoch in force, and the number of partitions that this peer owns in it."""
     epoch = replica.epoch
     yield gauge(
         "atoll_ring_epoch_number",

@@ -88,6 +88,7 @@ def _rows(store: SqliteRows) -> Families:
 
 
 def _segments(chunks: ChunkFiles) -> Families:
+    """Metrics of the segment files: the chunks they hold, appends, syncs, reads and freed bytes."""
     files = chunks.stats
     yield gauge("atoll_segments_files", "Files that hold chunks.", files["segments"])
     yield gauge("atoll_segments_chunks", "Chunks held.", files["live_count"])

@@ -78,6 +78,7 @@ def of_workers(statuses: list[Status]) -> Families:
 
 
 def _hints(hints: Hints) -> Families:
+    """Metrics of the hints that this peer keeps for owners that missed a change."""
     owing = hints.owing()
     yield gauge(
         "atoll_hints_waiting",

@@ -49,8 +49,9 @@ class Metrics:
             collector(registry=self._registry)
 
     async def render(self, accept: str) -> tuple[bytes, str]:
-        """The page and its Content-Type: OpenMetrics if the Accept header `accept` asks for it, else Prometheus' text
-        format 0.0.4. The living peers are polled first, unless they just were. That takes a second if one is silent."""
+        """Return the metrics page and its Content-Type. The format is OpenMetrics or Prometheus' text format, as the
+        Accept header `accept` asks; the default is text format 0.0.4. The living peers are polled first, unless they
+        just were. That takes a second if one is silent. Raises Unavailable before this peer has a ring."""
         try:
             await self._view.refresh()
         except Unavailable:
@@ -80,7 +81,8 @@ class Metrics:
 
 
 def _identity(sources: Sources, view: ClusterView) -> Families:
-    """The families about this peer's version, identity and readiness, and the faults of its software."""
+    """The families about this peer's version, identity and readiness, and the faults of its software. Raises
+    Unavailable before this peer has a ring."""
     yield gauges(
         "atoll_build_info", "The version of this peer; always 1.", ["version"], [((__version__,), 1.0)]
     )
