@@ -95,8 +95,9 @@ def check_url(url: str) -> tuple[str, int]:
 
 
 async def check_target(url: str, local: bool, resolver: AbstractResolver) -> None:
-    """Resolve the host of a target's URL. Raises Invalid if the URL is malformed, if the name cannot be resolved now,
-    or if any of its addresses is refused. `local` allows loopback and link-local addresses."""
+    """Check that a target may have this URL, without connecting to it. Raises Invalid if the URL is malformed, if the
+    name cannot be resolved now, or if any of its addresses is refused. `local` allows loopback and link-local
+    addresses."""
     host, port = check_url(url)
     try:
         addresses = [str(ipaddress.ip_address(host.partition("%")[0]))]

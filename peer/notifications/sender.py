@@ -183,6 +183,7 @@ class Sender(Worker):
     every_s = 1.0
 
     def __init__(self, replica: Replica, rows: RowStore, objects: Objects, targets: Targets) -> None:
+        """`rows`: this peer's own copy of the rows, in which it looks for events without messages."""
         super().__init__(replica.env)
         self._replica = replica
         self._rows = rows
@@ -210,7 +211,8 @@ class Sender(Worker):
         return sum(count for line in self._lines.values() for count, _ in line.waiting.values())
 
     def oldest_s(self) -> float | None:
-        """The age of the oldest waiting event in seconds; None if none waits."""
+        """The age in seconds of the oldest waiting event in the lanes that this peer serves, as last read; None if none
+        waits."""
         since = [since_us for line in self._lines.values() for _, since_us in line.waiting.values()]
         return max(0.0, (self.env.wall_us() - min(since)) / 1e6) if since else None
 
@@ -220,8 +222,9 @@ class Sender(Worker):
         return SOON_S if any(line.may_send(self.env.now()) for line in self._lines.values()) else self.every_s
 
     def info(self) -> dict[str, dict[str, Any]]:
-        """Return, keyed by target name, what waits at this peer and since when the target refuses, for at most
-        TARGETS_MOST targets. Times are µs since 1970, 0 if there is none. Other peers ask for this."""
+        """Return, by target name, how many events wait in this peer's lanes, the time of the oldest, and since when and
+        why the target refuses. Only targets with events waiting or under way are listed, at most TARGETS_MOST. Times
+        are µs since 1970, 0 if there is none. Other peers ask for this."""
         told = {}
         for name, line in sorted(self._lines.items())[:TARGETS_MOST]:
             counts = list(line.waiting.values())
@@ -235,8 +238,9 @@ class Sender(Worker):
 
     async def step(self) -> bool:
         """Look once for events in the lanes that this peer serves, and start sending them, or settle or drop them. An
-        AtollError in serving one lane goes to `last_error`, and the others are still served. Does nothing below format
-        level LEVEL. Always returns False: the next look is due after the worker's pause."""
+        AtollError in serving one lane goes to `last_error`, and the others are still served. `last_error` is cleared if
+        no event is known to wait or be under way. Does nothing below format level LEVEL. Always returns False: the next
+        look is due after the worker's pause."""
         epoch, now_s = self._replica.epoch, self.env.now()
         if epoch.format_level < LEVEL:
             return False
@@ -391,6 +395,7 @@ class Sender(Worker):
         self.wake()
 
     async def _delete(self, row: bytes) -> None:
+        """Delete the row of an event on a majority, whatever its state."""
         await self._replica.registers.change(row, judges.delete)
 
     # --- one target
@@ -402,12 +407,11 @@ class Sender(Worker):
             self.env.spawn(self._send(line, line.ready.popleft()), "notification")
 
     async def _send(self, line: TargetState, chain: Chain) -> None:
-        """Send a chain's events in order, until the target refuses one (NOTIFY-2). An AtollError goes to `last_error`,
-        and pauses the target for RETRY_S.
+        """Send a chain's events in order, until the target refuses one or is gone (NOTIFY-2). An AtollError goes to
+        `last_error`, and pauses the target for RETRY_S.
 
         Then release the chain, and start the next ones in `line.ready`. If `line.may_send` is False, empty `line.ready`
-        instead; the rows stay and are read again later. Wakes the worker if `line.ready` is empty.
-        """
+        instead; the rows stay and are read again later. Wakes the worker if `line.ready` is empty."""
         try:
             for one in chain.events:
                 if not await self._deliver(line, one):
@@ -426,8 +430,9 @@ class Sender(Worker):
             self.wake()
 
     async def _deliver(self, line: TargetState, one: Waiting) -> bool:
-        """Send an event, and return whether the target accepted it. If so, end the target's back-off and delete the
-        row, which can raise AtollError; if not, back off. Returns False without sending if the target is gone."""
+        """Send an event, and return whether the target accepted it. Acceptance ends the target's back-off and deletes
+        the row; a refusal goes to `_refused`. Returns False without sending if the target is gone. Raises AtollError if
+        the target's secret cannot be unsealed, or the row cannot be deleted."""
         row, event = one
         if line.target is None:
             return False

@@ -36,6 +36,7 @@ async def happened(replica: Replica, objects: Objects, event: Event, place: byte
     seen: list[Current] = []
 
     def judge(current: Current) -> type[Keep]:
+        """Note the head's value, with its history and purge floor, in `seen`, and keep it."""
         seen.append(current)
         return Keep
 

@@ -46,6 +46,7 @@ class Targets:
     """Reads and changes the targets; one for each peer."""
 
     def __init__(self, replica: Replica, sealer: Sealer, webhooks: Webhooks) -> None:
+        """`sealer` encrypts the targets' secrets for storage. `webhooks` sends the requests and resolves host names."""
         self._env = replica.env
         self._table = Table(replica, SPACE, Target, None)
         self._sealer = sealer

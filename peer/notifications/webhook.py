@@ -46,15 +46,17 @@ def new_secret() -> str:
 
 
 def signature(secret: str, id: str, time_s: int, body: bytes) -> str:
-    """The value of the header `webhook-signature`."""
+    """Return the value of the header `webhook-signature`. It signs `body`, `id` (the `webhook-id`) and `time_s` (the
+    `webhook-timestamp`) with the target's `secret`."""
     key = base64.b64decode(secret.removeprefix(SECRET))
     digest = hmac.digest(key, f"{id}.{time_s}.".encode() + body, hashlib.sha256)
     return f"v1,{base64.b64encode(digest).decode()}"
 
 
 def id_of(event: Event, place: bytes) -> str:
-    """Return the value of the header `webhook-id`. If a client repeated a request with the same operation id, and each
-    attempt left an event of the same change, these events have the same id."""
+    """Return the value of the header `webhook-id`. `place`: the event's ballot (EVENT-2). If a client repeated a
+    request with the same operation id, and each attempt left an event of the same change, these events have the same
+    id."""
     about = event.operation and event.operation + event.bucket_id + event.kind.encode() + event.key
     return f"evt_{hashlib.sha256(about or place).hexdigest()[:32]}"
 
@@ -92,6 +94,7 @@ class Resolver(AbstractResolver):
     """Resolves host names without the event loop's threads, which a silent name server would block."""
 
     async def resolve(self, host: str, port: int = 0, family: int = 0) -> list[ResolveResult]:
+        """Return the addresses of a host in aiohttp's form. Raises OSError, as `peer.rpc.resolver.resolve`."""
         found = await resolve(host, port, socket.SOCK_STREAM, family)
         return [
             ResolveResult(hostname=host, host=address[0], port=port, family=kind, proto=protocol, flags=0)
