@@ -20,7 +20,9 @@ class Allowance(Protocol):
         """Reserve room for `size` more bytes and `objects` more objects. Raises Denied (QuotaExceeded), NotFound if the
         bucket turns out to be gone, Unavailable."""
 
-    def __enter__(self) -> Allowance: ...
+    def __enter__(self) -> Allowance:
+        """Return this allowance. Nothing is reserved before `need`."""
+
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
@@ -42,12 +44,13 @@ class Unlimited:
         """Return: there is always room."""
 
     def __enter__(self) -> Unlimited:
+        """Return this allowance."""
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Nothing was reserved."""
+        """Do nothing, as nothing was reserved."""
 
 
 UNLIMITED = Unlimited()
@@ -72,6 +75,6 @@ class Metered:
 
 
 def metered(body: Body, size: int | None, allowance: Allowance) -> Body:
-    """Return the body to read. If its length `size` is known, the caller must have reserved it with `Allowance.need`.
-    If it is None, each read reserves room for its piece, and raises as `need`."""
+    """Return `body`, wrapped if its length `size` is None and `allowance` has limits. Each read of a wrapped body
+    reserves room for its piece, and raises as `Allowance.need`. A known `size` must be reserved by the caller."""
     return body if size is not None or allowance is UNLIMITED else Metered(body, allowance)

@@ -89,6 +89,7 @@ class KeyRecord(NamedTuple):
     more: dict[str, Any] | None = None
 
     def encode(self) -> bytes:
+        """Return the payload of the key's row."""
         return bytes(_pack((1, *self)))
 
     @staticmethod
@@ -107,6 +108,7 @@ class Policy(NamedTuple):
     more: dict[str, Any] | None = None
 
     def encode(self) -> bytes:
+        """Return the payload of the policy's row."""
         return bytes(_pack((1, *self)))
 
     @staticmethod
@@ -121,6 +123,8 @@ class BucketKeys:
     def __init__(
         self, replica: Replica, chunks: Chunks, pool: BufferPool, garbage: GarbageCan | None, masters: Masters
     ) -> None:  # fmt: skip
+        """`chunks` stores the sealed keys, in buffers from `pool`. `garbage`, if any, is told of chunks that are no
+        longer used."""
         self.masters = masters
         self.lacking = b""
         """The fingerprint of a master that this peer needs but does not have; b"" if it has all."""
@@ -173,7 +177,8 @@ class BucketKeys:
             self.lacking = b""
 
     def info(self) -> dict[str, Any]:
-        """Return what other peers need to know of this peer's master keys; they are named by fingerprints in hex."""
+        """Return, for other peers, the fingerprints in hex of this peer's master keys and of the one it lacks, and why
+        the keys could not be read (`problem`). "" stands for none."""
         return {
             "masters": [one.hex() for one in self.masters.fingerprints],
             "lacking": self.lacking.hex(),
@@ -181,8 +186,9 @@ class BucketKeys:
         }
 
     async def watch(self) -> NoReturn:
-        """Every LOOK_EVERY_S, check whether this peer has the master key that the cluster uses. First read the master
-        keys again if `Masters.every_s` has passed. An AtollError is only logged. Never returns."""
+        """Every LOOK_EVERY_S, check whether this peer has the master key that the cluster uses, and update `lacking`.
+        First read the master keys again if `Masters.every_s` has passed. An AtollError is only logged. Never
+        returns."""
         env = self._replica.env
         while True:
             try:
@@ -232,6 +238,7 @@ class BucketKeys:
         wanted = b""
 
         def judge(current: Current) -> Assign | type[Keep]:
+            """Store the changed policy, unless it is stored already. Note its payload in `wanted`."""
             nonlocal wanted
             old = Policy(False, prints[0]) if current.payload is None else Policy.decode(current.payload)
             wanted = change(old).encode()
@@ -271,7 +278,8 @@ class BucketKeys:
 
     async def _follow(self, key: KeyId) -> bool:
         """Make sure that a key is sealed by the policy's master. Return whether it had to be sealed again; False if the
-        key is gone. Raises Unavailable if the policy keeps changing."""
+        key is gone. Raises MissingMaster if resealing needs a master that this peer lacks, and Unavailable if the
+        policy keeps changing."""
         for tries in range(TRIES):
             if not await self._reseal(key):
                 return tries > 0
@@ -316,8 +324,9 @@ class BucketKeys:
     async def rotate(self, master: bytes) -> int:
         """Make the master of this fingerprint the policy's, and seal the keys of all buckets with it. All peers must
         have it, which is not checked before the policy changes. Return how many keys had been sealed with another
-        master. Objects are not touched. If this fails, run it again: the older masters are needed until it has
-        succeeded. Raises MissingMaster, Unavailable, and 501 below LEVEL."""
+        master. Objects are not touched. If there was no policy, this also sets up encryption. If this fails, run it
+        again: the older masters are needed until it has succeeded. Raises MissingMaster, Unavailable, and 501 below
+        LEVEL."""
         need(self._replica.epoch, LEVEL)
         await self._change_policy(lambda old: old._replace(master=master))
         sealed, start = 0, b""
@@ -346,14 +355,17 @@ class BucketKeys:
     # --- the rows
 
     async def _read(self, key: KeyId) -> KeyRecord | None:
+        """Read the record of a key from a majority; None if there is none."""
         current = await self._registers.read(self._row(column_of(key)))
         return None if current.payload is None else KeyRecord.decode(current.payload)
 
     def _row(self, column: bytes) -> bytes:
+        """Return the row key of a bucket's key or of the policy. `column`: `column_of` the key, or `_POLICY`."""
         return self._space.prefix(self._space.shard_of(column[:BUCKET_ID_BYTES])) + column
 
     @property
     def _space(self) -> Space:
+        """The key space of all buckets' keys and of the policy."""
         return keys_space(self._replica.epoch.partition_power)
 
 

@@ -91,10 +91,12 @@ class Buckets:
         return self._cache.get(name)
 
     async def find(self, name: str, *, fresh: bool = False) -> Bucket:
-        """Return the active bucket of this name, if the caller may see it. With `fresh` it is read from its register,
-        otherwise from this peer's cache if it is there. A read from the register also finishes an interrupted deletion
-        or change of settings. Raises NotFound, Invalid for a malformed name, Unavailable while the deletion is being
-        decided or the settings keep changing, and BucketChanged if the request was allowed by rights that have changed
+        """Return the active bucket of this name, if the caller may see it. It comes from this peer's cache, which may
+        be outdated. With `fresh`, or if it is not cached, it is read from its register. That read also finishes an
+        interrupted deletion or change of settings.
+
+        Raises NotFound, and Invalid for a malformed name. Raises Unavailable while the deletion is being decided or the
+        settings keep changing. Raises BucketChanged if the request was allowed by rights that have changed
         (RIGHTS-2)."""
         caller = CALLER.get()
         if not fresh:
@@ -125,11 +127,15 @@ class Buckets:
         operation: bytes = b"",
         more: dict[str, Any] | None = None,
     ) -> tuple[Bucket, bool]:
-        """Create a bucket. Return it, and whether it was created. A bucket that the caller's tenant has already is
-        returned as it is; it counts as created if this `operation` created it before, through any peer. If that bucket
-        was deleted since, a record is returned as created, but none is stored. `more`: the optional fields of its
-        record. It gets an encryption key if the cluster's policy says so. Raises Invalid, Unavailable (also while a
-        bucket of this name is being deleted), and Conflict (BucketAlreadyExists) if another tenant has the name."""
+        """Create a bucket for the caller's tenant. Return it, and whether it was created. It gets an encryption key if
+        the cluster's policy says so. `more`: the optional fields of its record.
+
+        A bucket that the tenant has already is returned as it is. It counts as created if this `operation` (the
+        request's id) created it before, through any peer. If the bucket that `operation` created was deleted since, a
+        record is returned as created, but none is stored.
+
+        Raises Invalid, Unavailable (also while a bucket of this name is being deleted), and Conflict
+        (BucketAlreadyExists) if another tenant has the name."""
         check_bucket_name(name)
         if not 1 <= shards <= MAX_SHARDS:
             raise Invalid(f"a bucket has 1 to {MAX_SHARDS} shards, not {shards}", code="InvalidArgument")
@@ -149,6 +155,7 @@ class Buckets:
         await self._set_gates(bucket, OPEN, bucket.generation)
 
         def judge(current: Current) -> Assign | type[Keep]:
+            """Store the new bucket's record, unless the name has one."""
             return Keep if current.payload is not None else Assign(bucket.encode())
 
         stands = await self._registers.change(self._row(name), judge, operation=operation)
@@ -176,9 +183,10 @@ class Buckets:
         return stands.done
 
     async def delete(self, name: str) -> None:
-        """Delete a bucket that has no versions, not even delete markers. Unfinished uploads do not prevent it. Raises
-        NotFound, Conflict (BucketNotEmpty), Unavailable. After Unavailable the bucket may stay marked DELETING; a later
-        `find` or `create` then finishes the deletion (`_settle`)."""
+        """Delete a bucket that has no versions, not even delete markers. Its encryption keys are removed, too.
+        Unfinished uploads do not prevent the deletion. Raises NotFound, Conflict (BucketNotEmpty), Unavailable. After
+        Unavailable the bucket may stay marked DELETING. Once the mark is STALE_DELETING_US old, a `find` or `create`
+        finishes the deletion (`_settle`)."""
         bucket = await self.find(name, fresh=True)
         if await self._surely_holds(bucket):
             raise _not_empty(name)
@@ -199,6 +207,7 @@ class Buckets:
         need(self._replica.epoch, 2)
 
         def changed(bucket: Bucket) -> Bucket:
+            """Return the record with the new versioning state."""
             return replace(bucket, versioning=versioning)
 
         bucket = await self.find(name, fresh=True)
@@ -225,7 +234,8 @@ class Buckets:
     async def encrypt(self, name: str) -> Bucket:
         """Encrypt what is written to a bucket from now on; `upkeep` encrypts what it holds already. When this returns,
         no peer stores plain bytes as an object of the bucket. Does nothing if it is encrypted already, or if this
-        instance has no `keys`. Raises NotFound, MissingMaster, Unavailable, and 501 below format level 3."""
+        instance has no `keys`. Raises NotFound, MissingMaster (also if encryption is not set up), Unavailable, and 501
+        below format level 3."""
         need(self._replica.epoch, 3)
         bucket = await self.find(name, fresh=True)
         if bucket.key_number or self._keys is None:
@@ -234,8 +244,9 @@ class Buckets:
         return await self.reconfigure(bucket, lambda plain: replace(plain, key_number=1))
 
     async def set_more(self, name: str, field: str, value: Any) -> Bucket:
-        """Set an optional field of the record that need not take effect at once; None removes it. Raises NotFound,
-        BucketChanged, Unavailable, and 501 below format level 2."""
+        """Set an optional field of a bucket's record, and return the new record; None removes the field. Other peers
+        may go on using the old record from their caches. Raises NotFound, BucketChanged, Unavailable, and 501 below
+        format level 2."""
         need(self._replica.epoch, 2)
         bucket = await self.find(name, fresh=True)
         more = {known: kept for known, kept in (bucket.more or {}).items() if known != field}
@@ -249,10 +260,11 @@ class Buckets:
         return self._keep(wanted)
 
     async def reconfigure(self, bucket: Bucket, changed: Callable[[Bucket], Bucket]) -> Bucket:
-        """Change a setting that every request must obey, and return the new record. First the record changes, then all
-        gates open at its new generation, so that owners refuse requests that act by the old setting (BUCKET-3). Raises
-        BucketChanged if the stored record is no longer `bucket`, Unavailable, NotFound. After Unavailable the record
-        may have changed; `find` then opens the gates when it reads it."""
+        """Change a setting that every request must obey, and return the new record. `changed` returns `bucket` with the
+        new setting. First the record changes, then all gates open at its new generation, so that owners refuse requests
+        that act by the old setting (BUCKET-3). Raises BucketChanged if the stored record is no longer `bucket`,
+        Unavailable, NotFound. After Unavailable the record may have changed; `find` then opens the gates when it reads
+        it."""
         before = bucket.gates or bucket.generation  # so that an interrupted change shows (`is_changing`)
         wanted = replace(changed(bucket), generation=bucket.generation + 1, gates=before)
         stands = await self._registers.change(
@@ -328,8 +340,9 @@ class Buckets:
         self, tenant: bytes, after: str, limit: int, knows: Callable[[str], bool] = lambda name: True
     ) -> tuple[Sequence[Bucket], str | None]:
         """Return up to `limit` buckets of a tenant that follow the name `after`, including those that are being
-        deleted; and the `after` of the next page, None at the end. Not for the operators' tenant, which has no index.
-        Buckets whose names `knows` refuses are left out, but the `after` of the next page may name one."""
+        deleted; and the `after` of the next page, None at the end. A page may be empty although more follow. Not for
+        the operators' tenant, which has no index. Buckets whose names `knows` refuses are left out, but the `after` of
+        the next page may name one."""
         entries, rest = await self._listed(tenant, after, limit)
         names = [name for name, _ in entries if knows(name)]
         found: list[Bucket] = []
@@ -415,9 +428,9 @@ class Buckets:
         return None if current.payload is None else Bucket.decode(current.payload)
 
     async def _settle(self, bucket: Bucket) -> Bucket | None:
-        """Finish the deletion of a bucket that is marked DELETING. Return the bucket if it stays, None if it is
-        deleted. Raises Unavailable if the mark is younger than STALE_DELETING_US, as its coordinator may still be at
-        work."""
+        """Finish the deletion of a bucket that is marked DELETING. Return the bucket if it stays because it is not
+        empty, None if it is deleted. Raises Unavailable if the mark is younger than STALE_DELETING_US, as its
+        coordinator may still be at work."""
         if self._env.wall_us() - bucket.deleting_us < STALE_DELETING_US:
             raise Unavailable(f"bucket {bucket.name!r} is being deleted; try again in a moment")
         return await self._decide(bucket)
@@ -425,7 +438,8 @@ class Buckets:
     async def _decide(self, marked: Bucket) -> Bucket | None:
         """Finish the deletion of a bucket that is marked DELETING: close its gates, and look for versions. If it is
         empty, delete its record, index row and encryption keys, and return None. Otherwise reopen the gates and return
-        the bucket, active again. Raises Unavailable if another request has marked it again."""
+        the bucket, active again. If another peer has decided first, its decision holds. Raises Unavailable if another
+        request has marked it again."""
         await self._set_gates(marked, CLOSED, marked.generation + 1)
         empty = await self._is_empty(marked, BEHIND - (marked.generation + 1))
         stays = replace(marked, state=ACTIVE, deleting_us=0, generation=marked.generation + 2)
@@ -454,7 +468,7 @@ class Buckets:
     async def _is_empty(self, bucket: Bucket, gate: int) -> bool:
         """Whether a bucket has no version of any object. Delete markers count as versions. Interrupted removals that
         the scan meets are finished. `gate`: the bucket's generation if its gates are open, or BEHIND minus the
-        generation at which they were closed."""
+        generation at which they were closed. Raises GateRefused if a gate does not match it."""
         known = replace(bucket, generation=gate)
         for space in (bucket.objects(self._power), bucket.history(self._power)):
             start: bytes | None = b""
@@ -473,6 +487,7 @@ class Buckets:
         payload = gate_payload(state, generation)
 
         def judge(current: Current) -> Assign | type[Keep]:
+            """Store the gate's new value, unless the gate has this generation or a newer one."""
             if current.payload is not None and msgpack.unpackb(current.payload)[1] >= generation:
                 return Keep
             return Assign(payload)
@@ -513,6 +528,7 @@ def is_changing(bucket: Bucket) -> bool:
 
 
 def _not_empty(name: str) -> Conflict:
+    """Return the error (BucketNotEmpty) for the deletion of a bucket that still has versions."""
     return Conflict(
         f"bucket {name!r} is not empty; delete its objects first", code="BucketNotEmpty", status=409
     )

@@ -35,7 +35,8 @@ ADDRESS: Final[ContextVar[str]] = ContextVar("address", default="")
 
 
 def user() -> bytes:
-    """Return the user for whom this request stores data; b"" for the root key and for this peer itself."""
+    """Return the user for whom this request stores data; b"" for the root key, for unsigned requests and for this peer
+    itself."""
     caller = CALLER.get()
     return b"" if caller is None else caller.user
 
@@ -51,9 +52,11 @@ class _Acting:
         self._token: Token[Caller | None]
 
     def __enter__(self) -> None:
+        """Set CALLER to the other caller."""
         self._token = CALLER.set(self._caller)
 
     def __exit__(self, *_: object) -> None:
+        """Restore the previous CALLER."""
         CALLER.reset(self._token)
 
 
@@ -68,6 +71,6 @@ JUDGED: Final[ContextVar[dict[str, str] | None]] = ContextVar("judged", default=
 
 
 def acting_for(tenant: bytes) -> AbstractContextManager[None]:
-    """Within a `with` block, see the buckets of this tenant in place of the own ones. Callers check first that the sender
-    may do so."""
+    """Within a `with` block, see the buckets of this tenant in place of the caller's own. The user stays the same. No
+    rights are checked here: check first that the request may do so."""
     return _Acting(Caller(tenant, user()))

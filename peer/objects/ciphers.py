@@ -50,7 +50,7 @@ class Work(Protocol):
 
 
 async def here(size: int, work: Callable[[], T]) -> T:
-    """Run the computation on the event loop."""
+    """The `Work` that uses no thread: call `work` on the event loop, whatever `size` is, and return its result."""
     return work()
 
 
@@ -58,6 +58,7 @@ class BucketCipher:
     """Encrypts and decrypts with one bucket's key."""
 
     def __init__(self, key: bytes) -> None:
+        """Derive K1 and K2, for salts and for the keys of texts, from the bucket's `key`."""
         assert len(key) == KEY_BYTES
         self._salts = blake3(key, derive_key_context=_SALTS).digest()
         self._texts = blake3(key, derive_key_context=_TEXTS).digest()
@@ -81,7 +82,7 @@ class BucketCipher:
         return self._keystream(salt).update(text), salt
 
     def opened(self, sealed: bytes, salt: bytes) -> bytes:
-        """Decrypt what `sealed` returned. Raises Corrupt if the result does not match the salt."""
+        """Return the plain bytes of the ciphertext `sealed`. Raises Corrupt if the result does not match the salt."""
         text = self._keystream(salt).update(sealed)
         if self._salt_of(blake3(text).digest()) != salt:
             raise Corrupt("encrypted bytes cannot be decrypted with the key of their bucket")

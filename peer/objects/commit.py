@@ -126,8 +126,8 @@ class Commit:
         self._announcement: Announcement | None = None
 
     async def run(self, known: Bucket, attempts: contextlib.ExitStack) -> Done:
-        """Have the head accepted in this bucket, and queue its event if a notification rule matches. The attempts that
-        this issues stay open until `attempts` closes.
+        """Have the head accepted in this bucket, and queue its event if a notification rule matches. A repeated
+        operation is not done again (`HeadChange`). The attempts that this issues stay open until `attempts` closes.
 
         If an owner's gate refuses (GateRefused), call it again with a newer record of the bucket. Raises Conflict or
         NotFound if a condition does not hold, Cancelled, Invalid for a lock in a bucket without locks, and as
@@ -139,7 +139,8 @@ class Commit:
         return await self._announcement.around(partial(self._run, known, attempts))
 
     async def _run(self, known: Bucket, attempts: contextlib.ExitStack) -> Done:
-        """Propose the head until it is accepted. Between two proposals, do what the judge says must happen first."""
+        """Propose the head until it is accepted, or the operation turns out to be done already. Between two proposals,
+        do what the judge says must happen first."""
         versions = History(self._replica, known, self._key, self._garbage)
         head = self._with_flags(known, attempts)
         if head is not None and self._referred is not None and self._referred.id != known.id:
@@ -187,6 +188,7 @@ class Commit:
         self._sent = False
 
         def judge(current: Current) -> Any:
+            """Decide as `_judge`, but keep the value if the event is late (EVENT-2). Update `_first` and `_sent`."""
             said = self._judge(known, head, kept, current)
             if announcement is not None and isinstance(said, Assign) and announcement.is_late(current, said):
                 self._first, said = (ANNOUNCE, current), Keep

@@ -110,8 +110,11 @@ class Completion:
 
     async def run(self, wanted: Sequence[RequestedPart] | None) -> Head:
         """Complete the upload with these parts, None for all. Return the object's head, even if an earlier request made
-        it; if the upload's row is gone, `wanted` is ignored and `made_by` must still find the object. The caller
-        removes the upload's rows afterwards. Raises as `Multipart.complete`, and what `seal` raises."""
+        it. If the upload's row is gone, `wanted` is ignored, and the head is the one that `made_by` finds. The caller
+        removes the upload's rows afterwards.
+
+        Raises as `Multipart.complete`, and what `seal` raises. After an AtollError other than UnknownOutcome, it tries
+        to reopen the upload for parts, if this request began the completion and no other joined."""
         claimed = await self._writes.in_bucket(self._bucket, self._claim)
         if isinstance(claimed, Head):
             return claimed
@@ -129,6 +132,7 @@ class Completion:
             raise
 
     def _rows(self, known: Bucket) -> UploadRows:
+        """Return the accessor of this upload's row and parts in the bucket `known`."""
         return UploadRows(self._replica, known, self._key, self._upload, self._writes.garbage)
 
     # --- the upload's row
@@ -162,6 +166,7 @@ class Completion:
             return
 
         async def renew(known: Bucket) -> None:
+            """Renew the row, or raise Cancelled. Clear `_alone` if another request has joined the completion."""
             rows = self._rows(known)
             while True:
                 record = await rows.read()
@@ -176,13 +181,13 @@ class Completion:
         await self._writes.in_bucket(self._bucket, renew)
 
     async def _reopen(self, known: Bucket) -> None:
-        """Set the upload's row back to OPEN, so that it takes parts again, unless another peer has joined the
+        """Set the upload's row back to OPEN, so that it takes parts again, unless another request has joined the
         completion. Call it only if the completion has certainly failed (COMPLETE-1)."""
         await self._rows(known).swap(self._record, self._record._replace(state=OPEN))
 
     async def _reopen_cancelled(self, known: Bucket) -> bool:
-        """Let another completion begin after this one was cancelled, perhaps by a peer that died before it removed the
-        upload (COMPLETE-1). Return False if the upload is gone."""
+        """Set the upload's row back to OPEN, if it still belongs to this cancelled completion (COMPLETE-1). The peer
+        that cancelled it may have died before it removed the upload. Return False if the upload is gone."""
         rows = self._rows(known)
         record = await rows.read()
         if record is not None and (record.state, record.tried) == (COMPLETING, self._record.tried):
@@ -278,8 +283,8 @@ class Completion:
     async def _refer(
         self, known: Bucket, parts: Sequence[PartRecord], lists: Lists, attempt: bytes, back: bytes
     ) -> None:
-        """Add references to the chunks of the parts, and add the chunks to `lists`. Parts that came before the bucket was
-        encrypted are stored again."""
+        """Add references to the chunks of the parts, and add the chunks to `lists`. Parts that came before the bucket
+        was encrypted are stored again. The upload's row is renewed meanwhile. Raises as `_add`."""
         names: list[bytes] = []
         for part in parts:
             if part.key_number != known.key_number:
@@ -355,6 +360,7 @@ async def _newest_operation(replica: Replica, rows: UploadRows) -> bytes:
     newest = b""
 
     def look(current: Current) -> type[Keep]:
+        """Note the id of the newest operation in `newest`, and keep the value."""
         nonlocal newest
         newest = current.newest
         return Keep
@@ -371,6 +377,7 @@ async def cancel(replica: Replica, rows: UploadRows, record: UploadRecord) -> bo
     happened = False
 
     def judge(current: Current) -> Assign | type[Keep]:
+        """Note in `happened` whether the completion is done. If not, store the value again, which cancels it."""
         nonlocal happened
         happened = bool(current.names(completed))
         return Keep if happened else Assign(current.payload, current.side)

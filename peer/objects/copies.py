@@ -61,9 +61,9 @@ class Copies:
     ) -> Head:  # fmt: skip
         """Copy `source` to `bucket` and `key`, which may be its own name. Return the head of the copy. `source` must
         have its inline bytes. `conditions` apply to the target. `operation`: the id of this copy, so that it is not
-        done twice (`HeadChange`). `moves`: the caller deletes the source afterwards, so within one bucket that never
-        kept versions no quota is needed. Raises as `Objects.put`, and Unavailable or Corrupt if the source's bytes are
-        gone."""
+        done twice (`HeadChange`). `moves`: the caller deletes the source afterwards. Within one bucket that never kept
+        versions, a move or a copy onto itself needs no quota. Raises as `Objects.put`, and Unavailable or Corrupt if
+        the source's bytes are gone."""
         check_key(key)
         writes = self._writes
         known = await writes.buckets.find(bucket)
@@ -97,10 +97,10 @@ class Copies:
     async def move(
         self, source: Found, bucket: str, key: bytes, *, conditions: Conditions | None = None, operation: bytes = b""
     ) -> Moved:  # fmt: skip
-        """Copy `source`, a current version, then delete it unless it has changed. In a bucket with versions, a delete
-        marker only hides it. The copy gets neither its ACL nor its lock. `conditions` apply to the target. Raises
-        Invalid if source and target are the same, and as `copy`; the source is untouched then. The copy stays even if
-        the deletion raises."""
+        """Copy `source`, a current version, then delete it unless it has changed or other requests keep changing its
+        key. In a bucket with versions, a delete marker only hides it. The copy gets neither its ACL nor its lock.
+        `conditions` apply to the target. Raises Invalid if source and target are the same, and as `copy`; the source is
+        untouched then. The copy stays even if the deletion raises."""
         if (source.bucket, source.key) == (bucket, key):
             raise Invalid("source and target of a move are the same object", code="InvalidArgument")
         head = await self.copy(source, bucket, key, conditions=conditions, operation=operation, moves=True)
@@ -122,6 +122,7 @@ class Copies:
             return None
 
         async def look(known: Bucket) -> Head | None:
+            """Return the key's current object if its register remembers `operation`, else None."""
             row = known.objects(self._writes.power).row_key(key)
             registers = self._writes.replica.registers
             stands = await registers.change(row, lambda _: Keep, gate=known.generation, operation=operation)
@@ -131,7 +132,8 @@ class Copies:
         return await self._writes.in_bucket(bucket, look)
 
     def _changed(self, head: Head, changes: Changes, attempt: bytes) -> Head:
-        """Return the head of the copy. It is a new version, and was made by no upload in parts."""
+        """Return the head of the copy: the source's `head` with `changes`, as a new version that the caller's user
+        stores now. The source's ACL, lock and upload id are left out."""
         metadata = head.metadata if changes.metadata is None else changes.metadata
         tags = head.tags if changes.tags is None else changes.tags
         more = {name: value for name, value in (head.more or {}).items() if name not in (ACL, HOLDER, LOCK)}

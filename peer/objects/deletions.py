@@ -36,9 +36,9 @@ class Deletions:
         """Delete these objects. Return the result of each, in the same order. `operation`: the id of this call; a
         deletion without a version is not done twice under this id (`HeadChange`).
 
-        Once CALL_AT_ONCE deletions in a row have failed with Unavailable, the rest get Unavailable without being tried.
-        So a call ends within some seconds while peers are missing. Raises Invalid for a malformed bucket name, NotFound
-        if there is no such bucket, and Unavailable if its record cannot be read."""
+        While the last CALL_AT_ONCE deletions have all failed with Unavailable, further ones get Unavailable without
+        being tried. So a call ends within some seconds if no key has a majority. Raises Invalid for a malformed bucket
+        name, NotFound if there is no such bucket, and Unavailable if its record cannot be read."""
         await self._objects.buckets.find(bucket, fresh=True)
         call = _Call(self._objects, bucket, operation, len(unwanted))
         left = iter(enumerate(unwanted))
@@ -58,6 +58,7 @@ class _Call:
     """The state that the deletions of one call share."""
 
     def __init__(self, objects: Objects, bucket: str, operation: bytes, count: int) -> None:
+        """`operation`: the id of the call. `count`: how many deletions it has."""
         self.results: list[Deleted | AtollError | None] = [None] * count
         self._objects = objects
         self._bucket = bucket

@@ -86,11 +86,12 @@ class Event(NamedTuple):
     more: dict[str, Any] | None = None
 
     def encode(self) -> bytes:
+        """Return the payload of the event's row."""
         return bytes(msgpack.packb((1, *self)))
 
     @staticmethod
     def decode(payload: bytes) -> Event:
-        """Raises Corrupt for anything but an event of a known format."""
+        """Decode the payload of an event's row. Raises Corrupt for anything but an event of a known format."""
         return Event(*fields_in(payload, (len(Event._fields) + 1,), "the row of an event"))
 
 
@@ -125,8 +126,9 @@ class Events:
         self.closing = 0
 
     def of(self, known: Bucket, key: bytes, operation: bytes = b"", how: str = "") -> Announcement | None:
-        """Return the event of one change, to be announced; None if the bucket has no notification rules. `operation`:
-        the id of the change, if the client gave one. `how`: how the object is created, such as "Put" or "Copy"."""
+        """Return the event of one change, to be announced; None if the bucket has no notification rules. Whether a rule
+        matches is checked later. `operation`: the id of the change, if the client gave one. `how`: how the object is
+        created, such as "Put" or "Copy"."""
         if known.more is None or RULES not in known.more:
             return None
         return Announcement(self, known, key, operation, how)
@@ -135,7 +137,8 @@ class Events:
         self, known: Bucket, key: bytes, version: str, remove: Callable[[], Awaitable[Head | None]]
     ) -> Head | None:
         """Remove a version by calling `remove`, which returns the removed version or None. Return that result. If a
-        version was removed and a rule matches, an event is queued."""
+        version was removed and a rule matches, an event is queued. If the event cannot be stored first, this raises,
+        and nothing is removed."""
         return await self._around(known, key, f"{_removed()}:{DELETE}", version, remove, lambda gone: gone)
 
     async def describing(
@@ -144,7 +147,7 @@ class Events:
         """Change the tags or another property of a version by calling `change`, which returns the changed version or
         None. Return that result. If it is a version other than a delete marker, and a rule matches, an event of this
         `kind` is queued, even if no value differs. `version` is "" for the current one. With `kind` "" nothing is
-        reported."""
+        reported. If the event cannot be stored first, this raises, and nothing is changed."""
         return await self._around(known, key, kind, version, change, _described)
 
     async def _around(
@@ -280,6 +283,7 @@ class Announcement:
 
     @property
     def _place(self) -> bytes:
+        """The place (EVENT-2) of the row that was announced last."""
         return place_in_row(self._row)
 
     def is_late(self, current: Current, wanted: Assign) -> bool:
@@ -321,6 +325,7 @@ class Announcement:
         wanted = Assign(event._replace(state=DONE).encode() if happened else None)
 
         def judge(current: Current) -> Assign | type[Keep]:
+            """Store the outcome if the row is still as announced, or if both `anew` and `happened` are set."""
             return wanted if current.payload == announced or (anew and happened) else Keep
 
         try:
@@ -337,5 +342,6 @@ def _described(found: Version | None) -> Head | None:
 
 
 def _removed() -> str:
-    """Return the family of events for deletions: EXPIRED if this peer deletes by a lifecycle rule, REMOVED for clients."""
+    """Return the family of events for deletions: REMOVED for a client's request, EXPIRED if there is no caller, as when
+    this peer applies a lifecycle rule."""
     return EXPIRED if callers.CALLER.get() is None else REMOVED

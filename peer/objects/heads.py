@@ -96,8 +96,8 @@ class Head(NamedTuple):
 
     @staticmethod
     def decode(payload: bytes) -> Head:
-        """Raises Corrupt for anything but a head of a known format, so also for an unsettled head, which `decode_head`
-        reads."""
+        """Decode a head. Raises Corrupt for anything but a head of a known format. That includes an unsettled head,
+        which `decode_head` reads."""
         try:  # a listing decodes thousands, so the first bytes stand in for the checks of `fields_in`
             if payload.startswith((PLAIN_HEAD, _FULL_HEAD)):
                 return Head(*msgpack.unpackb(payload)[1:])
@@ -168,6 +168,7 @@ class Unsettled(NamedTuple):
     """Whether that was the null version."""
 
     def encode(self) -> bytes:
+        """Return the payload that takes the place of the head in its register."""
         return bytes(_pack((REMOVING[1], *self)))
 
 
@@ -184,7 +185,8 @@ def decode_head(payload: bytes) -> Head | Unsettled:
 
 
 def stored_by(user: bytes, more: dict[str, Any] | None) -> dict[str, Any] | None:
-    """Return the optional fields `more` with this user as the one who stored the bytes; b"": without any user."""
+    """Return a copy of the optional fields `more` that names `user` as the one who stored the bytes; with b"" it names
+    no user. None if no field is left."""
     others = {name: value for name, value in (more or {}).items() if name != USER}
     return (others | {USER: user} if user else others) or None
 
@@ -242,7 +244,7 @@ class Bucket:
 
     @staticmethod
     def decode(payload: bytes) -> Bucket:
-        """Raises Corrupt for anything but a bucket of a known format."""
+        """Decode a bucket's record. Raises Corrupt for anything but a bucket of a known format."""
         return Bucket(*fields_in(payload, (8, 13), "a bucket's record"))
 
     def objects(self, partition_power: int) -> Space:
