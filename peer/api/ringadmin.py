@@ -94,17 +94,18 @@ class RingAdmin:
         )
 
     async def set_replicas(self, wanted: dict[str, Any], *, plan: bool) -> dict[str, Any]:
-        """Change the number of replicas to `replicas` from `wanted`, the request's body, which is emptied. An increase
-        beyond the number of living active peers is refused, because the change would wait for a dead peer."""
+        """Set the number of replicas. `wanted` is the request's body; its field `replicas` is popped, and any other
+        raises Invalid. An increase beyond the number of living active peers is refused, because the change would wait
+        for a dead peer."""
         replicas = wanted.pop("replicas", None)
         if wanted or type(replicas) is not int:
             raise Invalid('give {"replicas": NUMBER}, and nothing else', code="InvalidArgument")
         return await self._run(f"{replicas} replicas", lambda base: self._with_replicas(base, replicas), plan)
 
     async def upgrade(self, *, plan: bool) -> dict[str, Any]:
-        """Raise the ring's format level to the highest that this peer reads. This is refused unless every member,
-        including dead ones, has announced by gossip that it reads that level. Afterwards no member can go back to a
-        version that cannot read it."""
+        """Raise the ring's format level to the highest that this peer reads, if it is lower. That is refused unless
+        every member, including dead ones, has announced by gossip that it reads the level. Afterwards no member can go
+        back to a version that cannot read it."""
         return await self._run(f"format level {READS}", self._upgraded, plan)
 
     async def abort(self) -> dict[str, Any]:
@@ -121,9 +122,11 @@ class RingAdmin:
         self, word: str, change: Change, plan: bool, make: Callable[[Epoch], Awaitable[Epoch]] | None = None
     ) -> dict[str, Any]:
         """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and return the JSON answer.
-        `word` names the change there. Unless `plan`, `applied` is true even if nothing had to change. `make(epoch)`, if
-        given, makes the change instead of `Replica.change_ring`. A ChangeRefused from planning is raised as
-        RingRefused, or as NotFound for an unknown peer."""
+
+        `word` names the change in the answer. `make(epoch)`, if given, makes the change instead of
+        `Replica.change_ring`. Unless `plan`, `applied` is true even if nothing had to change. A ChangeRefused from
+        planning is raised as RingRefused, or as NotFound for an unknown peer.
+        """
         base = self._replica.epoch
         await self._view.refresh()
         try:
@@ -163,8 +166,9 @@ class RingAdmin:
         return stands
 
     async def _abort(self, joint: Epoch) -> Epoch:
-        """Give up the change of the epoch `joint`, and return the epoch that is then in force. Raises RingRefused unless the
-        partitions have their former owners again; a later change that is still under way does not count."""
+        """Give up the change of the epoch `joint`, and return the epoch that is then in force. Raises RingRefused
+        unless the partitions have their former owners again. If a later change is under way, the owners before that
+        change are compared."""
         stands = await self._replica.change_ring(lambda base: aborted(base) if base == joint else base)
         if not same_owners(_before(stands).table, _before(joint).table):
             raise RingRefused(
@@ -198,8 +202,8 @@ class RingAdmin:
         return wanted
 
     def _upgraded(self, base: Epoch) -> Epoch:
-        """Return the ring with the format level READS. Raises ChangeRefused if a member has not announced that it reads
-        this level."""
+        """Return the ring with the format level READS; `base` if it has at least that level. Otherwise raises
+        ChangeRefused during another change, or if a member has not announced that it reads this level."""
         wanted = upgraded(base, READS)
         if wanted is not base and (behind := self._view.members_below(READS)):
             raise ChangeRefused(

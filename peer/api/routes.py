@@ -62,6 +62,7 @@ Route: TypeAlias = Mapping[str, tuple[str, Handler]]
 
 
 async def openapi(call: Call) -> web.StreamResponse:
+    """Answer with the OpenAPI document that describes the API."""
     return web.Response(body=_document(), headers={"Content-Type": "application/json"})
 
 
@@ -300,9 +301,11 @@ def of_link(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
 
 
 def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
-    """Check the sender's grants for a path under /v1/buckets/, and return its handler's awaitable. `raw` is the path as
-    it was sent. If the object's key in it is empty, the parameter KEY is the key, and is removed from `call.query`.
-    Raises Denied, NotFound, MethodNotAllowed, and Invalid for a malformed percent-encoding."""
+    """Check the sender's grants for a path under /v1/buckets/ (`check_bucket`), and return its handler's awaitable.
+
+    `raw` is the path as it was sent. If the object's key in it is empty, the key is popped from the query's parameter
+    KEY. Raises Denied, NotFound, MethodNotAllowed, and Invalid for a malformed percent-encoding.
+    """
     raw_name, slash, tail = raw[len(BUCKETS) + 1 :].partition("/")
     name = decode_name(raw_name)
     part, of_key, raw_key = tail.partition("/")
@@ -320,8 +323,8 @@ def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
 
 def answer_other_path(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     """Check the sender's rights for a path outside of buckets and share links, and return its handler's awaitable.
-    Raises NotFound, Denied, MethodNotAllowed, and Invalid for a malformed percent-encoding. An unknown path is refused
-    before rights are checked, so the answer is the same for all users."""
+    Raises NotFound, Denied, MethodNotAllowed, and Invalid for a malformed percent-encoding. A path without a route
+    (`_route_of`) is refused before rights are checked, so the answer is the same for all users."""
     found = _route_of(raw)
     if found is None:
         raise NotFound(f"there is nothing at {raw[:200]!r}; see /openapi.json", code="NoSuchPath")

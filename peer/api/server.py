@@ -39,13 +39,15 @@ class ApiServer(Server[ApiContext]):
     port_option = "--port"
 
     def __init__(self, context: ApiContext) -> None:
+        """The ids of this server's requests begin with the first 8 characters of the peer's id."""
         super().__init__(context, context.replica.me[:8])
 
     async def answer(self, call: Call) -> web.StreamResponse:
         """Authenticate one request, and pass it to its handler.
 
         Paths in OPEN, the console's files, preflights of members' pages, share links and public metrics need no
-        credentials. A signed URL, or a ticket for /v1/dev, stands in for credentials.
+        credentials. A signed URL stands in for credentials in a GET or HEAD, and a ticket does for /v1/dev. Requests of
+        S3 clients raise WrongPort, at the console's files and wherever credentials are checked (`_sender`).
         """
         headers = call.request.headers
         raw, _, query = call.request.raw_path.partition("?")
@@ -111,6 +113,6 @@ class ApiServer(Server[ApiContext]):
 
 
 def error_body(error: AtollError, request_id: str, names: Mapping[str, str]) -> bytes:
-    """The JSON body of an answer with an error."""
+    """The JSON body of an answer with an error. `names` maps member ids to the names that replace them in the message."""
     shown = error_fields(error, names) | {"request_id": request_id}
     return json.dumps({"error": shown}).encode()

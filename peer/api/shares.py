@@ -20,9 +20,13 @@ LIFE_S: Final = 7 * 86_400
 
 
 async def create_share(call: Call) -> web.StreamResponse:
-    """Create a link with which anybody can read an object, or all objects below a prefix. It can have a password and a
-    limit of downloads, and by default ends after LIFE_S. A link made with an access key ends when that key expires, at
-    the latest. A shared object must exist; a shared prefix need not have objects."""
+    """Create a link with which anybody can read an object, or all objects below a prefix. A shared object must exist; a
+    shared prefix need not have objects.
+
+    The link can have a password and a limit of downloads. By default it ends after LIFE_S. A link made with an access
+    key ends when that key expires, at the latest. Raises Denied for an access key with grants, and Conflict if the user
+    has `links.MOST` links already.
+    """
     call.only()
     user, accounts = _user(call), call.context.accounts
     asked = Fields(await read_json(call), "the share")

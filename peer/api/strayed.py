@@ -37,5 +37,6 @@ def strayed(call: Call) -> WrongPort:
 
 
 def as_xml(error: WrongPort, request_id: str) -> bytes:
+    """The body of the answer for WrongPort, in S3's XML format for errors."""
     told = f"<Code>{error.code}</Code><Message>{escape(str(error))}</Message><RequestId>{escape(request_id)}</RequestId>"
     return f'<?xml version="1.0" encoding="UTF-8"?>\n<Error>{told}</Error>'.encode()

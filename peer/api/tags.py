@@ -18,14 +18,14 @@ TAGS = "x-atoll-tags"
 
 
 async def get_tags(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Answer with the tags of an object."""
+    """Answer with the tags of an object, or of the `version` in the query."""
     call.only("version")
     found = await call.context.objects.find(bucket, key, inline=False, version=call.query.get("version"))
     return _answer(found.head)
 
 
 async def set_tags(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Replace all tags."""
+    """Replace all tags of an object, or of the `version` in the query, and answer with the new tags."""
     call.only("version")
     asked = Fields(await read_json(call), "the body")
     tags = asked.texts("tags")
@@ -36,7 +36,7 @@ async def set_tags(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
 
 
 async def delete_tags(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Remove all tags of an object."""
+    """Remove all tags of an object, or of the `version` in the query."""
     call.only("version")
     await _retag(call, bucket, key, None)
     return web.Response(status=204)

@@ -45,7 +45,8 @@ async def _serving(call: Call, start: bytes, limit: int) -> Page[Target]:
 
 
 async def create_target(call: Call) -> web.StreamResponse:
-    """Create a target. Only this answer has its secret."""
+    """Create a webhook target, for one tenant or for all. Only this answer has the secret with which its events are
+    signed."""
     call.only()
     call.principal.need_operator()
     asked = Fields(await read_json(call), "the target")
@@ -59,7 +60,7 @@ async def create_target(call: Call) -> web.StreamResponse:
 
 
 async def delete_target(call: Call, name: str) -> web.StreamResponse:
-    """Delete a target. Events that wait for it are dropped."""
+    """Delete a target. Events that wait for it are dropped a moment later, unless it is created again by then."""
     call.only()
     call.audit("target.delete", name)
     await call.context.targets.delete(name)
@@ -78,7 +79,8 @@ async def test_target(call: Call, name: str) -> web.StreamResponse:
 
 
 async def _entry(call: Call, target: Target) -> dict[str, Any]:
-    """A target as answers to operators describe it."""
+    """A target as answers to operators describe it. `tenant` is None if it serves all tenants, and the id in hex if its
+    tenant is gone."""
     tenant = None
     if target.tenant is not None:
         found = await call.context.accounts.tenants.get(target.tenant)

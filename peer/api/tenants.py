@@ -19,7 +19,7 @@ from peer.times import iso_time
 
 async def list_tenants(call: Call) -> web.StreamResponse:
     """List a page of tenants, in no particular order. With `search`, list those whose name contains that text, sorted
-    by name. The operators' tenant, if it is listed, comes first in both cases."""
+    by name. If the operators' tenant is listed, it leads the first page, and does not count towards `limit`."""
     call.only("after", "limit", "search")
     tenants, text = call.context.accounts.tenants, call.query.get("search")
     start, limit = page_of(call)
@@ -31,6 +31,7 @@ async def list_tenants(call: Call) -> web.StreamResponse:
 
 
 async def create_tenant(call: Call) -> web.StreamResponse:
+    """Create a tenant with the body's name and limits. Raises Conflict if the name is taken."""
     call.only()
     asked = Fields(await read_json(call), "the tenant")
     name, limits = asked.need("name"), limits_in(asked)
@@ -41,13 +42,14 @@ async def create_tenant(call: Call) -> web.StreamResponse:
 
 
 async def get_tenant(call: Call, name: str) -> web.StreamResponse:
+    """Answer with a tenant's state and limits. Raises NotFound."""
     call.only()
     return web.json_response(_entry(await call.context.accounts.tenants.find(name)))
 
 
 async def change_tenant(call: Call, name: str) -> web.StreamResponse:
-    """Change the limits or the state. The users of a disabled tenant are refused, and its buckets stay. Raises Conflict
-    if the sender would disable its own tenant."""
+    """Change a tenant's limits or state. The users of a disabled tenant are refused, and its buckets stay. Raises
+    Conflict if the sender would disable its own tenant."""
     call.only()
     call.audit("tenant.change", name)
     tenants = call.context.accounts.tenants

@@ -98,7 +98,7 @@ async def list_uploads(call: Call, bucket: str) -> web.StreamResponse:
 
 
 async def change_upload(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Begin an upload. With `upload`, complete that one."""
+    """Begin an upload in parts. If the query names an `upload`, complete that one instead."""
     call.only("upload")
     return await (_complete if "upload" in call.query else _begin)(call, bucket, key)
 
@@ -118,7 +118,8 @@ async def _begin(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
 
 
 async def put_part(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Store a part. It replaces an earlier one with the same number."""
+    """Store a part of an upload. It replaces an earlier one with the same number. Raises Conflict while the upload is
+    being completed."""
     call.only("upload", "part")
     upload, number = _upload(call), parse_int(call.argument("part"), "part", 1, PARTS_MOST)
     body = Body(call.request, call.context.transfers)
@@ -165,8 +166,8 @@ async def abort_upload(call: Call, bucket: str, key: bytes) -> web.StreamRespons
 
 
 async def _complete(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Make an object of the parts that the body lists, or of all parts. `metadata` in the body replaces the user
-    metadata that the upload was begun with."""
+    """Make an object of the parts that the body lists; of all parts if it has no list. The request's If-Match and
+    If-None-Match apply. `metadata` in the body replaces the user metadata that the upload was begun with."""
     asked = Fields(await read_json(call, JSON_BYTES), "the body")
     listed, own = asked.objects("parts", PARTS_MOST), asked.texts("metadata")
     asked.end()
@@ -184,7 +185,7 @@ async def _complete(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
 
 
 def _wanted(entry: Fields) -> RequestedPart:
-    """Return one entry in the list of parts that make the object. Raises Invalid."""
+    """Parse one entry of the list of parts in a request to complete an upload. Raises Invalid."""
     number, etag = entry.number("number"), entry.need("etag")
     entry.end()
     if number is None:
@@ -210,6 +211,7 @@ def _begun(one: UnfinishedUpload) -> dict[str, Any]:
 
 
 def _part_fields(part: Part) -> dict[str, Any]:
+    """A part as answers describe it, with its SHA-256 if one was stored."""
     known = (part.sums or {}).get(SHA256)
     return {
         "number": part.number,

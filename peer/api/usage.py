@@ -38,6 +38,7 @@ async def get_usage(call: Call) -> web.StreamResponse:
 
 
 def _entry(line: UsageLine) -> dict[str, Any]:
+    """The usage of a tenant, user or bucket as answers describe it. A limit that is not set is None."""
     return {
         "name": line.name,
         "bytes": line.held.bytes,

@@ -28,8 +28,12 @@ PAGE_MOST: Final = 1000
 
 
 async def list_users(call: Call) -> web.StreamResponse:
-    """List a page of all users, or of those of a tenant, in no particular order. A page may be short or empty although more
-    follow. With `search`, list those whose name contains that text, sorted by name, then those whose email address does."""
+    """List a page of all users, or of those of a tenant, in no particular order. A page may be short or empty although
+    more follow. Users who were not activated in time are left out (`Users.is_stale`).
+
+    With `search` instead of `tenant`, list those whose name contains that text, sorted by name, then those whose email
+    address does.
+    """
     call.only("tenant", "after", "limit", "search")
     accounts = call.context.accounts
     start, limit = page_of(call)
@@ -49,7 +53,9 @@ async def list_users(call: Call) -> web.StreamResponse:
 
 
 async def create_user(call: Call) -> web.StreamResponse:
-    """Create a user, who can sign in at once if there is a password."""
+    """Create a user, who can sign in at once if there is a password. Unless the body names a tenant, the user gets a
+    new one of its own; an operator joins the operators' tenant. Raises Conflict if the name or the email address is
+    taken."""
     call.only()
     accounts = call.context.accounts
     asked = Fields(await read_json(call), "the user")
@@ -67,6 +73,7 @@ async def create_user(call: Call) -> web.StreamResponse:
 
 
 async def get_user(call: Call, name: str) -> web.StreamResponse:
+    """Answer with the user of this name. Raises NotFound."""
     call.only()
     return await _answer(call, await call.context.accounts.users.find(name))
 
@@ -132,7 +139,8 @@ async def set_password(call: Call, name: str) -> web.StreamResponse:
 
 async def make_link(call: Call, name: str) -> web.StreamResponse:
     """Answer with a URL that signs a user in once, within LINK_S seconds, without the password. A second factor is
-    still asked for. The secret follows the `#`, because browsers do not send that part to a server."""
+    still asked for. The secret follows the `#`, because browsers do not send that part to a server. Raises Denied if
+    the account cannot be used."""
     call.only()
     call.audit("user.link", name)
     Fields(await read_json(call), "the body").end()
@@ -147,8 +155,8 @@ async def make_link(call: Call, name: str) -> web.StreamResponse:
 
 
 async def delete_user(call: Call, name: str) -> web.StreamResponse:
-    """Delete a user with all its access keys and sessions. Buckets belong to the tenant and stay. Raises Conflict if
-    the user is the sender."""
+    """Delete a user with all its access keys, sessions and share links. A tenant that was made for the user is deleted
+    too, if it is empty then. Buckets belong to the tenant and stay. Raises Conflict if the user is the sender."""
     call.only()
     call.audit("user.delete", name)
     accounts = call.context.accounts
@@ -192,7 +200,8 @@ async def _answer(call: Call, user: User) -> web.Response:
 
 
 def _entry(user: User, tenant: str) -> dict[str, Any]:
-    """A user as answers describe it."""
+    """A user as answers describe it. `tenant` is the name of its tenant. The field `password` says only whether it has
+    one."""
     return {
         "name": user.name,
         "email": user.email,

@@ -23,8 +23,9 @@ _SETTINGS = {VERSIONING[setting]: setting for setting in (ENABLED, SUSPENDED)}
 
 
 async def set_versioning(call: Call, name: str) -> web.StreamResponse:
-    """Set whether the bucket keeps the versions that writes replace. Versions kept so far stay. Raises Conflict for
-    "suspended" in a bucket with object lock."""
+    """Set whether the bucket keeps the versions that writes replace. Versions kept so far stay, but while versioning is
+    suspended, a write to a key replaces its null version. Raises Conflict for "suspended" in a bucket with object
+    lock."""
     call.only()
     asked = Fields(await read_json(call), "the body")
     wanted = asked.need("versioning")
@@ -57,6 +58,7 @@ async def list_versions(call: Call, name: str) -> web.StreamResponse:
 
 
 def _entry(listed: Listed) -> dict[str, Any]:
+    """A version or delete marker as listings describe it."""
     head = listed.head
     return {
         "key": listed.key.decode("utf-8", "replace"),
