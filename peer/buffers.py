@@ -95,6 +95,7 @@ class _Waiter:
         loop: asyncio.AbstractEventLoop | None = None,
         future: asyncio.Future[Buffer] | None = None,
     ) -> None:
+        """A coroutine gives its `loop` and `future`; a thread gives neither."""
         self.loop = loop
         self.future = future
         self.wake = threading.Event() if loop is None else None
@@ -109,6 +110,7 @@ class BufferPool:
     """
 
     def __init__(self, bound: int, *, name: str = "client", chunk_bytes: int = DEFAULT_CHUNK_BYTES) -> None:
+        """`name` is the pool's purpose, for errors and figures. Raises ValueError if `bound` is below 1."""
         if bound < 1:
             raise ValueError("a pool needs at least one buffer")
         self.name = name
@@ -188,10 +190,11 @@ class BufferPool:
             self._free.append(buffer)
 
     def trim(self) -> int:
-        """Release the memory of all buffers that were not used since the previous `trim`. Returns how many there were.
+        """Release the memory of the buffers that have stayed free since the previous `trim`. Return their number, which
+        includes those released earlier.
 
-        The pool's owner calls this every few seconds. Otherwise the memory of a burst of uploads would stay in use for ever;
-        an idle peer uses less than 100 MiB.
+        The pool's owner calls this every few seconds. Otherwise the memory of a burst of uploads would stay in use for
+        ever; an idle peer uses less than 100 MiB.
         """
         with self._lock:
             idle = self._free[: self._idle_low]
@@ -203,6 +206,7 @@ class BufferPool:
 
     @property
     def stats(self) -> BufferStats:
+        """A snapshot of the pool's figures."""
         with self._lock:
             return BufferStats(
                 name=self.name,
@@ -250,8 +254,8 @@ class BufferPool:
             waiter.future.set_result(buffer)
 
     def _expire(self, waiter: _Waiter, deadline_s: float) -> None:
-        """The timer of `take`: dequeue the waiter and, unless its future is done, fail it and count a timeout.
-        `deadline_s` is how long it has waited, for the error."""
+        """The timer of `take`: dequeue the waiter, fail it with Unavailable, and count a timeout. A waiter whose future
+        is done already is only dequeued. `deadline_s` is how long it has waited, for the error."""
         self._withdraw(waiter)
         assert waiter.future is not None
         if not waiter.future.done():
