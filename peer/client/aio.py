@@ -108,7 +108,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         in_child(self, AsyncClient._begin_anew)
 
     def _begin_anew(self) -> None:
-        """Drop what belongs to another process, or to a closed event loop."""
+        """Forget the session and the event loop without closing them, after a fork or after that loop was closed."""
         if self._session is not None:
             self._session.detach()
         self._loop = self._session = self._ending = self._learning = None
@@ -145,6 +145,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Close the client."""
         await self.close()
 
     # objects
@@ -328,8 +329,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         """Follow the events of the cluster, without end. For operators and viewers.
 
         If a peer dies, the events of another known one follow within about two seconds (following.py). `types`: the
-        types of events to follow; all by default. Raises Denied if the credentials are refused, and Invalid for an
-        unknown type.
+        types of the peers' events to follow; all by default. The client's own events `connected` and `unreachable` come
+        in any case. The iteration raises Denied if the credentials are refused, and Invalid for an unknown type.
         """
         book, request = self._core.book, events_request(types)
         return Following(
@@ -396,6 +397,7 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
                         headers["Content-Length"] = str(body.size)
 
                     def moved() -> None:
+                        """Note that the connection has taken a block of the body, and restart the deadline."""
                         waiting.moved()
                         patience.renew()
 
@@ -434,7 +436,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
             patience.end()
 
     def _opened(self) -> aiohttp.ClientSession:
-        """The session on the running event loop. It is made when it is first needed."""
+        """Return the aiohttp session, which is made when it is first needed. Raises RuntimeError if the client is
+        closed, or belongs to another open event loop."""
         self._settle()
         if self._session is None or self._session.closed:
             self._session = aiohttp.ClientSession(

@@ -22,6 +22,7 @@ class Patience:
     """
 
     def __init__(self, waiting: Waiting, silence_s: float) -> None:
+        """The deadline counts from now, but ends the attempt only inside `async with self.timeout`."""
         self._waiting = waiting
         self._silence_s = silence_s
         self._loop = asyncio.get_running_loop()
@@ -38,7 +39,8 @@ class Patience:
         self.timeout.reschedule(self._loop.time())
 
     def queue(self) -> None:
-        """Suspend the deadline, because the attempt waits for a free connection."""
+        """Suspend the deadline, because the attempt waits for a free connection, and begin to check that wait
+        (`_look`)."""
         self._waiting.queue()
         self.timeout.reschedule(None)
         self._look()
@@ -70,9 +72,11 @@ def queue_signals() -> aiohttp.TraceConfig:
     Pass the Patience as `trace_request_ctx` of the request."""
 
     async def queued(_: aiohttp.ClientSession, context: SimpleNamespace, __: object) -> None:
+        """Tell the request's Patience that it waits for a free connection."""
         context.trace_request_ctx.queue()
 
     async def unqueued(_: aiohttp.ClientSession, context: SimpleNamespace, __: object) -> None:
+        """Tell the request's Patience that the wait for a connection is over."""
         context.trace_request_ctx.unqueue()
 
     signals = aiohttp.TraceConfig()
@@ -89,6 +93,7 @@ class Connector(aiohttp.TCPConnector):
     """
 
     def __init__(self, **options: Any) -> None:
+        """Remember the process that owns the connections. `options` are those of aiohttp's TCPConnector."""
         super().__init__(**options)
         self._process = os.getpid()
 
@@ -106,6 +111,7 @@ def close_with_loop(session: aiohttp.ClientSession) -> AsyncGenerator[None, None
     """
 
     async def wait() -> AsyncGenerator[None, None]:
+        """Stay suspended until this generator is closed, then close the session."""
         try:
             yield
         finally:

@@ -46,6 +46,7 @@ class AsyncDownload(DownloadBase):
         self._moved = 0  # by the present attempt
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
+        """Yield the remaining bytes in blocks. Closes the download at the end, or after an error."""
         try:
             while block := await self._next():
                 yield block
@@ -60,8 +61,8 @@ class AsyncDownload(DownloadBase):
         """Save all remaining bytes to a file. Returns their number.
 
         The file appears at `path` only after all bytes were received and, if possible, compared with the ETag. A device
-        or a pipe gets the bytes at once. With `overwrite` False, raises FileExistsError if something is at `path` by
-        then.
+        or a pipe gets the bytes as they arrive. The file is not synced to disk. With `overwrite` False, raises
+        FileExistsError if something is at `path` by then.
         """
         total = 0
         with ExitStack() as stack:
@@ -82,6 +83,7 @@ class AsyncDownload(DownloadBase):
             self._attempts.abandoned()
 
     def __del__(self) -> None:
+        """If the download is still open, have its event loop close it."""
         if self._response is not None:
             with suppress(RuntimeError):  # the loop and its connections are closed already
                 self._loop.call_soon_threadsafe(self.close)  # the garbage collector may run in any thread
@@ -92,6 +94,7 @@ class AsyncDownload(DownloadBase):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Close the download."""
         self.close()
 
     async def open(self) -> None:
@@ -183,6 +186,7 @@ class AsyncMetered(Metered):
     attempt."""
 
     def __init__(self, source: Source | AsyncSource, chunk_bytes: int, progress: Progress | None) -> None:
+        """`chunk_bytes` is the cluster's chunk size, from which the ETag is computed."""
         super().__init__(_Never() if isinstance(source, AsyncSource) else source, chunk_bytes, progress)
         self._any = source
         self._reading = False
@@ -197,8 +201,8 @@ class AsyncMetered(Metered):
 
     async def stream(self, alive: Any) -> AsyncIterator[Bytes]:
         """Begin a new attempt, and yield the blocks of the body, counted and hashed. Calls `alive()` after the
-        connection has taken a block. An error of the source is kept in `error`, and raised. The same holds for
-        Unavailable if the body cannot be read again."""
+        connection has taken a block. Raises the error of the source or of `progress`, or Unavailable if the body cannot
+        be read again. That error is also kept in `error`."""
         self.restart()
         try:
             if not self.can_repeat():  # the last attempt may have read on after the retry was decided
@@ -235,6 +239,7 @@ class _Never:
     size: int | None = None
 
     def can_repeat(self) -> bool:
+        """Always False; `AsyncMetered` asks the asynchronous source instead."""
         return False
 
     def blocks(self) -> Any:

@@ -22,13 +22,15 @@ T = TypeVar("T")
 class Run(Protocol):
     """`AsyncClient._run`: runs one call, with retries at other peers."""
 
-    async def __call__(self, call: Call[T], body: AsyncMetered | None = None) -> T: ...
+    async def __call__(self, call: Call[T], body: AsyncMetered | None = None) -> T:
+        """Run `call`, and return its parsed answer. `body`: the bytes of a part."""
 
 
 class RunSteps(Protocol):
     """`AsyncClient._run_steps`."""
 
-    async def __call__(self, steps: Steps[T]) -> T: ...
+    async def __call__(self, steps: Steps[T]) -> T:
+        """Run the steps of an operation one after the other, and return its result."""
 
 
 class AsyncUploading(UploadBase):
@@ -37,14 +39,18 @@ class AsyncUploading(UploadBase):
     def __init__(
         self, run: Run, run_steps: RunSteps, assembly: Assembly, source: Source | AsyncSource, **options: Any
     ) -> None:
+        """`options`: the keyword arguments of `UploadBase`."""
         super().__init__(assembly, source, **options)
         self._run = run
         self._run_steps = run_steps
 
     async def run(self) -> Stored | Source | AsyncSource:
-        """Send the body, and return what was stored. If the upload cannot be used any more (`is_gone`), it is begun
-        anew once, unless the body is a stream. Returns a source instead if the body has to be put with one request: it
-        is a short stream, or the peers are too old to take parts."""
+        """Send the body in parts, and return what was stored. If the upload cannot be used any more (`is_gone`), it is
+        begun anew once, unless the body is a stream.
+
+        If the body is a short stream, or the peers are too old to take parts, nothing is stored. The result is then a
+        source of the whole body, which the caller has to put with one request.
+        """
         pieces = self._every()
         first = await anext(pieces, None)
         if first is None:

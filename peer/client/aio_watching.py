@@ -19,6 +19,7 @@ class AsyncWatcher:
     """Probes peers, and gives up requests that wait at silent ones."""
 
     def __init__(self, pulse: Pulse, tls: ssl.SSLContext | None) -> None:
+        """Nothing runs before `wake`. In a forked process the watcher resets itself (`begin_anew`)."""
         self._pulse = pulse
         self._tls = tls
         self._session: aiohttp.ClientSession | None = None
@@ -36,7 +37,8 @@ class AsyncWatcher:
         self._probes = set()
 
     def wake(self) -> None:
-        """Start watching, because a request has begun. Call this on the client's event loop."""
+        """Set the timer for the next check of waiting requests, unless it is set already or the watcher is closed. Call
+        this on the client's event loop when a request begins."""
         if self._timer is None and not self._closed:
             self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick)
 
@@ -52,8 +54,8 @@ class AsyncWatcher:
             await self._ending.aclose()
 
     def _tick(self) -> None:
-        """Give up requests that wait at silent peers, and start the probes that are due. Sets the timer again while
-        there are requests."""
+        """Give up requests that wait at silent peers and may be repeated (`Pulse.check`), and start the probes that are
+        due. Sets the timer again while there are requests."""
         self._timer = None
         for url in self._pulse.check():
             probe = asyncio.ensure_future(self._probe(url))

@@ -93,7 +93,8 @@ class Assembly:
         return Request(method, path, self.what, repeat, headers or {}, body, silence_s=silence_s)
 
     def candidates(self, uploads: Sequence[UploadInfo]) -> list[str]:
-        """The ids of the uploads of exactly this key, the newest first, at most COMPARED."""
+        """The ids of the uploads of exactly this key, the newest first, at most COMPARED. `uploads` is a page of the
+        bucket's listing, in its order."""
         found = [one.upload for one in uploads if one.key == self.key]
         return found[: -COMPARED - 1 : -1]
 
@@ -102,6 +103,7 @@ class Assembly:
         request = self._request("GET", {"upload": upload, "after": after})
 
         def parse(status: int, headers: Headers, body: bytes) -> Begun:
+            """Read the upload's headers and the page of parts from the answer."""
             answer = parse_json(body, self.what)
             parts = [Part(int(one["number"]), int(one["size"]), str(one["etag"])) for one in answer["parts"]]
             return Begun(_headers(answer), parts, answer.get("next"))
@@ -120,15 +122,19 @@ class Assembly:
         request = self._request("PUT", query, silence_s=wire.UPLOAD_SILENCE_S)
 
         def parse(status: int, headers: Headers, body: bytes) -> Part:
+            """Read the stored part's number, size and ETag from the answer."""
             answer = parse_json(body, self.what)
             return Part(int(answer["number"]), int(answer["size"]), str(answer["etag"]))
 
         return Call(request, parse)
 
     def complete(self) -> Call[Stored]:
-        """The call that makes the object from the parts recorded by `has` and `stored`. If the request is repeated,
-        peers give the same answer again, even if it has conditions, as long as they still find the version that it
-        made."""
+        """The call that makes the object from the parts recorded by `has` and `stored`. It carries the put's
+        conditions, and the user metadata if the resumed upload was begun with others.
+
+        The request may be repeated even with conditions: peers give the same answer as long as they still find the
+        version that it made.
+        """
         parts = [{"number": number, "etag": f'"{etag}"'} for number, etag in sorted(self._etags.items())]
         fields: dict[str, object] = {"parts": parts}
         if self._renamed:
@@ -143,6 +149,7 @@ class Assembly:
         )
 
         def parse(status: int, headers: Headers, body: bytes) -> Stored:
+            """Read the new object's size, ETag and version from the answer."""
             answer = parse_json(body, self.what)
             etag = unquoted(str(answer["etag"]))
             return Stored(self.bucket, self.key, int(answer["size"]), etag, headers.get(VERSION))
@@ -275,7 +282,7 @@ class Assembly:
         return True
 
     def stored(self, part: Part) -> None:
-        """Note a part that was sent and verified."""
+        """Record a part that the caller has sent and verified, for `complete`."""
         self._etags[part.number] = part.etag
 
     def check(self, stored: Stored) -> Stored:
@@ -289,7 +296,8 @@ class Assembly:
 
 
 def _headers(upload: Mapping[str, Any]) -> dict[str, str]:
-    """The headers of a put that would make the object described by this JSON."""
+    """The headers, with names in lower case, of a put that would make the same object as an unfinished upload. `upload`
+    is the JSON that a peer answers about it."""
     found = {"content-type": str(upload.get("content_type"))}
     found |= {name.lower(): str(value) for name, value in (upload.get("headers") or {}).items()}
     found |= {META_PREFIX + name: str(value) for name, value in (upload.get("metadata") or {}).items()}
@@ -310,7 +318,7 @@ def joined(pieces: Iterator[Piece]) -> Iterator[Bytes]:
 
 
 def _metadata(headers: Mapping[str, str]) -> dict[str, str]:
-    """Those headers that have the user's metadata. Names are in lower case."""
+    """Those headers that have the user's metadata. The names in `headers` must be in lower case."""
     return {name: value for name, value in headers.items() if name.startswith(META_PREFIX)}
 
 
@@ -323,5 +331,5 @@ def is_gone(error: AtollError) -> bool:
 
 
 def _megabytes(size: int) -> str:
-    """A size in bytes as text, in decimal megabytes: "1.5 MB"."""
+    """A size in bytes as text, in decimal megabytes: "1.5 MB"; from 10 MB on, whole ones."""
     return f"{size / 1e6:,.{0 if size >= 1e7 else 1}f} MB"

@@ -67,6 +67,7 @@ class AttemptError(Exception):
     """Whether the peer may have received the whole body of the request. No peer applies a body that was cut off."""
 
     def __init__(self, fate: Fate, cause: Exception, *, moved: bool = False, pause_s: float = 0.0) -> None:
+        """The message is that of `cause`, or the name of its type if it has none."""
         super().__init__(str(cause) or type(cause).__name__)
         self.fate = fate
         self.cause = cause
@@ -90,6 +91,7 @@ class Attempts:
         patience_s: float = PATIENCE_S,
         preferred: Collection[str] = (),
     ) -> None:
+        """`book` has the peers to choose from, `clock` returns seconds, and `rng` jitters the pauses."""
         self._book = book
         self._request = request
         self._clock = clock
@@ -156,10 +158,9 @@ class Attempts:
     def failed(self, failure: AttemptError, *, can_repeat: bool = True) -> float:
         """End the attempt with a failure. Returns the seconds to wait before the next `pick`.
 
-        Raises the final error instead if the patience is used up (`_exhausted`, which first lets untried peers have
-        their turn), or the body cannot be read again (`can_repeat` False), or a request with Repeat.NEVER may have been
-        applied. That error is UnknownOutcome for a write that any attempt may have applied, unless it has
-        Repeat.FREELY.
+        Raises the final error instead in three cases: the patience is used up (`_exhausted`), the body cannot be read
+        again (`can_repeat` False), or a request with Repeat.NEVER may have been applied. If any attempt may have
+        applied the request, that error is UnknownOutcome, except with Repeat.FREELY.
         """
         peer = self._peer
         assert peer is not None
@@ -190,8 +191,12 @@ class Attempts:
         return all(fate is Fate.NOT_SENT for fate in self._fates.values())
 
     def _exhausted(self, failure: AttemptError) -> bool:
-        """Record a failure in the retry deadline, and return whether to give up. The first failure starts the deadline;
-        one that made progress restarts it, at most MAX_RESTARTS times. Call it once for each failure."""
+        """Record a failure in the retry deadline, and return whether to give up. Call it once for each failure.
+
+        The first failure starts the deadline. One that made progress restarts it, at most MAX_RESTARTS times. Peers
+        that may be alive and are still untried get their turn even after the deadline, within a limit
+        (SHORTEST_LIMIT_S).
+        """
         now = self._clock()
         if failure.moved and self._restarts < MAX_RESTARTS:
             self._restarts += 1

@@ -52,13 +52,16 @@ class MemorySource:
     """Bytes in memory."""
 
     def __init__(self, data: Bytes) -> None:
+        """`data` is not copied, so it must not change while it is sent."""
         self.view = memoryview(data).cast("B")
         self.size: int | None = len(self.view)
 
     def can_repeat(self) -> bool:
+        """Always True."""
         return True
 
     def blocks(self) -> Iterator[Bytes]:
+        """Yield all bytes, as views of at most BLOCK_BYTES."""
         for start in range(0, len(self.view), BLOCK_BYTES):
             yield self.view[start : start + BLOCK_BYTES]
 
@@ -68,6 +71,7 @@ class PathSource:
     a regular file. `blocks` raises Invalid if the file has become shorter."""
 
     def __init__(self, path: os.PathLike[str]) -> None:
+        """Read the file's size; the file is not opened yet."""
         self.path = Path(path)
         status = self.path.stat()
         if not stat.S_ISREG(status.st_mode):
@@ -77,9 +81,11 @@ class PathSource:
         self.size: int | None = status.st_size
 
     def can_repeat(self) -> bool:
+        """Always True: `blocks` opens the file anew."""
         return True
 
     def blocks(self) -> Iterator[Bytes]:
+        """Open the file, and yield its first `size` bytes in blocks that reuse one buffer."""
         with self.path.open("rb", buffering=0) as file:
             yield from read_blocks(file, self.size, str(self.path))
 
@@ -117,6 +123,8 @@ class FileSource:
     """An open binary file, from its present position. It can be sent again if it can seek back, or if it is short."""
 
     def __init__(self, file: IO[bytes]) -> None:
+        """Note the file's position and the bytes that follow it. `size` stays None for a pipe, a device, or another
+        file that cannot seek."""
         self._file = file
         self._beginning = Beginning()
         self._start = 0
@@ -128,7 +136,7 @@ class FileSource:
             file.seek(self._start)
 
     def can_repeat(self) -> bool:
-        """True if the file is seekable, or all that was read from it is still in memory."""
+        """True if the file can seek and is no device, or if all that was read from it is still in memory."""
         return self._seekable or self._beginning.whole
 
     def blocks(self) -> Iterator[Bytes]:
@@ -152,14 +160,18 @@ class IterableSource:
     size: int | None = None
 
     def __init__(self, blocks: Iterable[Bytes]) -> None:
+        """No block is read yet. Unless `blocks` is a sequence, the first ones will be kept for a retry."""
         self._one_shot = not isinstance(blocks, Sequence)
         self._blocks = (block for block in blocks) if self._one_shot else blocks
         self._beginning = Beginning()
 
     def can_repeat(self) -> bool:
+        """True for a sequence, or while all blocks read so far are still in memory."""
         return not self._one_shot or self._beginning.whole
 
     def blocks(self) -> Iterator[Bytes]:
+        """Yield the blocks that are not empty: a sequence from its start, else the kept blocks and then the unread
+        ones. This is the whole body only if `can_repeat` was True. Raises TypeError for a block that is not bytes."""
         yield from tuple(self._beginning.blocks)
         for block in self._blocks:
             if _checked(block):
@@ -183,7 +195,8 @@ class AsyncSource:
         return self._beginning.whole
 
     async def blocks(self) -> AsyncIterator[Bytes]:
-        """Replay the kept blocks, then read on. This is the whole body only if `can_repeat` was True."""
+        """Replay the kept blocks, then read on. This is the whole body only if `can_repeat` was True. Skips empty
+        blocks, and raises TypeError for one that is not bytes."""
         for block in tuple(self._beginning.blocks):
             yield block
         async for taken in self._blocks:

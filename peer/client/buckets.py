@@ -63,8 +63,12 @@ class BucketOperations:
 
     @Operation
     def set_versioning(self, name: str, *, enabled: bool) -> Call[BucketInfo]:
-        """Have a bucket keep the versions that writes replace, or stop keeping them. Versions kept so far stay. A
-        bucket with object lock cannot stop: that raises Conflict."""
+        """Have a bucket keep the versions that writes replace, or stop keeping them. A bucket with object lock cannot
+        stop: that raises Conflict.
+
+        Versions kept so far stay, except the version "null" of a key, which was written without versioning. Once the
+        bucket has stopped, the next write to that key replaces it for good.
+        """
         body = {"versioning": "enabled" if enabled else "suspended"}
         return _change(name, "versioning", f"set the versioning of {name}", body)
 
@@ -89,7 +93,7 @@ class BucketOperations:
     @Operation
     def delete_bucket(self, name: str) -> Call[None]:
         """Remove an empty bucket; its unfinished uploads are lost. Raises NotFound, and Conflict if it holds objects,
-        old versions or delete markers."""
+        old versions or delete markers. After a lost answer, a bucket that is not found counts as removed."""
         path, what = wire.bucket_path(name), f"delete bucket {name}"
         request = json_request("DELETE", path, what, None, silence_s=wire.STREAM_SILENCE_S)
         return Call(request, nothing, ok=(200, 204), done_if=NotFound)
@@ -110,8 +114,8 @@ class BucketOperations:
         max_bytes: int | None = None,
         max_objects: int | None = None,
     ) -> Call[BucketInfo]:
-        """Give a bucket to another tenant, or set its limits; a limit of 0 means no limit. For operators. Raises
-        NotFound."""
+        """Give a bucket to another tenant, or set its limits. None leaves a setting as it is; a limit of 0 means no
+        limit. For operators. Raises NotFound."""
         body = given(tenant=tenant) | limits(max_bytes, max_objects)
         return send("PATCH", wire.bucket_path(name), f"change bucket {name}", body, BucketInfo.from_json)
 
@@ -137,7 +141,7 @@ class BucketOperations:
     @Operation
     def set_notifications(self, name: str, rules: Mapping[str, Any]) -> Call[dict[str, Any]]:
         """Replace a bucket's notification rules, given as `notifications` returns them. Returns the new rules. Raises
-        Invalid if a rule is wrong."""
+        Invalid if a rule is wrong, or names a target that the bucket's tenant may not use."""
         path, what = f"{wire.bucket_path(name)}/notifications", f"set the notifications of {name}"
         return send("PUT", path, what, rules, dict[str, Any])
 

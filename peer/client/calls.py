@@ -102,7 +102,7 @@ def remove(path: str, what: str) -> Call[None]:
 
 
 def nothing(status: int, headers: Headers, body: bytes) -> None:
-    """Reads an answer without a result."""
+    """The `parse` of a call without a result: it ignores the answer."""
     return None
 
 

@@ -18,8 +18,8 @@ class ClusterOperations:
 
     @Operation
     def members(self, *, brief: bool = False) -> Steps[Sequence[NodeInfo]]:
-        """Every peer with its address, and whether it is alive. Open to all users. With `brief`, each peer is asked
-        only once, and has two seconds to answer."""
+        """Every peer with its address, and whether it is alive; a suspect counts as alive. Open to all users. With
+        `brief`, the request is tried at most once at each known peer, which has two seconds to answer."""
         found: ClusterInfo = yield members(0.0 if brief else None)
         return found.nodes
 
@@ -28,6 +28,7 @@ class ClusterOperations:
         """Every peer with all details in the view of the cluster. For operators and viewers."""
 
         def parse(answer: Mapping[str, Any]) -> list[NodeInfo]:
+            """Read the peers from the answer."""
             return [NodeInfo.from_json(entry) for entry in answer.get("nodes", ())]
 
         return read("/v1/cluster/nodes", "nodes", parse)
@@ -47,13 +48,13 @@ class ClusterOperations:
         self, bucket: str, key: str | None = None, *, chunks: bool = False, after: int = 0
     ) -> Call[dict[str, Any]]:
         """The partition and the owners of a key, in the JSON of the API; without `key`, those of the bucket's first
-        shard. With `chunks`, also those of up to 100 of the object's chunks, beginning with the chunk of number
-        `after`."""
+        shard. With `key` and `chunks`, also those of up to 100 of the object's chunks, beginning with the chunk of
+        number `after`. For operators."""
         return lookup(bucket, key, chunks_from=after if chunks else None)
 
     @Operation
     def epochs(self) -> Call[dict[str, Any]]:
-        """The latest epochs of the ring, in the JSON of the API."""
+        """The latest epochs of the ring that the answering peer has used, oldest first, in the JSON of the API."""
         return read("/v1/cluster/epochs", "epochs", dict[str, Any])
 
     @Operation
@@ -115,7 +116,7 @@ class ClusterOperations:
     @Operation
     def faults(self) -> Call[dict[str, Any]]:
         """The faults that were caused on purpose. `dev` says whether `atoll dev` runs this cluster, `peers` has the
-        peers' states."""
+        peers' states; it is empty in any other cluster."""
         return read("/v1/dev", "failures on purpose", dict[str, Any])
 
     @Operation
@@ -146,15 +147,19 @@ class ClusterOperations:
 
     @Operation
     def upgrade_ring(self, *, plan: bool = False) -> Call[dict[str, Any]]:
-        """Raise the ring's format level. After that no peer can go back to a version that cannot read it. With `plan`
-        nothing changes. Raises Conflict, also with `plan`, during another change of the ring, or unless every peer is
-        known to read the higher level."""
+        """Raise the ring's format level to the highest that the answering peer reads, if it is lower. After that no
+        peer can go back to a version that cannot read it. With `plan` nothing changes.
+
+        If the level has to rise, raises Conflict during another change of the ring, or unless every peer is known to
+        read the higher level. That also holds with `plan`.
+        """
         return _change_ring("ring/upgrade", "upgrade the ring", None, plan=plan)
 
     @Operation
     def abort_change(self) -> Call[dict[str, Any]]:
-        """Cancel the change of the ring that is under way. Raises Conflict if there is none. After a lost answer it
-        raises UnknownOutcome instead of retrying, because a retry could cancel the next change."""
+        """Cancel the change of the ring that is under way. Raises Conflict if there is none, or if it completes first.
+        After a lost answer it raises UnknownOutcome instead of retrying, because a retry could cancel the next
+        change."""
         path, what = "/v1/cluster/ring/abort", "abort the change of the ring"
         return send("POST", path, what, None, dict[str, Any], Repeat.NEVER, silence_s=wire.RING_SILENCE_S)
 
@@ -166,10 +171,14 @@ def cluster(patience_s: float | None = None) -> Call[ClusterInfo]:
 
 
 def members(patience_s: float | None = None) -> Call[ClusterInfo]:
-    """What all users may know about the cluster: the peers and the chunk size. `cluster` is for operators. The result's
-    `replicas` is the number of peers, not the real setting; `verdict` and `tolerates` are only defaults."""
+    """The call for what all users may know about the cluster: the peers and the chunk size. `patience_s`: how long it
+    is retried; None: the client's default.
+
+    The result's `replicas` is the number of peers, not the real setting. Its `verdict` and `tolerates` are only defaults.
+    """
 
     def parse(status: int, headers: Headers, body: bytes) -> ClusterInfo:
+        """Build a ClusterInfo from the answer of /v1/console, in which each peer is either alive or dead."""
         answer = parse_json(body, "peers")
         nodes = [
             {**entry, "api_url": entry.get("url"), "state": "alive" if entry.get("alive") else "dead"}
@@ -190,7 +199,8 @@ def lookup(
     name: str, key: str | None, patience_s: float | None = None, chunks_from: int | None = None
 ) -> Call[dict[str, Any]]:
     """The call that asks which peers own `key` in the bucket `name`; without a key, the bucket's first shard.
-    `chunks_from`: also ask for the owners of the object's chunks, from this number on."""
+    `chunks_from`: also ask for the owners of the object's chunks, from this number on. `patience_s`: how long it is
+    retried; None: the client's default."""
     what = f"owners of {name}" if key is None else f"owners of {name}/{key}"
     path = wire.lookup_path(name, key)
     if chunks_from is not None:
@@ -199,9 +209,10 @@ def lookup(
 
 
 def health() -> Call[str]:
-    """The verdict about the cluster, which needs no credentials."""
+    """The call for the verdict about the cluster. It needs no credentials."""
 
     def parse(status: int, headers: Headers, body: bytes) -> str:
+        """Read the verdict. If the answer has none, status 503 means "unavailable", and 200 "healthy"."""
         answer = parse_json(body, "health")
         return str(answer.get("verdict") or ("unavailable" if status == 503 else "healthy"))
 
@@ -209,9 +220,11 @@ def health() -> Call[str]:
 
 
 def ready() -> Call[list[str]]:
-    """The reasons why the peer that answers is not ready for clients; [] if it is."""
+    """The call for the reasons why the peer that answers is not ready for clients. Its result is [] if the peer is
+    ready."""
 
     def parse(status: int, headers: Headers, body: bytes) -> list[str]:
+        """Return [] for status 200, else the peer's reasons, or a placeholder if it gives none."""
         answer = parse_json(body, "ready")
         return [] if status == 200 else [str(why) for why in answer.get("reasons") or ["it does not say why"]]
 
