@@ -79,6 +79,7 @@ class Answer:
     def __init__(
         self, response: http.client.HTTPResponse, waiting: Waiting, release: Callable[[bool], None]
     ) -> None:
+        """`waiting` watches the peer while the body is read. The names in `headers` are in lower case."""
         self.status = response.status
         self.headers = {name.lower(): _text(value) for name, value in response.getheaders()}
         self._response = response
@@ -87,6 +88,7 @@ class Answer:
         self._process = os.getpid()
 
     def __del__(self) -> None:
+        """Close the connection, unless it was released already."""
         if self._release is not None:
             self.close()
 
@@ -142,6 +144,7 @@ class Connections:
     """The open connections of one client."""
 
     def __init__(self, tls: ssl.SSLContext | None) -> None:
+        """`tls`: the context for https. With None, `trust` makes one when it is first needed."""
         self._tls = tls
         self._lock = threading.Lock()
         self._idle: dict[str, deque[tuple[http.client.HTTPConnection, float]]] = {}
@@ -175,7 +178,7 @@ class Connections:
 
         Raises AttemptError, which says whether the peer may have seen the request, and BodyError if reading `body`
         failed. In that case the peer gets a body that is cut off, and discards it. Raises RuntimeError if the client is
-        closed.
+        closed, and Invalid if the file in ATOLL_CA_FILE is needed but cannot be used.
         """
         slot_taken = self._slots.take(waiting)
         try:
@@ -287,8 +290,8 @@ class Connections:
             return connection
 
     def _make_room(self) -> None:
-        """If the client has as many connections as it may, close the one that was idle for longest. The caller holds
-        the lock."""
+        """If the client has as many connections as it may, close the one that was idle for longest, if any is idle. The
+        caller holds the lock."""
         kept = [idle for idle in self._idle.values() if idle]
         if kept and len(self._busy) + sum(map(len, kept)) >= self._most:
             min(kept, key=lambda idle: idle[0][1]).popleft()[0].close()
@@ -328,7 +331,7 @@ class Connections:
                 self._slots.give()
 
     def close(self) -> None:
-        """Close all connections. Requests under way in other threads fail."""
+        """Close all connections for good. Requests under way in other threads fail, and later ones raise RuntimeError."""
         with self._lock:
             self._closed = True
             idle = [connection for kept in self._idle.values() for connection, _ in kept]

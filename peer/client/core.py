@@ -89,11 +89,11 @@ class Core:
     # peers
 
     def should_learn(self, *, transfer: bool) -> bool:
-        """Whether to ask for the peers of the cluster before this request. Counts the request.
+        """Count a request, and return whether to refresh the list of peers before it.
 
-        If a refresh is due (`time_to_learn`), that is done before transfers of objects (`transfer`), and for other
-        requests from the second one on, so that a command with a single short request does not send two. A pinned
-        client asks before transfers only, for the chunk size.
+        That is so if a refresh is due (`time_to_learn`), with two exceptions for requests that transfer no object
+        (`transfer` False). The client's first request skips it, so that a short command sends only one request. A
+        pinned client skips it, because it needs only the chunk size, for transfers.
         """
         self._requests += 1
         if not transfer and (self._requests < 2 or self.book.pinned):
@@ -105,10 +105,11 @@ class Core:
         return self._clock() >= self._learn_at
 
     def failed(self, failure: AttemptError, request: Request, body: Metered | None) -> bool:
-        """Called after a failed attempt. Sets `failure.moved` and `failure.whole` from how much of `body` was sent.
+        """Note on `failure` how much of `body` was sent (`moved`, `whole`). Returns whether to refresh the list of
+        peers now.
 
-        Returns whether to refresh the list of peers at once, and then makes that due. That is so if the connection was
-        lost or there is a `body`, unless `look_again` refuses, as it does soon after a refresh.
+        If the connection was lost or the request has a `body`, `look_again` decides that and makes the refresh due.
+        Otherwise the result is False.
         """
         # If a proxy answered instead of a peer, the bytes of the body did not arrive: that is no progress.
         lost = failure.fate is Fate.LOST and not isinstance(failure.cause, AtollError)
@@ -117,10 +118,10 @@ class Core:
         return (lost or body is not None) and self.look_again(request)
 
     def look_again(self, request: Request) -> bool:
-        """Called after a failed attempt. Returns whether to ask at once which peers are alive, and makes that due.
+        """Make a refresh of the list of peers due now, because an attempt of `request` has failed. Returns True.
 
-        Returns False for a pinned client, if the last answer is younger than LOOK_AGAIN_S, and if the failed request
-        has a patience of its own, as the client's lookups of peers and owners do.
+        Returns False and changes nothing in three cases: the client is pinned; the list is younger than LOOK_AGAIN_S;
+        or `request` has a patience of its own, as the client's lookups of peers and owners do.
         """
         if (
             self.book.pinned
@@ -160,7 +161,7 @@ class Core:
         self._learn_at = self._clock() + LEARN_EVERY_S
 
     def learned_nothing(self) -> None:
-        """The question about the cluster failed: ask again after LEARN_AGAIN_S."""
+        """Note that a refresh of the list of peers has failed. The next one is due after LEARN_AGAIN_S."""
         self._learn_at = self._clock() + LEARN_AGAIN_S
 
     def wants_owners(self, size: int | None, prefer_owner: bool | None) -> bool:
@@ -197,7 +198,8 @@ class Core:
         )
 
     def waiting(self, url: str, attempts: Attempts, body: Metered | None = None) -> Waiting:
-        """Begin to watch the present attempt at `url` (`pulse`). The caller notes on the result what the peer does."""
+        """Start watching the present attempt, in case the peer at `url` falls silent (`Pulse.begin`). The attempt may
+        be given up only if `attempts` allows it and `body` can be sent again. Call `end` of the result afterwards."""
         return self.pulse.begin(
             url, lambda: attempts.may_give_up and (body is None or body.can_repeat()), attempts.begins
         )
@@ -216,11 +218,11 @@ class Core:
     def judge(
         self, call: Call[T], status: int, headers: Mapping[str, str], body: bytes, attempts: Attempts
     ) -> T:
-        """Return the result in an answer. Raises AttemptError if a retry may help, else the AtollError of the answer.
+        """Parse the answer to `call`, and return its result. For an error answer, raises AttemptError if a retry may
+        help, else the answer's AtollError. A 5xx without JSON is a proxy's error, even if its status is in `call.ok`.
 
         If an earlier attempt may have been applied (`attempts.in_doubt`), the refusal `call.done_if` counts as success.
-        An answer with one of the statuses in `call.ok` ends that doubt, except a 5xx without JSON, which is a proxy's
-        error.
+        An answer that `call.ok` accepts ends that doubt, and `call.on_doubt` is called.
         """
         in_doubt = attempts.in_doubt
         if status in call.ok and (status < 500 or body.startswith(b"{")):  # a 503 without JSON is a proxy's
@@ -237,8 +239,8 @@ class Core:
 def retryable(error: AtollError, headers: Mapping[str, str]) -> AttemptError | None:
     """The AttemptError for an error answer after which a retry may help; None if the error is final.
 
-    Retried are a peer's 429 or 5xx whose `retry` is true, a proxy's 502 to 504, which counts as a lost answer, and
-    TlsRequired, which counts as not sent.
+    A peer's 429 or 5xx is retried if its `retry` is true. A proxy's 502 to 504 counts as a lost answer, and TlsRequired
+    as a request that was not sent.
     """
     # Plain HTTP was sent to a port with TLS: the request was not read, and other peers may still take plain HTTP.
     if error.code == "TlsRequired":
@@ -254,6 +256,7 @@ class Metered:
     """A source that counts and hashes the bytes that are read from it, beginning anew with each attempt."""
 
     def __init__(self, source: Source, chunk_bytes: int, progress: Progress | None) -> None:
+        """`chunk_bytes`: the cluster's chunk size, for the ETag. `progress` gets the size of each block that is read."""
         self._source = source
         self._chunk_bytes = chunk_bytes
         self._progress = progress or (lambda moved: None)
@@ -268,6 +271,7 @@ class Metered:
         return self.ended if self.size is None else self.hasher.size >= self.size
 
     def can_repeat(self) -> bool:
+        """Whether the source can still be read again from its beginning."""
         return self._source.can_repeat()
 
     def restart(self) -> None:
@@ -283,7 +287,8 @@ class Metered:
         self._progress(len(block))
 
     def blocks(self) -> Iterator[Bytes]:
-        """Begin a new attempt, and read the source."""
+        """Begin a new attempt (`restart`), and yield the source's blocks. Each is counted, hashed and reported as
+        progress."""
         self.restart()
         for block in self._source.blocks():
             self.passed(block)

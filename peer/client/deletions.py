@@ -34,6 +34,7 @@ class Deletions:
     """
 
     def __init__(self, bucket: str, keys: Sequence[KeyOrVersion]) -> None:
+        """Begin with all `keys` in `left`, and draw the operation id for all requests."""
         self.bucket = bucket
         self.results: list[Deleted] = []
         """The final results so far, in no particular order."""
@@ -61,6 +62,7 @@ class Deletions:
         )
 
         def parse(status: int, headers: Mapping[str, str], body: bytes) -> Sequence[Deleted]:
+            """Read the answer: one result for each object, which may hold an error."""
             return [self._result(entry) for entry in parse_json(body, what).get("results", ())]
 
         return Call(request, parse, on_doubt=self.note_doubt)

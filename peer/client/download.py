@@ -27,9 +27,10 @@ class Download(DownloadBase):
     end.
 
     `info` describes the object, and `length` is the number of bytes to come. Errors can be raised while reading:
-    Corrupt if the bytes do not match the ETag, Conflict if it has to go on at another peer and the object was replaced,
-    Unavailable if no peer can deliver the rest. Blocks that were returned before may then be wrong; `save` leaves no
-    file. A download is also closed when its iteration is left, or when it is garbage-collected.
+    Corrupt if the bytes do not match the ETag, Conflict if it has to go on at another peer and the object was replaced
+    (NotFound if it was deleted), Unavailable if no peer can deliver the rest. Blocks that were returned before may then
+    be wrong; `save` leaves no file. A download is also closed when its iteration is left, or when it is
+    garbage-collected.
     """
 
     _answer: Answer | None = None
@@ -57,10 +58,12 @@ class Download(DownloadBase):
         self._open()
 
     def on_progress(self, progress: Progress) -> None:
-        """Call `progress` from now on with the number of bytes of each block. For callers that need `length` first."""
+        """Call `progress` from now on with the number of bytes of each block, in place of an earlier callback. For
+        callers that need `length` first."""
         self._progress = progress
 
     def __iter__(self) -> Iterator[bytes]:
+        """Yield the remaining bytes in blocks of at most BLOCK_BYTES. The download is closed when the iteration ends."""
         room = memoryview(bytearray(min(BLOCK_BYTES, max(1, self.length))))
         try:
             while got := self._read_into(room):
@@ -69,11 +72,12 @@ class Download(DownloadBase):
             self.close()
 
     def read(self) -> bytes:
-        """Return all remaining bytes, which must fit in memory."""
+        """Return all remaining bytes, which must fit in memory, and close the download."""
         return b"".join(self)
 
     def write_to(self, file: BinaryIO) -> int:
-        """Write all remaining bytes to an open binary file. Returns their number."""
+        """Write all remaining bytes to an open binary file, and close the download, but not the file. Returns their
+        number."""
         room = memoryview(bytearray(min(BLOCK_BYTES, max(1, self.length))))
         total = 0
         try:
@@ -85,7 +89,8 @@ class Download(DownloadBase):
         return total
 
     def save(self, path: str | os.PathLike[str], *, overwrite: bool = True) -> int:
-        """Save all remaining bytes to a file. Returns their number.
+        """Save all remaining bytes to a file, by default in place of an existing one, and close the download. Returns
+        their number.
 
         The file appears at `path` only after all bytes were received and, if possible (`verified`), compared with the
         ETag. Links are followed; a device or a pipe gets the bytes at once. With `overwrite` False, raises
@@ -107,6 +112,7 @@ class Download(DownloadBase):
             self._attempts.abandoned()
 
     def __del__(self) -> None:
+        """Close the download if it still has a connection."""
         if self._answer is not None:
             self.close()
 
@@ -116,6 +122,7 @@ class Download(DownloadBase):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Close the download."""
         self.close()
 
     def _open(self) -> None:

@@ -46,8 +46,8 @@ def output_file(path: Path, *, overwrite: bool = True) -> Iterator[BinaryIO]:
 def open_stream(path: Path) -> BinaryIO | None:
     """Open a path that takes bytes at once: a device, a pipe, or a file descriptor of this process, such as /dev/stdout.
 
-    Returns None for a regular file, a link to one, and a path where nothing is. Raises OSError. Opening a pipe waits for its
-    reader.
+    Returns None for any other path that leads to a regular file or to nothing. Raises OSError. Opening a pipe waits for
+    its reader.
     """
     descriptor = _descriptor(str(path))
     if descriptor is not None:

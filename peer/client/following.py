@@ -54,6 +54,7 @@ class Parser:
     """Parses an event stream (WHATWG HTML, 9.2.6). Of that format, peers use `event`, `data` and comments."""
 
     def __init__(self) -> None:
+        """Begin with an empty buffer."""
         self._buffer = bytearray()
 
     def feed(self, piece: bytes) -> Iterator[Event]:
@@ -99,6 +100,7 @@ class Following:
         pinned: bool = False,
         pause: Callable[[float], Any] = asyncio.sleep,
     ) -> None:
+        """Raises Invalid for a malformed address in `urls`."""
         self._urls = [normal_url(url) for url in urls]
         self._only_tls = all(url.startswith("https:") for url in self._urls)
         self._stream = stream
@@ -108,7 +110,11 @@ class Following:
         self._last: str | None = None
 
     async def events(self) -> AsyncIterator[Event]:
-        """All events, without end. Raises Denied or Invalid if a peer refuses the request, and no other peer answers it."""
+        """Yield the events of one peer, and of the next when its stream ends or fails, without end.
+
+        A `connected` event precedes those of each peer. If no peer answers, yields `unreachable` and tries all again.
+        Raises Denied or Invalid instead if one of them refused the request.
+        """
         why: str | None = None
         short = 0  # number of successive streams that broke within AGAIN_S
         clock = asyncio.get_running_loop().time
@@ -152,9 +158,12 @@ class Following:
         return sorted(self._urls, key=lambda url: (url == self._last, url in self._doubtful))
 
     def _learn(self, event: Event) -> None:
-        """From a `cluster` event, add the peers' addresses and note which peers may be dead. If the event has usable
-        addresses, and the list far more, keep only those of the event, even without the given endpoints. Does nothing
-        for other events, or if pinned."""
+        """From a `cluster` event, add the peers' addresses and note which peers may be dead. Does nothing for other
+        events, or if pinned.
+
+        If all given endpoints use TLS, addresses without TLS are ignored. If the list has grown to far more addresses
+        than the event has, the event's addresses replace it, given endpoints included.
+        """
         if event.kind != "cluster" or self._pinned:
             return
         known = {}

@@ -104,7 +104,8 @@ class ObjectInfo:
         return {name: value for name in DESCRIBED if (value := getattr(self, name)) is not None}
 
     def to_json(self) -> dict[str, Any]:
-        """The object in the JSON of the API, for `-o json` and logs."""
+        """The fields for JSON, as in the API, for `-o json` and logs. `bucket`, `cut` and optional fields without a
+        value are left out."""
         entry: dict[str, Any] = {
             "key": self.key,
             "size": self.size,
@@ -147,6 +148,7 @@ class Stored:
     """The id of the new version, in a bucket that keeps versions."""
 
     def to_json(self) -> dict[str, Any]:
+        """Bucket, key, size and ETag for JSON, and the version if there is one."""
         fields: dict[str, Any] = {
             "bucket": self.bucket,
             "key": self.key,
@@ -158,7 +160,7 @@ class Stored:
 
 @dataclass(frozen=True, slots=True)
 class Moved(Stored):
-    """The result of a move. `removed` is False if the source was not removed, because it has been replaced meanwhile."""
+    """The result of a move. `removed` is False if the source was not removed, because it was changed meanwhile."""
 
     removed: bool = True
 
@@ -187,6 +189,7 @@ class Prefix:
     prefix: str
 
     def to_json(self) -> dict[str, Any]:
+        """The prefix for JSON, without the bucket."""
         return {"prefix": self.prefix}
 
 
@@ -208,6 +211,7 @@ class VersionInfo:
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> VersionInfo:
+        """Make it from an entry of a listing of versions."""
         return cls(
             bucket=bucket,
             key=str(entry["key"]),
@@ -220,6 +224,7 @@ class VersionInfo:
         )
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, without the bucket. An empty ETag becomes None."""
         return {
             "key": self.key,
             "version": self.version,
@@ -248,6 +253,7 @@ class VersionsPage:
 
     @classmethod
     def from_json(cls, bucket: str, answer: Mapping[str, Any]) -> VersionsPage:
+        """Make it from the API's answer to a listing of the versions in `bucket`."""
         after = answer.get("next")
         return cls(
             tuple(VersionInfo.from_json(bucket, entry) for entry in answer.get("versions", ())),
@@ -265,6 +271,7 @@ class Page:
 
     @classmethod
     def from_json(cls, bucket: str, answer: Mapping[str, Any]) -> Page:
+        """Make it from the API's answer to a listing of `bucket`."""
         return cls(
             objects=tuple(ObjectInfo.from_json(bucket, entry) for entry in answer.get("objects", ())),
             prefixes=tuple(Prefix(bucket, str(prefix)) for prefix in answer.get("prefixes", ())),
@@ -296,9 +303,11 @@ class UploadInfo:
 
     @classmethod
     def from_json(cls, bucket: str, entry: Mapping[str, Any]) -> UploadInfo:
+        """Make it from an entry of a listing of uploads."""
         return cls(bucket, str(entry["key"]), str(entry["upload"]), parse_time(entry.get("begun")))
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, without the bucket."""
         return {"key": self.key, "upload": self.upload, "begun": format_time(self.begun)}
 
 
@@ -327,6 +336,7 @@ class ShareInfo:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> ShareInfo:
+        """Make it from the API's JSON for a share link."""
         return cls(
             id=str(entry["id"]),
             url=str(entry["url"]),
@@ -342,6 +352,7 @@ class ShareInfo:
         )
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, with either `key` or `prefix`. They include the `url` that opens the link."""
         what = {"prefix": self.prefix} if self.key is None else {"key": self.key}
         return {
             "id": self.id,
@@ -380,6 +391,7 @@ class BucketInfo:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> BucketInfo:
+        """Make it from the API's JSON for a bucket."""
         limits = entry.get("limits") or {}
         return cls(
             str(entry["name"]),
@@ -395,6 +407,7 @@ class BucketInfo:
         )
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, with the limits under `limits`. An empty tenant or title is left out."""
         fields: dict[str, Any] = {
             "name": self.name,
             "created": format_time(self.created),
@@ -440,6 +453,7 @@ class UsageInfo:
         )  # fmt: skip
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, without `complete`."""
         return {
             "kind": self.kind,
             "name": self.name,
@@ -464,6 +478,7 @@ class NodeInfo:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> NodeInfo:
+        """Make it from an entry of `nodes` in an answer about the cluster."""
         return cls(
             id=str(entry.get("id", "")),
             name=str(entry.get("name", "")),
@@ -494,6 +509,7 @@ class ClusterInfo:
 
     @classmethod
     def from_json(cls, answer: Mapping[str, Any]) -> ClusterInfo:
+        """Make it from an answer about the cluster. Missing numbers become 0, and a missing verdict "unavailable"."""
         return cls(
             cluster_id=str(answer.get("cluster_id", "")),
             verdict=str(answer.get("verdict", "unavailable")),

@@ -47,8 +47,8 @@ class ObjectOperations:
     def delete(
         self, bucket: str, key: str, *, if_match: str | None = None, version: str | None = None
     ) -> Call[Deleted]:
-        """Remove an object. It is no error if there is none. With `if_match`, raises NotFound if there is none, and
-        Conflict if it has another ETag.
+        """Remove an object. It is no error if there is none, but a missing bucket raises NotFound. With `if_match`,
+        raises NotFound if there is no object, and Conflict if it has another ETag.
 
         In a bucket that keeps versions, the object stays as an older version behind a delete marker. While versioning
         is suspended, the "null" version is lost instead. With `version`, that version is removed for good; a locked one
@@ -61,13 +61,15 @@ class ObjectOperations:
         request = Request("DELETE", path, f"delete {bucket}/{key}", repeat, headers)
 
         def parse(status: int, answered: Headers, body: bytes) -> Deleted:
+            """Read from the headers which version was removed, or which delete marker was made."""
             return Deleted(bucket, key, version=answered.get(VERSION), marker=MARKER in answered)
 
         return Call(request, parse, ok=(200, 204))
 
     @Operation
     def delete_many(self, bucket: str, keys: Iterable[str | tuple[str, str]]) -> Steps[Sequence[Deleted]]:
-        """Remove many objects, up to 1,000 with one request. Returns a result for each, in no particular order.
+        """Remove many objects as `delete` does, up to 1,000 with one request. Returns a result for each, in no
+        particular order.
 
         An object that could not be removed has an `error` in its result. A pair of a key and a version's id removes
         that version for good. If the peers are too old for this request, plain keys are removed one by one, and pairs
@@ -110,9 +112,10 @@ class ObjectOperations:
     ) -> Call[Stored]:
         """Copy an object, or one of its versions, within the cluster. This program does not transfer the bytes.
 
-        Content type, metadata and tags are those of the source unless they are given. `if_match` and `if_none_match`
-        are conditions on the target, as for `put`, and `source_if_match` is one on the source. Raises NotFound, and
-        Conflict if a condition does not hold.
+        Content type, metadata and tags are those of the source unless they are given. The source's ACL and lock are not
+        copied. An object at the target is replaced, as by `put`. `if_match` and `if_none_match` are conditions on the
+        target, as for `put`, and `source_if_match` is one on the source. Raises NotFound, and Conflict if a condition
+        does not hold.
         """
         asked = given(
             version=version,
@@ -136,14 +139,15 @@ class ObjectOperations:
         if_match: str | None = None,
         if_none_match: str | None = None,
     ) -> Call[Moved]:
-        """Move an object to another key or bucket. It is copied, then removed; after a crash in between, both are
-        there.
+        """Move an object to another key or bucket. It is copied as by `copy`, then removed as by `delete`, so its older
+        versions do not move. After a crash or an error in between, both objects are there.
 
         A source that was replaced or changed meanwhile, even in its tags, stays (`Moved.removed` is False). Conditions
         and errors are those of `copy`. Raises Invalid if source and target are the same.
         """
 
         def parse(answer: Mapping[str, Any]) -> Moved:
+            """Read from the answer what was stored at the target, and whether the source was removed."""
             stored = _stored(answer)
             removed = bool(answer.get("removed"))
             return Moved(to_bucket, to_key, stored.size, stored.etag, stored.version, removed=removed)
@@ -154,7 +158,7 @@ class ObjectOperations:
 
     @Operation
     def tags(self, bucket: str, key: str, *, version: str | None = None) -> Call[Mapping[str, str]]:
-        """The tags of an object. Raises NotFound."""
+        """The tags of an object, or of one of its versions. Raises NotFound."""
         path = wire.object_path(bucket, key, version, route="tags")
         return read(path, f"tags of {bucket}/{key}", lambda answer: dict(answer.get("tags") or {}))
 
@@ -162,8 +166,8 @@ class ObjectOperations:
     def set_tags(
         self, bucket: str, key: str, tags: Mapping[str, str], *, version: str | None = None
     ) -> Call[None]:
-        """Replace all tags of an object: at most 10, with names of up to 128 characters and values of up to 256. Raises
-        NotFound, Invalid."""
+        """Replace all tags of an object, or of one of its versions: at most 10, with names of up to 128 characters and
+        values of up to 256. Raises NotFound, Invalid."""
         path = wire.object_path(bucket, key, version, route="tags")
         return Call(json_request("PUT", path, f"tag {bucket}/{key}", {"tags": dict(tags)}), nothing)
 
@@ -183,7 +187,7 @@ class ObjectOperations:
 
         The link expires after `life`; None: never. If your access key expires earlier, the link expires with it.
         `password`: visitors have to enter it. `downloads`: the most downloads, counted over all peers. Raises NotFound,
-        Invalid, and Denied if your access key has only some of your rights.
+        Invalid, Conflict if you have 1,000 links, and Denied if your access key has only some of your rights.
         """
         asked = given(key=key, prefix=prefix, version=version, password=password, downloads=downloads)
         if life is None:
@@ -204,13 +208,15 @@ class ObjectOperations:
         """Your share links, the newest first, including those that expired in the last 30 days."""
 
         def parse(answer: Mapping[str, Any]) -> list[ShareInfo]:
+            """Read the links from the answer."""
             return [ShareInfo.from_json(entry) for entry in answer.get("shares", ())]
 
         return read("/v1/shares", "share links", parse)
 
     @Operation
     def revoke_share(self, share: str) -> Call[None]:
-        """Revoke a share link, given by its id or its address. After 5 seconds no peer accepts it. Raises NotFound."""
+        """Revoke one of your share links, given by its id or its address. After 5 seconds no peer accepts it. Raises
+        NotFound."""
         name = share.rpartition("/s/")[2].partition("/")[0].partition("?")[0]
         return remove(f"/v1/shares/{quote(name, safe='')}", f"revoke the link {name}")
 
@@ -266,6 +272,7 @@ def put(
     what = f"put {name}/{key}"
 
     def parse(status: int, answered: Headers, body: bytes) -> Stored:
+        """Read from the answer what was stored. Raises AtollError (501) if `tags` were sent but are not confirmed."""
         answer = parse_json(body, what)
         etag = unquoted(str(answer.get("etag") or answered.get("etag", "")))
         if tags and TAGS not in answered:
@@ -281,15 +288,18 @@ def put(
 
 
 def check(name: str, key: str, given: Conditions) -> Call[None]:
-    """Build the call that precedes a large upload to the bucket `name`, so that no bytes are sent in vain. With
-    conditions in `given` it checks only those, and raises Conflict; for an access key that may not read it checks
-    nothing, and the completion of the upload decides. Without conditions it checks that the bucket exists, and raises
-    NotFound."""
+    """Build the call that precedes a large upload to the bucket `name`, so that no bytes are sent in vain.
+
+    If `given` has no conditions, the call raises NotFound for a missing bucket. Otherwise it checks only the
+    conditions, and raises Conflict if one does not hold. An access key that may not read passes that check; the
+    completion of the upload decides then.
+    """
     conditions, what = wire.conditions(*given), f"put {name}/{key}"
     if not conditions:
         return Call(Request("GET", wire.bucket_path(name), what, Repeat.FREELY), nothing)
 
     def parse(status: int, headers: Headers, body: bytes) -> None:
+        """Raise Conflict for the status 304 or 412, and for 404 if If-Match was given."""
         if status not in (200, 403) and (status != 404 or "If-Match" in conditions):
             raise Conflict(f"{what}: the present object does not meet the condition")
 
@@ -303,7 +313,8 @@ def kept_headers(
     described: Sequence[str | None],
     tags: Mapping[str, str] | None,
 ) -> dict[str, str]:
-    """The headers that a peer stores with an object. `described`: values for the headers in DESCRIBED."""
+    """The headers that a peer stores with an object. `described`: values for the headers in DESCRIBED, in that order.
+    Raises Invalid for a name or value that cannot be sent."""
     names = [name.replace("_", "-").title() for name in ("content_type", *DESCRIBED)]
     kept = wire.metadata_headers(metadata, dict(zip(names, (content_type, *described), strict=False)))
     return kept | wire.tags_header(tags)
@@ -313,6 +324,7 @@ def stat(name: str, key: str, version: str | None = None) -> Call[ObjectInfo]:
     """The call that describes an object in the bucket `name`, with a HEAD request."""
 
     def parse(status: int, headers: Headers, body: bytes) -> ObjectInfo:
+        """Make the ObjectInfo from the answer's headers."""
         return ObjectInfo.from_headers(name, key, headers, int(headers.get("content-length", "0")))
 
     path = wire.object_path(name, key, version)
@@ -352,6 +364,7 @@ def uploads_page(
     path = f"{wire.bucket_path(name)}/uploads{wire.query({'prefix': prefix or None, **after})}"
 
     def parse(answer: dict[str, Any]) -> tuple[list[UploadInfo], Mapping[str, str] | None]:
+        """Read the uploads, and the `after` for the next page."""
         return [UploadInfo.from_json(name, entry) for entry in answer.get("uploads", ())], answer.get("next")
 
     return read(path, f"uploads to {name}/{prefix}", parse)

@@ -29,6 +29,7 @@ class Operation(Generic[P, T]):
     """A decorator: makes a function that returns a call, or a generator of steps, a method of both clients."""
 
     def __init__(self, make: Callable[Concatenate[Any, P], Call[T] | Steps[T]]) -> None:
+        """Keep `make`, and change its return annotation from Call[T] or Steps[T] to T, for help()."""
         self.make: Callable[Concatenate[Any, P], Any] = make
         returned = make.__annotations__["return"]  # Call[T] or Steps[T], but help() shall show T
         make.__annotations__["return"] = returned[returned.index("[") + 1 : -1]
@@ -117,10 +118,12 @@ def _blocking(found: Operation[..., Any]) -> Callable[..., Any]:
 
     @wraps(make)
     def run(self: Any, *args: Any, **named: Any) -> Any:
+        """Build the operation's call, run it and return its result."""
         return self._run(make(self, *args, **named))
 
     @wraps(make)
     def run_steps(self: Any, *args: Any, **named: Any) -> Any:
+        """Run the operation's steps, and return its result."""
         return self._run_steps(make(self, *args, **named))
 
     return run_steps if isgeneratorfunction(make) else run
@@ -132,10 +135,12 @@ def _coroutine(found: Operation[..., Any]) -> Callable[..., Any]:
 
     @wraps(make)
     async def run(self: Any, *args: Any, **named: Any) -> Any:
+        """Build the operation's call, await it and return its result."""
         return await self._run(make(self, *args, **named))
 
     @wraps(make)
     async def run_steps(self: Any, *args: Any, **named: Any) -> Any:
+        """Await the operation's steps, and return its result."""
         return await self._run_steps(make(self, *args, **named))
 
     return run_steps if isgeneratorfunction(make) else run

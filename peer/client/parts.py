@@ -69,6 +69,7 @@ class PartsHasher:
     """Computes, from an object's bytes, the ETag that it has if it was uploaded in parts of the sizes in SIZES."""
 
     def __init__(self, chunk_bytes: int) -> None:
+        """`chunk_bytes`: the cluster's chunk size, on which the ETag of each part depends."""
         self._chunk_bytes = chunk_bytes
         self._cuts = cuts()
         self._etags: list[str] = []
@@ -76,7 +77,7 @@ class PartsHasher:
         self._part = EtagHasher(chunk_bytes)
 
     def update(self, data: Bytes) -> None:
-        """Take the next bytes."""
+        """Hash the next bytes of the object. Raises Invalid if they go beyond the last part in SIZES."""
         view = memoryview(data).cast("B")
         while view:
             if not self._room:

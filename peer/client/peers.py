@@ -85,6 +85,7 @@ class PeerBook:
     def __init__(
         self, endpoints: Sequence[str], *, pinned: bool, clock: Callable[[], float], rng: Random
     ) -> None:
+        """Begin with the endpoints, used in a random order. Raises Invalid if there is none, or one is malformed."""
         if not endpoints:
             raise Invalid("a client needs at least one endpoint", code="InvalidEndpoint")
         self._clock = clock
@@ -103,7 +104,7 @@ class PeerBook:
         in_child(self, PeerBook._begin_anew)
 
     def _begin_anew(self) -> None:
-        """Make a new lock, and forget the requests of the parent process and which peers were silent."""
+        """After a fork, make a new lock, and forget the requests of the parent process and which peers were silent."""
         self._lock = threading.Lock()
         self._abandoned.clear()
         for peer in self._peers.values():
@@ -173,6 +174,7 @@ class PeerBook:
         now = self._clock()
 
         def rank(peer: _Peer) -> tuple[bool, bool, bool, bool, int, int]:
+            """The sort key of a peer; the lowest is chosen."""
             resting = not peer.usable or peer.not_before > now
             preferable = peer.url in preferred
             return (peer.url in tried, peer.silent, resting, not preferable, peer.in_flight, peer.turn)
@@ -187,14 +189,17 @@ class PeerBook:
             return peer.url
 
     def abandoned(self, url: str) -> None:
-        """The caller has given up a request to `url`, for which the peer is not blamed. Takes no lock, because the garbage
-        collector may call this in a thread that holds the lock already."""
+        """Note that the caller has given up a request to `url`. The peer is not blamed, and the next `pick` stops
+        counting the request. Takes no lock, because the garbage collector may call this in a thread that holds the lock
+        already."""
         self._abandoned.append(url)
 
     def done(self, url: str, *, worked: bool | None, cost_s: float = 0.0) -> None:
-        """A request to `url` has ended. `worked`: True if the peer answered, False if the attempt failed after `cost_s`
-        seconds, None if the result says nothing about the peer. True ends the peer's back-off; False starts or
-        lengthens it."""
+        """Count a request to `url` as ended, and update the peer's back-off.
+
+        `worked` True means that the peer answered, and ends the back-off. False means that the attempt failed after
+        `cost_s` seconds, and starts or lengthens it. None says nothing about the peer, and leaves it.
+        """
         with self._lock:
             peer = self._over(url)
             if peer is None:

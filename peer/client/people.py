@@ -55,6 +55,7 @@ class UserInfo:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> UserInfo:
+        """Make it from the API's JSON for a user."""
         limits = entry.get("limits") or {}
         return cls(
             name=str(entry["name"]),
@@ -72,6 +73,7 @@ class UserInfo:
         )
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, with the limits under `limits`."""
         return {
             "name": self.name,
             "email": self.email,
@@ -101,6 +103,7 @@ class TenantInfo:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> TenantInfo:
+        """Make it from the API's JSON for a tenant."""
         limits = entry.get("limits") or {}
         return cls(
             name=str(entry["name"]),
@@ -111,6 +114,7 @@ class TenantInfo:
         )
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, with the limits under `limits`."""
         return {
             "name": self.name,
             "state": self.state,
@@ -131,6 +135,7 @@ class Grant:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> Grant:
+        """Make it from an entry of an access key's `grants`."""
         return cls(
             entry.get("bucket"),
             str(entry.get("prefix") or ""),
@@ -139,6 +144,7 @@ class Grant:
         )
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, as the API takes them."""
         return {"bucket": self.bucket, "prefix": self.prefix, "read": self.read, "write": self.write}
 
 
@@ -158,6 +164,7 @@ class KeyInfo:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> KeyInfo:
+        """Make it from the API's JSON for an access key."""
         grants = entry.get("grants")
         return cls(
             access_key=str(entry["access_key"]),
@@ -191,9 +198,11 @@ class SignInLink:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> SignInLink:
+        """Make it from the API's answer to `make_sign_in_link`."""
         return cls(str(entry["url"]), parse_time(entry.get("expires")))
 
     def to_json(self) -> dict[str, Any]:
+        """The fields for JSON, including the `url` that signs the user in."""
         return {"url": self.url, "expires": format_time(self.expires)}
 
 
@@ -213,6 +222,7 @@ class TargetInfo:
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> TargetInfo:
+        """Make it from the API's JSON for a webhook, which may have only the name."""
         return cls(
             name=str(entry["name"]),
             url=str(entry.get("url") or ""),
@@ -266,7 +276,8 @@ class AccountOperations:
     @Operation
     def sign_out(self, *, everywhere: bool = False) -> Call[None]:
         """End the session of this client, or with `everywhere` all sessions of its user. The client goes on sending the
-        ended token until the next `sign_in`. With an access key and without `everywhere`, nothing ends."""
+        ended token until the next `sign_in`. With an access key and without `everywhere`, nothing ends. Raises Denied
+        for the root key, and for an access key with grants."""
         path = "/v1/auth/logout" + wire.query({"everywhere": "true" if everywhere else None})
         request = json_request("POST", path, "sign out", {})
         return Call(request, nothing, ok=(204,), done_if=None if everywhere else Denied)
@@ -305,7 +316,7 @@ class AccountOperations:
 
     @Operation
     def user(self, name: str) -> Call[UserInfo]:
-        """One user, by name or e-mail address. Raises NotFound."""
+        """One user, by name or e-mail address. For operators. Raises NotFound."""
         return read(_path("users", name), f"user {name}", UserInfo.from_json)
 
     @Operation
@@ -321,7 +332,8 @@ class AccountOperations:
         max_bytes: int | None = None,
         max_objects: int | None = None,
     ) -> Call[UserInfo]:
-        """Create a user, who can sign in if a password is given. `role` is "user", "viewer" or "operator".
+        """Create a user, who can sign in if a password is given. `role` is "user" (the default), "viewer" or
+        "operator".
 
         Without `tenant`, a new tenant is created for a user or viewer, and an operator belongs to the tenant of the
         operators. Raises Invalid, NotFound for an unknown tenant, Conflict if the name or the e-mail address is taken,
@@ -347,11 +359,13 @@ class AccountOperations:
         end_sessions: bool = False,
     ) -> Call[UserInfo]:
         """Change a user. What is not given stays as it is, except that a demoted operator moves from the operators'
-        tenant to a new one. A tenant that was made for the user is deleted if the user leaves it empty.
+        tenant to a new one. Buckets stay in their tenant. A tenant that was made for the user is deleted if the user
+        leaves it empty.
 
-        `state` is "active" or "disabled". A limit of 0 means no limit. `reset_factors` removes the second factors of a
-        user who has lost them. `end_sessions` signs the user out everywhere. Raises NotFound, Conflict, Invalid. After
-        an error, some changes may have been made.
+        `state` is "active", or "disabled", which also ends the user's sessions. A limit of 0 means no limit.
+        `reset_factors` removes the second factors of a user who has lost them. `end_sessions` signs the user out
+        everywhere. Raises NotFound, Invalid, and Conflict, as when you would demote or disable yourself. After an
+        error, some changes may have been made.
         """
         body = given(
             email=email, phone=phone, role=role, tenant=tenant, state=state,
@@ -370,7 +384,8 @@ class AccountOperations:
     @Operation
     def make_sign_in_link(self, name: str) -> Call[SignInLink]:
         """Create a link that signs a user in without the password, once, within 15 minutes. The user still needs the
-        second factor, if there is one. Raises NotFound, and Denied if the account is disabled or not confirmed yet."""
+        second factor, if there is one. The link becomes void if all sessions of the user are ended, as by a new
+        password. Raises NotFound, and Denied if the account is disabled or not confirmed yet."""
         # A repeated request makes a second link. The first is harmless, because its address was lost with the answer.
         return send(
             "POST", f"{_path('users', name)}/link", f"make a link for {name}", {}, SignInLink.from_json
@@ -385,13 +400,13 @@ class AccountOperations:
 
     @Operation
     def tenants(self) -> Steps[Sequence[TenantInfo]]:
-        """All tenants, sorted by name."""
+        """All tenants, sorted by name. For operators."""
         found = yield from every("/v1/tenants", "tenants", "tenants", TenantInfo.from_json)
         return sorted(found, key=lambda tenant: tenant.name.casefold())
 
     @Operation
     def tenant(self, name: str) -> Call[TenantInfo]:
-        """One tenant. Raises NotFound."""
+        """One tenant. For operators. Raises NotFound."""
         return read(_path("tenants", name), f"tenant {name}", TenantInfo.from_json)
 
     @Operation
@@ -425,7 +440,8 @@ class AccountOperations:
     @Operation
     def access_keys(self, *, user: str | None = None, everybody: bool = False) -> Steps[Sequence[KeyInfo]]:
         """Your access keys, the oldest first, including those that expired in the last week. Operators can ask for
-        those of another user, or of all users (`everybody`)."""
+        those of another user, or of all users (`everybody`). Raises Denied if your key has grants, and Invalid for the
+        root key without one of these arguments."""
         asked = {"user": user, "all": "true" if everybody else None}
         found = yield from every("/v1/keys", "access keys", "keys", KeyInfo.from_json, **asked)
         return sorted(found, key=lambda key: key.created)
@@ -443,8 +459,8 @@ class AccountOperations:
 
         `grants`: all that the key allows; None: everything that you may do. `expires` needs a time zone. If you act
         with a key that expires, the new one expires with it by default, and a later time raises Denied. Operators can
-        create a key for another user. Raises Invalid, Conflict if the user has 100 keys, and Denied if your key has
-        grants.
+        create a key for another user. Raises Invalid, Conflict if the user has 100 keys (recently expired ones count),
+        and Denied if your key has grants.
         """
         if expires is not None and expires.tzinfo is None:
             raise Invalid("expires needs a time zone, as in datetime.now(UTC) + timedelta(days=90)")
@@ -459,7 +475,7 @@ class AccountOperations:
 
     @Operation
     def revoke_access_key(self, access_key: str) -> Call[None]:
-        """Revoke an access key. After 5 seconds no peer accepts it. Raises NotFound."""
+        """Revoke one of your access keys; operators can revoke any. After 5 seconds no peer accepts it. Raises NotFound."""
         return remove(_path("keys", access_key), f"revoke access key {access_key}")
 
     @Operation
@@ -476,21 +492,23 @@ class AccountOperations:
         """Allow a webhook as a target of notifications. Only this result has its secret. For operators.
 
         `local`: its address may be a loopback or link-local one. `tenant`: only buckets of this tenant may use it.
-        Raises Invalid, Conflict, and UnknownOutcome after a lost answer.
+        Raises Invalid, Conflict, NotFound for an unknown tenant, and UnknownOutcome after a lost answer.
         """
         body = {"name": name, "url": url, "local": local} | given(tenant=tenant)
         return send("POST", "/v1/targets", f"create target {name}", body, TargetInfo.from_json, Repeat.NEVER)
 
     @Operation
     def delete_target(self, name: str) -> Call[None]:
-        """Remove a webhook, and the events that wait for it. Raises NotFound."""
+        """Remove a webhook, and the events that wait for it. For operators. Raises NotFound."""
         return remove(_path("targets", name), f"delete target {name}")
 
     @Operation
     def test_target(self, name: str) -> Call[str]:
-        """Send a test event to a webhook. Returns "" if the webhook took it, else the reason why not. Raises NotFound."""
+        """Send a test event to a webhook. Returns "" if the webhook took it, else the reason why not. For operators.
+        Raises NotFound."""
 
         def parse(answer: Mapping[str, Any]) -> str:
+            """Read why the webhook did not take the event; "" if it did."""
             return str(answer.get("problem") or "")
 
         path = f"{_path('targets', name)}/test"
@@ -498,7 +516,7 @@ class AccountOperations:
 
 
 def _path(kind: str, name: str) -> str:
-    """The path of one record, such as a user. Raises Invalid for an empty name."""
+    """The path of one record, such as a user. Raises Invalid for an empty or blank name."""
     if not wire.text("a name", name).strip():
         raise Invalid("a name has at least one character", code="InvalidArgument")
     return f"/v1/{kind}/{quote(name, safe='')}"

@@ -35,11 +35,13 @@ class SpanSource:
     """Part of a file. It is read by position, so that several threads can read different parts of one file."""
 
     def __init__(self, path: Path, start: int, size: int) -> None:
+        """The span has `size` bytes from the offset `start`. Only `blocks` opens the file."""
         self._path = path
         self._start = start
         self.size: int | None = size
 
     def can_repeat(self) -> bool:
+        """Always True: `blocks` opens the file anew each time."""
         return True
 
     def blocks(self) -> Iterator[Bytes]:
@@ -77,6 +79,7 @@ class Cutter:
     """Cuts a stream into parts."""
 
     def __init__(self) -> None:
+        """Begin before the first part."""
         self._cuts = cuts()
         self._cut: Cut | None = None
         self._got = 0
@@ -84,7 +87,8 @@ class Cutter:
         self._file: IO[bytes] | None = None
 
     def take(self, block: Bytes) -> Iterator[Piece]:
-        """Take the next bytes of the stream, and yield the parts that are complete now."""
+        """Take the next bytes of the stream, and yield the parts that are complete now. Raises Invalid if the stream is
+        longer than an object may be."""
         view = memoryview(block).cast("B")
         while view:
             cut = self._cut or self._open()

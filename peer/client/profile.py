@@ -79,8 +79,8 @@ class Profiles:
 
 
 def read_profiles(path: Path | None = None) -> Profiles:
-    """Read all profiles; there are none without a file. Profiles with a mistake are returned in `broken`. Raises
-    Invalid if the file itself is malformed or cannot be read."""
+    """Read all profiles from `path`, by default `config_path()`; there are none without a file. Profiles with a mistake
+    are returned in `broken`. Raises Invalid if the file itself is malformed or cannot be read."""
     path = path or config_path()
     content = parse_config(path, text_of_config(path))
     usable: dict[str, Profile] = {}
@@ -159,6 +159,7 @@ def _profile(path: Path, name: str, table: Any) -> Profile:
     it."""
 
     def wrong(what: str) -> Invalid:
+        """The error for the mistake `what`, naming the file and the profile."""
         return Invalid(f"{path}, [profiles.{name}]: {what}", code="InvalidProfile")
 
     if not isinstance(table, dict):

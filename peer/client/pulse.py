@@ -49,6 +49,7 @@ class Waiting:
     def __init__(
         self, pulse: Pulse, url: str, can_give_up: Callable[[], bool], begins: Callable[[], None]
     ) -> None:
+        """Only `Pulse.begin` makes one; it explains `can_give_up` and `begins`."""
         self._pulse = pulse
         self.can_give_up = can_give_up
         self._begins = begins
@@ -60,19 +61,19 @@ class Waiting:
         """Breaks the connection off on which the request waits. Called at most once for each wait."""
 
     def expect(self) -> None:
-        """The request begins to wait for the peer."""
+        """Note that the request begins to wait for the peer, and restart its waiting time."""
         self._pulse.note(self, waits=True, heard=False)
 
     def moved(self) -> None:
-        """The peer has sent or taken something, and the request goes on waiting for it."""
+        """Note that the peer has sent or taken something, and restart the request's waiting time."""
         self._pulse.note(self, waits=True, heard=True)
 
     def rest(self) -> None:
-        """The peer has sent or taken something, and the request does not wait for it now."""
+        """Note that the peer has sent or taken something, and that the request does not wait for it now."""
         self._pulse.note(self, waits=False, heard=True)
 
     def queue(self) -> None:
-        """The request begins to wait for a free connection of this client, not for the peer."""
+        """Note that the request begins to wait for a free connection of this client, not for the peer."""
         self._queued_s = self._pulse.clock()
         self._pulse.note(self, waits=False, heard=False)
 
@@ -82,7 +83,8 @@ class Waiting:
         return max(self._queued_s, self._pulse.heard_s) + STUCK_S - self._pulse.clock()
 
     def unqueue(self) -> None:
-        """The request has its connection. Its attempt begins now, and it waits for the peer."""
+        """Note that the wait for a free connection is over, even if none came free. The attempt's clock restarts, and
+        the request waits for the peer."""
         self._begins()
         self.expect()
 
@@ -96,7 +98,8 @@ class Waiting:
         return 0.0 if self.since_s is None else now - self.since_s
 
     def end(self) -> None:
-        """The request has ended, with or without success. Idempotent. Takes no lock (`PeerBook.abandoned` says why)."""
+        """Stop watching the request, which has ended with or without success. Idempotent. Takes no lock
+        (`PeerBook.abandoned` says why)."""
         self._pulse.forget(self)
 
 
@@ -118,6 +121,7 @@ class Pulse:
     """
 
     def __init__(self, book: PeerBook, clock: Callable[[], float]) -> None:
+        """`book` is told which peers are silent. `clock` returns monotonic seconds."""
         self._book = book
         self.clock = clock
         self.heard_s = clock()
@@ -129,7 +133,7 @@ class Pulse:
         in_child(self, Pulse._begin_anew)
 
     def _begin_anew(self) -> None:
-        """Make a new lock, and forget the requests of the parent process."""
+        """After a fork, make a new lock, and forget the requests of the parent process."""
         self._lock = threading.Lock()
         self._peers = {}
 
@@ -138,8 +142,8 @@ class Pulse:
     ) -> Waiting:
         """Start watching a request to `url`, and wake the watcher. Call `end` of the result when the request is over.
 
-        `can_give_up()` says whether it may be given up if the peer is silent. `begins()` is called if it had to wait
-        for a free connection, as soon as it has one.
+        `can_give_up()` says whether it may be given up if the peer is silent. If it has to wait for a free connection,
+        `begins()` is called when that wait ends.
         """
         waiting = Waiting(self, url, can_give_up, begins)
         with self._lock:

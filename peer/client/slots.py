@@ -29,14 +29,17 @@ class Slots:
     """
 
     def __init__(self, most: int) -> None:
+        """Begin with `most` free slots."""
         self._free: queue.SimpleQueue[None] = queue.SimpleQueue()
         for _ in range(most):
             self._free.put(None)
 
     def take(self, waiting: Waiting) -> bool:
-        """Wait for a slot, take it and return True; the caller must `give` it back. Returns False after STUCK_S in
-        which no slot came free and no peer sent or took anything. Then unread downloads hold all slots, and the caller
-        opens one more connection."""
+        """Wait for a free slot, take it and return True; the caller must `give` it back.
+
+        Returns False without a slot if, for STUCK_S, none came free and no peer sent or took anything. That means that
+        unread downloads hold all slots, so the caller opens one more connection.
+        """
         with suppress(queue.Empty):
             self._free.get_nowait()
             return True

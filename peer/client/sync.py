@@ -73,7 +73,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         """`endpoints`: addresses of the HTTP API, whose port is the peer's S3 port + 1. `token`: the token of a session
-        (`sign_in`), instead of keys. `tls`: a context for certificates that this machine does not trust."""
+        (`sign_in`), instead of keys. `tls`: a context for certificates that this machine does not trust. Connects to no
+        peer yet. Raises Invalid for malformed endpoints or credentials (`Core`)."""
         super().__init__(
             endpoints,
             access_key=access_key,
@@ -90,7 +91,7 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         in_child(self, Client._begin_anew)
 
     def _begin_anew(self) -> None:
-        """Replace the lock, which another thread may have held during a fork."""
+        """Make the lock of `_learn`. Runs again after a fork, during which another thread may have held it."""
         self._learning = threading.Lock()
 
     def close(self) -> None:
@@ -106,6 +107,7 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Close the client."""
         self.close()
 
     # objects
@@ -135,22 +137,23 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
 
         `if_none_match="*"` stores it only if there is no object of this key, `if_match=ETAG` only if there is one with
         this ETag. Raises Conflict otherwise; `if_match` without an object may raise NotFound instead. The client raises
-        Corrupt if the stored size or, where comparable, the ETag differs from what it sent. After other errors than
-        UnknownOutcome and Corrupt the object is unchanged, with two exceptions. An older peer may store it without its
-        `tags` (AtollError, status 501). And an exception of `data` or `progress` may come during a retry, after an
-        attempt whose answer was lost has stored it. A pipe, or an iterable that is no sequence, can be sent again after
-        a failure only if at most 4 MiB were read.
+        Corrupt if the stored size or, where comparable, the ETag differs from what it sent.
+
+        After errors other than UnknownOutcome and Corrupt the object is unchanged, with two exceptions. An older peer
+        may store it without its `tags` (AtollError, status 501). And an exception of `data` or `progress` may come
+        during a retry, after an attempt whose answer was lost has stored it. Unless it goes in parts, a pipe or an
+        iterable that is no sequence can be sent again only if at most 4 MiB were read.
 
         `cache_control` to `expires` are HTTP headers that are stored with the object and sent to its readers. They do
         not change the bytes: `content_encoding="gzip"` says that `data` is compressed already, and `get` returns it as
         it was stored. `prefer_owner` says whether to send the object directly to one of its owners; None: if it is
         large. Only the clients of operators can look owners up.
 
-        With `parts`, a large body (more than 64 MiB, or a stream of 32 MiB or more) is sent in parts, this many at a
-        time, through several peers. If that is interrupted, a later put of the same bytes to the same key resumes it,
-        unless `resume` is False. Content type, headers and tags must be the same for that, and for a stream or an open
-        file also the metadata. An access key that may not read always begins anew. The ETag of an object sent in parts is
-        made from theirs.
+        With `parts`, a large body (more than 64 MiB, or a stream of 32 MiB or more) is sent in parts, through several
+        peers. `parts` is how many are sent at a time; of a stream or an open file, at most 2. If the upload is
+        interrupted, a later put of the same bytes to the same key resumes it, unless `resume` is False. Content type,
+        headers and tags must be the same for that, and for a stream or an open file also the metadata. An access key
+        that may not read always begins anew. The ETag of an object sent in parts is made from theirs.
         """
         described = cache_control, content_disposition, content_encoding, content_language, expires
         call = objects.put(bucket, key, content_type, metadata, if_match, if_none_match, described, tags)
@@ -198,13 +201,13 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         """Open an object for reading. The Download that is returned delivers its bytes.
 
         `span=(start, stop)` reads the bytes from `start` to before `stop` (None: to the end), and `(-n, None)` the last
-        n bytes. If the peer fails, another one delivers the rest, of the same version. The bytes of a whole object are
-        compared with its ETag, if the client can compute that (`Download.verified`). `size_hint` is the object's size,
-        if you know it: large objects are read directly from an owner, if you are an operator. `prefer_owner`: as for
-        `put`.
+        n bytes. If the peer fails, another one delivers the rest, unless the object was replaced or deleted meanwhile.
+        The bytes of a whole object are compared with its ETag, if the client can compute that (`Download.verified`).
+        `size_hint` is the object's size, if you know it: large objects are read directly from an owner, if you are an
+        operator. `prefer_owner`: as for `put`.
 
-        Raises NotFound, Invalid if `span` begins after the last byte, and Conflict if a condition does not hold (with
-        the code NotModified for `if_none_match`).
+        Raises NotFound, Invalid if a non-empty `span` begins after the last byte, and Conflict if a condition does not
+        hold (with the code NotModified for `if_none_match`).
         """
         self._learn(transfer=True)
         incoming = Incoming(
@@ -227,7 +230,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         """Whether `data` has the same bytes as an object. Compares size and ETag, and downloads nothing. Reading `data`
         consumes a stream.
 
-        Returns None if the ETag cannot be compared, as after an upload in parts through S3.
+        Unless the sizes are known to differ, returns None if the ETag cannot be compared, as after an upload in parts
+        through S3.
         """
         self._learn(transfer=True)
         return same_bytes(source_of(data), info, self._core.chunk_bytes)
@@ -256,7 +260,7 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         metadata: bool = False,
     ) -> Page:
         """One page of a listing, sorted by the keys' bytes. For the next page, pass the `next` of this one as `after`.
-        A page may be short or empty although more follow.
+        A page may be short or empty although more follow. `limit`: the most entries, from 1 to 1,000.
 
         With `metadata`, objects have their user metadata. Peers of older versions leave it out.
         """
@@ -297,7 +301,7 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
 
     def cluster(self) -> ClusterInfo:
         """The state of the cluster, as one peer sees it. For operators and viewers. Also updates the client's list of
-        peers."""
+        peers, unless it is pinned."""
         info = self._run(cluster.cluster(), learn=False)
         self._core.learn(info)
         return info

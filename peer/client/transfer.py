@@ -38,9 +38,11 @@ def _comparable(theirs: str, ours: str) -> bool:
 class Hasher(Protocol):
     """Computes an ETag from the bytes that pass."""
 
-    def update(self, data: Bytes) -> None: ...
+    def update(self, data: Bytes) -> None:
+        """Hash the next bytes."""
 
-    def etag(self) -> str: ...
+    def etag(self) -> str:
+        """The ETag of the bytes so far, without quotes."""
 
 
 class _Md5:
@@ -50,6 +52,7 @@ class _Md5:
         self._md5 = hashlib.md5(usedforsecurity=False)
 
     def update(self, data: Bytes) -> None:
+        """Hash the next bytes."""
         self._md5.update(data)
 
     def etag(self) -> str:
@@ -67,7 +70,8 @@ def hasher_for(info: ObjectInfo, chunk_bytes: int) -> Hasher | None:
 
 
 def same_bytes(source: Source, info: ObjectInfo, chunk_bytes: int) -> bool | None:
-    """Whether a source has the same bytes as an object, by size and ETag; None if the ETag cannot be compared."""
+    """Whether a source has the same bytes as an object. False if its size is known and differs. Otherwise reads the
+    source and compares ETags; None if the object's ETag cannot be computed (`hasher_for`)."""
     if source.size is not None and source.size != info.size:
         return False
     hasher = hasher_for(info, chunk_bytes)
@@ -96,6 +100,8 @@ class Incoming:
         chunk_bytes: int,
         version: str | None = None,
     ) -> None:
+        """`chunk_bytes` is the cluster's chunk size; the other arguments are those of `Client.get`. Raises Invalid for
+        a malformed span or ETag."""
         self.bucket = bucket
         self.key = key
         self.info: ObjectInfo | None = None
