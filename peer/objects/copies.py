@@ -14,7 +14,7 @@ from typing import NamedTuple
 from peer.errors import Conflict, Invalid, NotFound
 from peer.objects import callers
 from peer.objects.bucketkeys import KeyId
-from peer.objects.commit import HeadChange
+from peer.objects.commit import Done, HeadChange
 from peer.objects.conditions import Conditions
 from peer.objects.heads import ACL, HOLDER, INLINE, NEVER, NULL_VERSION, Bucket, Found, Head, stored_by
 from peer.objects.history import decoded
@@ -43,7 +43,7 @@ UNCHANGED = Changes()
 
 class Moved(NamedTuple):
     """The result of a move. `removed`: whether the source was deleted. It stays if it was replaced or changed
-    meanwhile, or if other requests keep changing its key."""
+    meanwhile, if a retry finds the target changed, or if other requests keep changing its key."""
 
     head: Head
     removed: bool
@@ -57,13 +57,22 @@ class Copies:
 
     async def copy(
         self, source: Found, bucket: str, key: bytes, changes: Changes = UNCHANGED, *,
-        conditions: Conditions | None = None, operation: bytes = b"", moves: bool = False,
+        conditions: Conditions | None = None, operation: bytes = b"",
     ) -> Head:  # fmt: skip
         """Copy `source` to `bucket` and `key`, which may be its own name. Return the head of the copy. `source` must
         have its inline bytes. `conditions` apply to the target. `operation`: the id of this copy, so that it is not
-        done twice (`HeadChange`). `moves`: the caller deletes the source afterwards. Within one bucket that never kept
-        versions, a move or a copy onto itself needs no quota. Raises as `Objects.put`, and Unavailable or Corrupt if
-        the source's bytes are gone."""
+        done twice (`HeadChange`). In a bucket that never kept versions, a copy onto itself needs no quota. Raises as
+        `Objects.put`, and Unavailable or Corrupt if the source's bytes are gone."""
+        done = await self._copy(source, bucket, key, changes, conditions, operation, moves=False)
+        assert done.head is not None
+        return done.head
+
+    async def _copy(
+        self, source: Found, bucket: str, key: bytes, changes: Changes, conditions: Conditions | None, operation: bytes,
+        moves: bool,
+    ) -> Done:  # fmt: skip
+        """Do the work of `copy`, and return the result of the commit, which tells whether its head is current.
+        `moves`: the caller deletes the source afterwards, so no quota is needed within a bucket that never kept versions."""
         check_key(key)
         writes = self._writes
         known = await writes.buckets.find(bucket)
@@ -89,7 +98,7 @@ class Copies:
                 change = HeadChange(head, side, conditions, operation, how=COPY)
                 done = await writes.commit(bucket, key, change, attempts, known)
                 accepted = done.head if done.accepted else None
-                return done.head or head
+                return done
             finally:
                 if head.kind != INLINE and (accepted is None or accepted.attempt != attempt):
                     writes.abandon(attempt, back, named_in(head))
@@ -100,10 +109,16 @@ class Copies:
         """Copy `source`, a current version, then delete it unless it has changed or other requests keep changing its
         key. In a bucket with versions, a delete marker only hides it. The copy gets neither its ACL nor its lock.
         `conditions` apply to the target. Raises Invalid if source and target are the same, and as `copy`; the source is
-        untouched then. The copy stays even if the deletion raises."""
+        untouched then. The copy stays even if the deletion raises. If `operation` has made the copy before, the source
+        is deleted only if the target still equals it."""
         if (source.bucket, source.key) == (bucket, key):
             raise Invalid("source and target of a move are the same object", code="InvalidArgument")
-        head = await self.copy(source, bucket, key, conditions=conditions, operation=operation, moves=True)
+        done = await self._copy(source, bucket, key, UNCHANGED, conditions, operation, moves=True)
+        head = done.head
+        assert head is not None
+        if not (done.accepted and _copied(head) == _copied(source.head)):
+            # An earlier request with this operation id may have copied a source that was replaced since.
+            return Moved(await self.made_by(bucket, key, operation) or head, False)
         same = Conditions(judged=source.head)
         with contextlib.ExitStack() as attempts:
             try:
@@ -143,3 +158,8 @@ class Copies:
             content_type=head.content_type if changes.content_type is None else changes.content_type,
             metadata=metadata or None, tags=tags or None,
         )  # fmt: skip
+
+
+def _copied(head: Head) -> tuple[object, ...]:
+    """What a move carries from the source to the target: ETag, size, content type, metadata and tags."""
+    return head.etag, head.size, head.content_type, head.metadata or None, head.tags or None
