@@ -40,6 +40,8 @@ class TlsListener:
         certificates: Certificates,
         refusal: Callable[[], bytes],
     ) -> None:
+        """Store the arguments; nothing listens until `open`. `certificates` gives the TLS context and keeps the
+        counts."""
         self._factory = factory
         self._certificates = certificates
         self._refusal = refusal
@@ -98,7 +100,8 @@ class TlsListener:
             sock.close()
 
     async def _greet(self, sock: socket.socket) -> bool:
-        """Do one handshake. Return True if the protocol has taken the connection over, False if it failed or was refused."""
+        """Do the TLS handshake of a new connection within HANDSHAKE_S, or refuse a client that does not speak TLS.
+        Count the outcome, and return whether the protocol has taken the connection over."""
         counts = self._certificates.counts
         try:
             async with asyncio.timeout(HANDSHAKE_S):
@@ -152,5 +155,6 @@ async def _first_byte(sock: socket.socket) -> int:
 
 
 def _wake(future: asyncio.Future[None]) -> None:
+    """Resolve `future`, unless it is done or cancelled."""
     if not future.done():
         future.set_result(None)
