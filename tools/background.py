@@ -12,14 +12,17 @@ class Background(ABC):
     return soon after `_stop` is set."""
 
     def __init__(self, name: str) -> None:
+        """Create a daemon thread called `name`, without starting it."""
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def __enter__(self) -> Self:
+        """Start the thread. An instance can be entered only once."""
         self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Set `_stop` and wait for the thread to end, without a timeout."""
         self._stop.set()
         self._thread.join()
 

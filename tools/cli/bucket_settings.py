@@ -39,7 +39,8 @@ def bucket() -> None:
 def lifecycle(name: str, source: str | None, remove: bool) -> None:
     """Show, set or remove the rules by which objects, old versions and unfinished uploads expire.
 
-    `-o json` prints the rules in the form that --set reads.
+    `-o json` prints the rules in the form that --set reads. Setting rules in the form of `aws s3api` needs an access
+    key; `atoll login` is not enough.
     """
     if remove and source is not None:
         raise click.UsageError("--set and --remove exclude each other")
@@ -106,7 +107,8 @@ def lock(
     """Show or set the object lock of a bucket. A locked version cannot be removed before its retention ends, except in
     governance mode by users who may bypass it.
 
-    The bucket must keep versions. S3 clients can also lock single versions, or put them on legal hold.
+    The bucket must keep versions. --mode implies --enable, which cannot be undone: versioning can then no longer be
+    suspended. S3 clients can also lock single versions, or put them on legal hold.
     """
     if (mode is None) != (days is None and years is None) or (days and years):
         raise click.UsageError("give --mode together with either --days or --years")
@@ -261,8 +263,9 @@ def _events(text: str) -> list[str]:
 
 
 def _without(rules: list[Json], wanted: Mapping[str, str], events: list[str] | None) -> Iterator[Json]:
-    """The rules that remain if those with the `wanted` fields lose these events; None: all events. `FAMILY:*` also
-    removes the members of its family, but a member does not remove `FAMILY:*`. A rule without events is left out."""
+    """Remove `events` (None: all) from the notification rules whose fields match `wanted`, and yield the rules that
+    remain. A rule that loses all its events is dropped. `FAMILY:*` also removes the members of its family, but a member
+    does not remove `FAMILY:*`."""
     for rule in rules:
         if wanted != {part: rule.get(part) for part in wanted}:
             yield rule
@@ -375,7 +378,7 @@ def _read(source: str, example: str) -> Json:
 
 
 def _about(rule: Json) -> Iterator[str]:
-    """The conditions of a lifecycle rule's filter, as text."""
+    """The conditions of a lifecycle filter, each as text. `rule` is the filter, not the whole rule."""
     if "prefix" in rule:
         yield f"keys that begin with {rule['prefix']}"
     yield from (f"tag {name}={value}" for name, value in rule.get("tags", {}).items())

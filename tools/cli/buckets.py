@@ -28,7 +28,7 @@ from tools.cli.session import BucketName, connect, note, split_target
 )
 @connects
 def mb(bucket: str, shards: int | None) -> None:
-    """Make a bucket. It is no error if you have it already."""
+    """Make a bucket. If your tenant has it already, that is no error, and nothing is changed."""
     with connect() as client:
         new = client.create_bucket(bucket, shards=shards)
     note(f"bucket {bucket} made" if new else f"bucket {bucket} is yours already; nothing was changed")
@@ -38,7 +38,7 @@ def mb(bucket: str, shards: int | None) -> None:
 @click.argument("bucket", type=BucketName(), shell_complete=buckets)
 @connects
 def rb(bucket: str) -> None:
-    """Remove an empty bucket. Old versions and delete markers count as content; unfinished uploads do not."""
+    """Remove an empty bucket. Old versions and delete markers count as content. Unfinished uploads are discarded."""
     with connect() as client:
         client.delete_bucket(bucket)
     note(f"bucket {bucket} removed")
@@ -68,7 +68,7 @@ def ls(target: str | None, recursive: bool, limit: int | None, after: str | None
 
 
 def _buckets(client: Client, after: str | None, limit: int | None) -> None:
-    """Print up to `limit` buckets whose names sort after `after`. None: no such restriction."""
+    """Print up to `limit` buckets whose names sort after `after`, and say if more follow. None: no such restriction."""
     found = [bucket for bucket in client.buckets() if after is None or bucket.name > after]
     columns = [
         Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
@@ -83,12 +83,14 @@ def _buckets(client: Client, after: str | None, limit: int | None) -> None:
 def _objects(
     client: Client, bucket: str, prefix: str, delimiter: str | None, after: str | None, limit: int | None
 ) -> None:
-    """Print up to `limit` entries, and say if more follow. To find that out, the peer is asked for one more."""
+    """Print up to `limit` (None: all) objects and folders of a listing, and say if more follow. To find that out, the
+    peer is asked for one more."""
     page_limit = limit + 1 if limit is not None and limit < 1000 else None
     entries = client.list(bucket, prefix, delimiter=delimiter, after=after, page_limit=page_limit)
     last = ""
 
     def wanted() -> Iterator[ObjectInfo | Prefix]:
+        """Yield up to `limit` entries, and keep the name of the latest one in `last`."""
         nonlocal last
         for entry in islice(entries, limit and min(limit, sys.maxsize)):
             last = name_of(entry)

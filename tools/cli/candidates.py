@@ -35,6 +35,7 @@ def objects(context: click.Context, param: click.Parameter, incomplete: str) -> 
     bucket, slash, start = incomplete.partition("/")
 
     def find(client: Client) -> list[str]:
+        """All buckets as `BUCKET/`, or after a `/` one page of the keys and folders that extend the typed text."""
         if not slash:
             return [f"{known.name}/" for known in client.buckets()]
         page = client.list_page(bucket, start, delimiter="/", limit=MOST)
@@ -94,6 +95,7 @@ def _asked(context: click.Context, find: Callable[[Client], list[str]]) -> list[
     found: list[str] = []
 
     def ask() -> None:
+        """Connect, and add the result of `find` to `found`. AtollError and OSError are ignored."""
         from tools.cli.session import connect
 
         try:

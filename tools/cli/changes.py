@@ -96,8 +96,9 @@ class Changes:
         return found
 
     def tick(self, now: float) -> list[Change]:
-        """Return a "stale" change, once, if the last cluster, repair or requests event is STALE_S old. Returns []
-        otherwise, also before the first such event and while no peer answers. Call it about once a second."""
+        """Return a "stale" change, once, if STALE_S has passed since the last cluster, repair or requests event and
+        since the last reconnection. Returns [] before the first such event and while no peer answers. Call it about
+        once a second."""
         if self._heard is None or self._outage is not None or self._stale or now - self._heard[0] < STALE_S:
             return []
         self._stale = True
@@ -155,8 +156,9 @@ class Changes:
     # --- the state of the cluster
 
     def _cluster(self, new: Json, now: float) -> Iterator[Change]:
-        """Store `new` as the cluster's state, and report how it differs from the last one. Mere progress waits until a
-        report is due (CHANGE-1). The first state is reported in full."""
+        """Store `new` as the cluster's state, and report changes of its verdict, reasons, warnings, peers, epoch,
+        redundancy and partitions. Mere progress waits until a report is due (CHANGE-1). The first state is reported in
+        full."""
         old, self.cluster = self.cluster, new
         if old is None:
             yield Change("state", "\n".join(cluster_text.everything(new)), {"cluster": new})
@@ -236,7 +238,7 @@ class Changes:
             self.workers = [one for one in self.workers if (one.get("node") or {}).get("id") != gone]
 
     def _repair(self, data: Json, now: float) -> Iterator[Change]:
-        """Store the state of the background workers, and report those whose work began, ended or progressed, once a
+        """Store the state of the background workers, and report those whose work, pause or error has changed, once a
         report is due (CHANGE-1). The first state is reported as one summary."""
         new = [one for one in data.get("workers") or () if isinstance(one, Mapping)]
         first, self.workers = self.workers is None, new
@@ -280,9 +282,8 @@ _SENTENCES = {
 
 
 def _differences(was: Json, one: Json) -> Iterator[tuple[str, str]]:
-    """Compare a peer's earlier record `was` with its current one: the fields in `_SENTENCES` that both report, `boot`,
-    `whole` and `flags`. For each change, yield the field's name and the text that follows the peer's name in the
-    message."""
+    """Yield (field, text to follow the peer's name) for each change from a peer's earlier record `was` to its current
+    record `one`. Compares `boot`, `whole`, `flags`, and those fields of `_SENTENCES` that both records have."""
     for what, said in _SENTENCES.items():
         if was.get(what) != one.get(what) and None not in (was.get(what), one.get(what)):
             yield (

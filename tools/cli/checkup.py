@@ -74,7 +74,7 @@ def _verdict(client: Client, problem: Denied) -> Finding:
 
 
 def health(cluster: Json) -> Iterator[Finding]:
-    """The verdict, then each reason and warning with its remedy."""
+    """Yield a finding for the cluster's verdict, then one for each reason and warning, with its remedy."""
     state = VERDICTS.get(str(cluster.get("verdict")), PROBLEM)
     level = f"; the ring is at epoch {cluster_text.ring(cluster)}"
     after = cluster_text.upgrade(cluster) if state == OK else "the reasons follow"
@@ -110,6 +110,7 @@ def _from_here(info: ClusterInfo, connect_to: Callable[[str], Client]) -> Iterat
     living = [node for node in info.nodes if node.state == "alive" and node.api_url]
 
     def answers(node: NodeInfo) -> bool:
+        """Whether the peer's API answers this machine. An AtollError other than Unavailable counts as an answer."""
         try:
             with connect_to(node.api_url) as one:
                 one.ready()
@@ -219,6 +220,7 @@ def _certificates(client: Client, nodes: Sequence[NodeInfo]) -> Iterator[Finding
     is near, it is among the warnings of `health`."""
 
     def ask(node: NodeInfo) -> Any:
+        """Fetch the peer's `tls` record; None if it has none or the request fails."""
         try:
             return client.node(node.id).raw.get("tls")
         except AtollError:

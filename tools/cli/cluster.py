@@ -193,8 +193,9 @@ def cluster_show() -> None:
 
 
 def flattened(row: Row, before: str = "") -> list[tuple[str, str]]:
-    """A nested record as named values: {"a": {"b": 1}} becomes a.b 1. Sizes are also given in KiB, MiB and so on.
-    `before` is put in front of every name."""
+    """A nested record as (name, text) pairs: {"a": {"b": 1}} becomes ("a.b", "1"). An `epoch` or a list becomes a
+    single text. Fields that end in `_bytes` are also given in KiB, MiB and so on. `before` is put in front of every
+    name."""
     lines: list[tuple[str, str]] = []
     for key, value in row.items():
         name = f"{before}{key}"

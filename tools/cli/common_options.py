@@ -27,6 +27,7 @@ class Folder(click.Path):
     directory."""
 
     def __init__(self) -> None:
+        """Refuse the path of an existing file, and convert to `Path`. The directory need not exist."""
         super().__init__(path_type=Path, file_okay=False)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
@@ -110,7 +111,8 @@ def remember(context: click.Context, param: click.Parameter, value: Any) -> Any:
 
 
 def profile_names(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Completion: the names of all profiles, including broken ones, which can still be removed."""
+    """Completion: the profile names that begin with `incomplete`; [] if the profile file is not valid. Broken profiles
+    are included, as they can still be removed."""
     from peer.client.profile import read_profiles
 
     try:
@@ -164,7 +166,7 @@ def lists(command: F) -> F:
 
 
 def confirms(command: F) -> F:
-    """Add the options of commands that ask for confirmation."""
+    """Add --yes and --no-input, for commands that ask for confirmation."""
     command = _shared(
         "--no-input", is_flag=True, default=None, help="Never ask; do nothing that needs a confirmation."
     )(command)

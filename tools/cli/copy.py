@@ -82,13 +82,15 @@ def cp(
       atoll cp photos/a.jpg photos/b.jpg backup/    # both keep their names
       atoll cp -r photos/2026 backup/2026
 
-    To store local files use `atoll put`, to fetch objects `atoll get`.
+    Without --if-none-match, an object at the target is replaced. The source's ACL and lock are not copied. To store
+    local files use `atoll put`, to fetch objects `atoll get`.
     """
     if version is not None and (recursive or len(names) > 2):
         raise click.UsageError("--version works only with a single object")
     metadata = pairs_in("--meta", meta) or None
 
     def copy(client: Client, pair: Pair) -> Stored:
+        """Copy one object with the command's options."""
         return client.copy(
             *pair.source,
             *pair.target,
@@ -110,8 +112,8 @@ def mv(names: tuple[str, ...], recursive: bool, if_none_match: str | None, jobs:
       atoll mv photos/a.jpg photos/b.jpg
       atoll mv -r photos/2026 archive/2026
 
-    Each object is copied first, then removed, so an interruption loses nothing. Run the command again to continue. Old
-    versions are not moved.
+    Each object is copied first, then removed, so an interruption loses nothing. Run the command again to continue.
+    Without --if-none-match, an object at the target is replaced. Old versions, ACLs and locks are not moved.
     """
 
     def move(client: Client, pair: Pair) -> Moved:

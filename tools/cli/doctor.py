@@ -62,6 +62,7 @@ for _option in doctor.params:
 
 
 def _print(one: Finding) -> None:
+    """Print a finding, with its remedy below it if it has one, and flush stdout."""
     state = click.style(f"{one.state:<8}", fg=_COLOURS[one.state]) if _is_coloured() else f"{one.state:<8}"
     write(f"{state} {one.check:<13} {clean(one.message)}")
     if one.remedy:

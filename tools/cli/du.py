@@ -36,12 +36,14 @@ class Sum:
     """Versions that were replaced or deleted and are still kept."""
 
     def add(self, other: Sum) -> None:
+        """Add the counts and sizes of `other` to this sum."""
         self.size += other.size
         self.objects += other.objects
         self.old_size += other.old_size
         self.old_versions += other.old_versions
 
     def to_json(self) -> dict[str, Any]:
+        """The sum as a record for JSON output. Sizes are in bytes."""
         fields = {"name": self.name, "size": self.size, "objects": self.objects}
         return fields | {"old_size": self.old_size, "old_versions": self.old_versions}
 

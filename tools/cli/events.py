@@ -46,7 +46,8 @@ def events(types: str, record: Path | None, for_s: float | None) -> None:
 
 
 async def _follow(types: list[str], for_s: float | None, line: Line, out: IO[str]) -> None:
-    """Write the cluster's events of these `types` ([]: no filter) to `out` for `for_s` seconds; None: no limit."""
+    """Write the cluster's events to `out` for `for_s` seconds; None: no limit. `types` selects the events ([]: all),
+    but `connected` and `unreachable` come anyway."""
     async with connect_async(current()) as client:
         with suppress(TimeoutError):
             async with asyncio.timeout(for_s):
@@ -65,7 +66,7 @@ async def tell(following: AsyncIterator[Event], line: Line, out: IO[str]) -> Non
 
 
 def recorded(at_s: float, event: Event) -> str:
-    """One line of a recording."""
+    """An event as a line of JSON, for recordings and JSON output. `at_s`: seconds since the start."""
     record = {"at": round(at_s, 3), "event": event.kind, "data": event.data}
     return json_text(record, separators=(",", ":"))
 

@@ -54,7 +54,7 @@ def get(source: str, target: str | None, recursive: bool, jobs: int, version: st
     The data is verified in a temporary file, which is then renamed to PATH. Objects that were uploaded in parts through
     S3 may not be verifiable, and are fetched anyway. The file gets the modification time that `put` stored, or else the
     time when the object was stored. A file that is replaced keeps its mode. Without -r, links are followed, and devices
-    and pipes are written to.
+    and pipes are written to. Like stdout, they get the data before it is verified.
 
     With -r nothing is ever written outside PATH: keys that cannot be files below it are listed, and the exit code is 7.
     """
@@ -144,6 +144,7 @@ def _tree(source: str, target: str | None, jobs: int) -> int:
         fetches = _plan(entries, prefix, None if extent.whole else transfers, refuse)
 
         def work(job: Fetch) -> None:
+            """Fetch one object into the tree, or create its folder. Runs in a worker thread."""
             fetch(client, bucket, job, tree, transfers)
 
         with closing(run_parallel(fetches, work, workers=jobs, stop=client.close)) as outcomes:

@@ -66,7 +66,8 @@ def import_(
     metadata entry mtime) and retention are copied, too, and so are settings that the bucket here lacks. What Atoll does
     not support is listed. If you run it again, it copies only what is missing or has changed; a change of only tags or
     retention is not noticed. --follow also deletes the copies of objects that are deleted at the source meanwhile.
-    Objects that clients have stored here are kept. Users and their access keys are not copied.
+    Objects that clients have stored here are kept. Users and their access keys are not copied. This command needs an
+    access key of this cluster; `atoll login` is not enough.
     """
     from tools.importing.places import Place
     from tools.importing.plan import need_another, plan
@@ -150,6 +151,7 @@ class Import:
         self._open = ExitStack()
 
     def close(self) -> None:
+        """Discard the temporary files that record which keys the passes have seen and copied."""
         self._open.close()
 
     def run(self, wanted: Wanted, planned: Sequence[Planned] | None = None) -> int:

@@ -29,9 +29,9 @@ from tools.cli.peer_command import Choice, Sectioned, peer_options
 def init(secrets: Path, others: tuple[Path, ...], **given: Any) -> None:
     """Found a cluster in --data, unless it exists already, and end.
 
-    Run this in a job before the peers start. Each peer then joins with --join and --cluster-key-file SECRETS/cluster.key.
-    As no peer founds a cluster itself, a peer that loses its disk cannot found a second one. The job may run any number of
-    times.
+    Run this in a job before the peers start. The cluster key and the root key are copied to --secrets. Each peer then
+    joins with --join and --cluster-key-file SECRETS/cluster.key. As no peer founds a cluster itself, a peer that loses
+    its disk cannot found a second one. The job may run any number of times.
 
     The directories of --secrets and --other must exist. The other options are those of `atoll peer`, but --join,
     --replace and --cluster-key-file are ignored. If a cluster is founded, the options are stored for its first peer.

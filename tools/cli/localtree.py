@@ -72,6 +72,7 @@ class _Walk:
     """One walk through a folder."""
 
     def __init__(self, links: str) -> None:
+        """`links`: one of LINKS."""
         self._links = links
 
     def files(self, folder: Path, before: str, real: tuple[str, ...]) -> Iterator[LocalFile | Unmappable]:
@@ -178,6 +179,7 @@ class LocalTree:
     """
 
     def __init__(self, root: Path) -> None:
+        """Remember the folder's path, without creating or opening it. `root` itself may be a link."""
         self._path = root
         self._lock = threading.Lock()
         self._root: int | None = None
@@ -186,12 +188,13 @@ class LocalTree:
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Close the folder's descriptor, if it was opened."""
         if self._root is not None:
             os.close(self._root)
 
     def make(self) -> int:
-        """Create the folder unless it exists, and return its descriptor. Raises Invalid if something else has its name.
-        Idempotent."""
+        """Create the folder unless it exists, and return its descriptor, which the caller must not close. Raises
+        Invalid if something else has its name. Idempotent."""
         with self._lock:
             if self._root is None:
                 try:

@@ -23,6 +23,7 @@ class Extent:
     what: str
 
     def __str__(self) -> str:
+        """The count and the size as text, each with "more than" if the count is incomplete."""
         more = "" if self.whole else "more than "
         return f"{more}{count_text(self.objects, self.what)} ({more}{size_text(self.size)})"
 

@@ -26,7 +26,8 @@ from tools.cli.session import connect, explain_folder, need_key, split_target
 def cat(targets: tuple[str, ...], version: str | None) -> None:
     """Write objects to stdout, one after the other. Each is verified only at its end, so check the exit code.
 
-    Objects that were uploaded in parts through S3 may not be verifiable, and are written anyway.
+    The command stops at the first error. Objects that were uploaded in parts through S3 may not be verifiable, and are
+    written anyway.
     """
     names = [need_key(target) for target in targets]
     _one_version(version, len(names) == 1)
