@@ -88,6 +88,7 @@ class Hints:
     """
 
     def __init__(self, env: Env, rows: RowStore, capacity_bytes: int) -> None:
+        """`capacity_bytes` is this peer's capacity. It limits the chunks kept for one target (BYTES_PART)."""
         self._env = env
         self._rows = rows
         self._bytes_most = capacity_bytes // BYTES_PART
@@ -104,13 +105,14 @@ class Hints:
     # --- keeping
 
     def missed(self, member: str, key: bytes, ballot: bytes) -> None:
-        """Keep a hint: this owner did not take a change of a register (row key, ballot) that a majority took. It is
-        written a moment later, or dropped (HINT-3)."""
+        """Queue a hint that the owner `member` did not accept `ballot` for the row `key`, although a majority did. The
+        hint is written a moment later, or dropped (HINT-3)."""
         self._note(bytes.fromhex(member) + bytes((REGISTER,)) + key, ballot)
 
     def missed_chunk(self, member: str, reference: bytes, back: bytes) -> None:
-        """Keep a hint: this owner lacks a reference to a chunk that other owners hold. `reference` is the reference's
-        key, `back` its back pointer. The hint is written a moment later, or dropped (HINT-3)."""
+        """Queue a hint that the owner `member` lacks a reference to a chunk that other owners hold. `reference` is the
+        reference's key, `back` its back pointer. The hint is written a moment later, or dropped (HINT-3). A stored hint
+        for the same reference is not overwritten."""
         self._note(bytes.fromhex(member) + bytes((CHUNK,)) + reference, chunk_value(0, back))
 
     def room_for(self, member: str, size: int) -> bool:
@@ -136,7 +138,8 @@ class Hints:
         await durable(self._env, partial(self._commit, writes))
 
     def _note(self, key: bytes, value: bytes) -> None:
-        """Queue a hint to be written with others. It is dropped if too many are queued."""
+        """Queue a hint to be written with others. It replaces a queued hint with the same key. Any other hint is
+        dropped if UNWRITTEN_MOST are queued."""
         if len(self._new) >= UNWRITTEN_MOST and key not in self._new:
             return self._drop(1)
         if not self._new and not self._writing:
@@ -235,6 +238,7 @@ class Hints:
         queued.commits += 1
 
         def ended(error: AtollError | None) -> None:
+            """Count the change of the hint; after an error, restore its earlier size instead."""
             queued.commits -= 1
             if not queued.commits:
                 del self._queued[key]
@@ -250,6 +254,7 @@ class Hints:
         endings = [self._queue(key, value) for _, key, value in writes]
 
         def committed(error: AtollError | None) -> None:
+            """Pass the commit's result to the counting of each hint, then to `done`."""
             for ended in endings:
                 ended(error)
             done(error)
@@ -294,10 +299,12 @@ class Hints:
 
     def on_hinted(self, message: messages.Hinted, reply: Reply) -> None:
         """(HINTED, tag, target, [[item, value]]) -> OK, once these hints are deleted here. The target no longer needs
-        them. A hint that was renewed stays (HINT-2). FAILED if the commit fails."""
+        them, nor the chunks kept with them (`forget`). A hint that was renewed stays (HINT-2). FAILED if the commit
+        fails."""
         target = bytes.fromhex(message.target)
 
         def forgotten(error: AtollError | None) -> None:
+            """Answer OK, or FAILED with the commit's error."""
             reply((OK,) if error is None else (FAILED, error.code, str(error)))
 
         self.forget([(target + item, value) for item, value in message.items], [], forgotten)
@@ -323,12 +330,16 @@ class Hints:
         self, items: Sequence[Item], instead: Sequence[Write], done: Callable[[AtollError | None], None]
     ) -> None:
         """Delete hints, each given as (key, value). A hint that has another value by now stays (HINT-2). `instead` are
-        other writes of hints for the same commit. After it, `on_chunk_delivered` is called for each reference whose
-        bytes were kept here and that no hint names any more. `done` gets None or the commit's error. Raises Corrupt or
-        Unavailable, without calling `done`, if the rows cannot be read."""
+        other writes of hints for the same commit.
+
+        If the commit succeeds, `on_chunk_delivered` is called for each reference whose bytes were kept here and that no
+        hint names any more. `done` gets None or the commit's error. Raises Corrupt or Unavailable, without calling
+        `done`, if the rows cannot be read.
+        """
         gone = [(key, value) for key, value in items if self._has_value(key, value)]
 
         def committed(error: AtollError | None) -> None:
+            """After a success, report the kept chunks that no hint names any more. Call `done` in any case."""
             if error is None:
                 for key, value in gone:
                     item = key[TARGET_BYTES:]

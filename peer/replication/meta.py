@@ -80,7 +80,8 @@ def items(rows: RowStore, prefix: bytes, limit: int) -> list[tuple[bytes, bytes]
 
 
 def check(rows: RowStore) -> None:
-    """Read every row (META-2): about a thousand small ones. Raises Corrupt for the first damaged one."""
+    """Verify the checksum of every row of `meta` (META-2): about a thousand small ones. Raises Corrupt for the first
+    damaged one."""
     start = b""
     while page := rows.scan(TABLE, start, b"\xff" * 256, _PAGE):
         for key, stored in page:
@@ -89,4 +90,5 @@ def check(rows: RowStore) -> None:
 
 
 def _crc(key: bytes, value: bytes) -> bytes:
+    """The checksum of a row: the CRC-32 of its key and value, big-endian."""
     return zlib.crc32(value, zlib.crc32(key)).to_bytes(CRC_BYTES, "big")

@@ -39,6 +39,7 @@ class Owners:
     __slots__ = ("everyone", "joint", "need", "needed", "sets")
 
     def __init__(self, *sets: tuple[str, ...]) -> None:
+        """`sets` are the member ids of the owners: one tuple, or the old owners and then the new ones."""
         self.sets = self.needed = sets
         self.everyone: tuple[str, ...] = sets[0] if len(sets) == 1 else tuple(dict.fromkeys(chain(*sets)))
         self.joint = len(sets) > 1
@@ -88,6 +89,7 @@ class Round(Answers):
         self, env: Env, send: Send, message: tuple[Any, ...], need: int, deadline_s: float,
         late: Callable[[str], None] | None = None,
     ) -> None:  # fmt: skip
+        """Set up the round; `start` sends the message. `deadline_s` counts from now."""
         self.env = env
         self.future: asyncio.Future[bool] = env.future()
         self.oks: list[tuple[str, Any]] = []
@@ -123,7 +125,8 @@ class Round(Answers):
         self._send(member, self._message, left_s, partial(self._got, member))
 
     def _got(self, member: str, reply: Any) -> None:
-        """Note a member's answer. End the round if it is decided; ask a spare if the member failed or refused."""
+        """Note a member's answer. End the round if it is decided. Otherwise ask a spare, if the member failed or
+        refused and one is left."""
         self._left -= 1
         self.sent.discard(member)
         if isinstance(reply, AtollError):
@@ -142,6 +145,7 @@ class Round(Answers):
                 self._settle()
 
     def _ask_spare(self) -> None:
+        """Send the message to the next spare. There must be one."""
         self._left += 1
         self._ask(self._spares.pop(0))
 
@@ -316,7 +320,7 @@ def accept_round(
     env: Env, send: Send, message: tuple[Any, ...], owners: Owners, deadline_s: float,
     late: Callable[[str], None] | None = None, missed: Callable[[str, bytes, bytes], None] | None = None,
 ) -> AcceptRound:  # fmt: skip
-    """Make the round of accepts for these owners. Call its `start` with all of them."""
+    """Make the round of accepts for these owners. Call its `start` with all of them. `AcceptRound` explains `missed`."""
     if owners.joint:
         return JointAcceptRound(env, send, message, owners, deadline_s, late, missed)
     return AcceptRound(env, send, message, owners.need, deadline_s, late, missed)
@@ -398,7 +402,7 @@ class ReadRound(Answers):
 
     def _got(self, member: str, kind: int, reply: Any) -> None:
         """Note a member's answer, then end the round or ask further owners if needed. `kind` is 0 if it was asked for
-        the value, 1 if for its ballot."""
+        the value, 1 if for its ballot. An answer after the end of the round is ignored."""
         self._left -= 1
         self._outstanding.discard(member)
         if self.future.done():

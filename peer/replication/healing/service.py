@@ -60,6 +60,7 @@ class Healing:
         self, replica: Replica, chunks: Chunks, storage: Storage, naming: Naming,
         seen: Callable[[str], bool], on_removed: Callable[[Removed], None], options: HealingOptions,
     ) -> None:  # fmt: skip
+        """Build the workers and register their message handlers. `begin` starts the workers."""
         env, rows, unsafe = replica.env, storage.rows, options.unsafe
         self._replica = replica
         self._chunks = chunks
@@ -181,9 +182,9 @@ class Healing:
         member stays in the ring until this is 0 on all others.
 
         Comparisons with the members `gone` do not count. If there are such members, the chunks and rows that are
-        missing or damaged here are added, as those members may have them. If this peer gives up all its own partitions,
-        its hints are counted as well. It has to hand them over first, because they may be the only record of where
-        bytes are.
+        missing or damaged here are added, as those members may have them. If this peer owns no partition in the present
+        table, the hints that it keeps are added. It has to hand them over first, because they may be the only record of
+        where bytes are.
         """
         epoch = self._replica.epochs.current
         leaving = epoch is not None and epoch.table.partitions_of(self._replica.me) == 0
@@ -193,7 +194,8 @@ class Healing:
 
     @property
     def behind(self) -> bool:
-        """Whether this peer may lack writes, because it was away or is recovering after an override."""
+        """Whether this peer may lack writes, because it has not caught up since it started or was away, or is
+        recovering after an override."""
         return self.anti_entropy.behind or self._replica.recovering
 
     @property
@@ -214,7 +216,7 @@ class Healing:
         recovering      whether it does not vote yet, after an operator's override
         merging         the number of partitions whose registers it still has to merge
         fetching        the estimated number of partitions whose chunks it still has to fetch
-        compared_s      age of the last comparison with all living members; None before the first
+        compared_s      age of the last comparison with all living members; None while one was never compared
         hints           member -> the number of hints kept for it
         dropped_s       seconds since a hint was last dropped, or None; a comparison begun later finds what was missed
         missing         the number of chunks that no member could send

@@ -22,8 +22,9 @@ class Disk(store.Disk, Protocol):
     def verify(
         self, extent: Extent, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]
     ) -> None:
-        """Read these bytes, past the page cache where the file system allows it, and compare their hash. `done` gets
-        their length, Corrupt if they are damaged, NotFound if they were released, or Unavailable."""
+        """Read these bytes into `buffer`, past the page cache where the file system allows it, and compare their hash
+        with `name`. `done` gets their length, Corrupt if they are damaged, NotFound if they were released, or
+        Unavailable."""
 
     def waste(self, done: Callable[[dict[int, int] | AtollError], None]) -> None:
         """Estimate how much space records without a row take. `done` gets an error, or segment -> bytes for the adopted
@@ -33,15 +34,15 @@ class Disk(store.Disk, Protocol):
         self, segment: int, buffer: Buffer, named: Callable[[bytes, Extent], bool],
         done: Callable[[int | AtollError], None],
     ) -> None:  # fmt: skip
-        """Queue each intact record for which `named` returns False to be punched, as far as SEG-10 allows. `named` runs
-        in a thread. `done` gets the number of queued records, or an error."""
+        """Read a segment, and queue each intact record for which `named` returns False to be punched, as far as SEG-10
+        allows. `named` runs in a thread. `done` gets the number of queued records, or an error."""
 
     def segments(self) -> list[int]:
-        """The sealed segments of earlier starts."""
+        """The ids of the sealed segments of earlier starts."""
 
     def scan(self, segment: int, buffer: Buffer) -> Records:
         """The records of a segment whose bytes match the hash in their header. They are found by reading the segment,
-        without rows."""
+        without rows. The iterator blocks on the disk, so advance it with `some`."""
 
     def some(
         self, records: Records, most: int, done: Callable[[list[tuple[bytes, Extent]] | AtollError], None]
@@ -50,10 +51,11 @@ class Disk(store.Disk, Protocol):
         segment."""
 
     def adopt(self, extent: Extent) -> None:
-        """Note that this record has a row now."""
+        """Note that this record, which `scan` found, has a durable row now."""
 
     def adopted(self, segment: int) -> None:
-        """Note that all records of this segment have been adopted."""
+        """Note that all records that are to stay in this segment have durable rows. From now on the others may be
+        punched."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -59,6 +59,7 @@ class Transition(Worker):
         self, replica: Replica, rows: RowStore, to_fetch: Callable[[Collection[str]], int],
         unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
+        """Register the handlers of MERGED and FLOORS. `unsafe` names safeguards that a simulation switches off."""
         super().__init__(replica.env)
         self._replica = replica
         self._rows = rows
@@ -201,9 +202,9 @@ class Transition(Worker):
     async def _advance(
         self, tag: int, partitions: list[int], state: int, besides: Sequence[Write] = ()
     ) -> None:
-        """Store the new state of these partitions in one commit with the writes `besides`, then use it (PROGRESS-2).
-        With CLEAN, this peer answers for them from then on. The state is not used if the epoch `tag` has ended. Raises
-        the error of a failed commit."""
+        """Store the new state of these partitions, CLEAN or IS_MERGED, in one commit with the writes `besides`
+        (PROGRESS-2). Then put it into effect, unless the epoch `tag` has ended. With CLEAN, this peer answers for the
+        partitions from then on. Raises the error of a failed commit."""
         progress = self._replica.progress
         writes = [*besides, *progress.writes(tag, partitions, state)]
         await durable(self.env, partial(self._rows.commit, writes))
@@ -216,7 +217,7 @@ class Transition(Worker):
 
     async def _merge(self, epoch: Epoch) -> bool:
         """Merge the next partitions. False if that failed: the worker then rests before it tries others. The error goes
-        to `last_error`, and a source that did not answer is asked last for SHUN_S."""
+        to `last_error`, and a source that failed or refused is asked last for SHUN_S."""
         assert epoch.previous is not None
         tag = self._tag
         first = self._sources(epoch, self._todo[0])
@@ -325,10 +326,12 @@ class Transition(Worker):
         return self.env.now() - self._since_s >= TURN_S * living.index(me)
 
     async def _continue_change(self, epoch: Epoch) -> None:
-        """In a final epoch, remove a leaving member that is no longer needed. If none is leaving and this worker has
-        seen a joint epoch, propose the next step of that change. Acts only in this peer's turn, and when no member has
-        anything left to fetch. Dead leaving members are not waited for if they are fewer than half of a partition's
-        owners. A failed proposal sets `last_error`."""
+        """In a final epoch, propose to remove a leaving member that is no longer needed. If none is leaving and this
+        worker has seen a joint epoch, propose the next step of that change. A failed proposal sets `last_error`.
+
+        This peer proposes only in its turn, and when no member has anything left to fetch. Dead leaving members are not
+        waited for if they are fewer than half of a partition's owners.
+        """
         leaving = [member.id for member in epoch.members if member.state == LEAVING]
         if not self._my_turn() or not (leaving or self._unbalanced):
             return
@@ -355,11 +358,11 @@ class Transition(Worker):
 
     async def _left(self, others: list[str], gone: Collection[str] = ()) -> int:
         """Ask `others` how much they still have to merge or to fetch. Return 0 if all have finished, else the sum over
-        those that were asked. A peer that does not answer counts as 1.
+        those that were asked. A peer that refuses or does not answer counts as 1.
 
-        The peers that had some at the last request are asked first, and the others only if these have finished. In a
-        large ring most peers finish long before the last one. A member in `gone` counts as 0 if it does not answer. If
-        it answers, 1 is added to its number, because it is alive and must be waited for after all.
+        The peers that had work left at the last request are asked first, and the others only if these have finished. In
+        a large ring most peers finish long before the last one. A member in `gone` counts as 0 unless it answers OK. If
+        it does, 1 is added to its number, because it is alive and must be waited for after all.
         """
         some = [member for member in others if member in self._unfinished]
         left = await self._ask_left(some, gone) if some else 0
@@ -376,7 +379,8 @@ class Transition(Worker):
         return sum(left.values())
 
     async def _discard_leftovers(self) -> bool:
-        """Delete a slice of the registers that this peer no longer owns. Return whether there may be more."""
+        """Delete a slice of the registers that this peer no longer owns, and drop the digests of their partitions.
+        Return whether there may be more."""
         if self._left_over is None:
             return False
         epoch = self._replica.epoch

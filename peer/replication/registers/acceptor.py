@@ -139,6 +139,7 @@ class Acceptor:
             return reply((READ_ONLY if self._rows.read_only else BUSY,))
 
         def resume(error: AtollError | None) -> None:
+            """Handle the prepare again once the commit of the bound H has ended; refuse it if that commit failed."""
             reply((status_of(error),)) if error is not None else self.prepare(message, reply)
 
         if not self.promises.may_promise(ballot, resume):
@@ -189,9 +190,10 @@ class Acceptor:
     ) -> None:  # fmt: skip
         """Store what another owner has accepted, as if its accept had arrived here late.
 
-        Answers OK once it is durable, or CONFLICT, IS_FULL, READ_ONLY or BUSY. Gates are not checked: they restrict new
-        accepts, not copies. With `void` a copy below the promise is stored as well, because no coordinator can use that
-        promise any more (OVERRIDE-3). The promise stays in force.
+        Answers OK once it is durable; IS_FULL, READ_ONLY or BUSY if it cannot be stored. Answers CONFLICT if a higher
+        ballot was promised, one as high was accepted, or the key was deleted and purged (FLOOR-3). Gates are not
+        checked: they restrict new accepts, not copies. With `void` a copy below the promise is stored as well, because
+        no coordinator can use that promise any more (OVERRIDE-3). The promise stays in force.
         """
         entry = self._entry(key)
         promised = entry.promised
@@ -226,6 +228,7 @@ class Acceptor:
         self.tombstones[partition] -= min(len(gone), self.tombstones[partition])
 
         def committed(error: AtollError | None) -> None:
+            """End the purge and call `done`. After an error the tombstones remain, so drop their entries from memory."""
             self._purging.difference_update(gone)
             for key in gone if error is not None else ():
                 entry = self.promises.get(key)
@@ -279,6 +282,7 @@ class Acceptor:
             writes.append(("rows", key, None))
 
         def discarded(error: AtollError | None) -> None:
+            """Drop the usage sums of the rows' partitions, also after an error, and call `done`."""
             if self.sums is not None:
                 for partition in {partition_in(key) for key in keys}:
                     self.sums.drop(partition)
@@ -372,8 +376,11 @@ class Acceptor:
         raise Corrupt(f"the inline value of the metadata row {key.hex()} is missing")
 
     def _entry(self, key: bytes) -> Entry:
-        """The register's entry, read from its row and kept in memory if it is not there yet. A damaged row is reported
-        to `on_damage`, and counts as never accepted: the value that is about to be stored replaces it (ACC-4)."""
+        """The register's entry. If it is not in memory, it is read from the row and kept.
+
+        A damaged row counts as never accepted: the value that is about to be stored replaces it (ACC-4). The row is
+        reported to `on_damage`, the usage sums of its partition are dropped, and its entry is not kept.
+        """
         entry = self.promises.get(key)
         if entry is None:
             pending = self._pending.get(key)  # its entry may have been evicted
@@ -426,8 +433,9 @@ class Acceptor:
             resume()
 
     def _undo(self, key: bytes, ballot: bytes) -> None:
-        """Note that an accept was not stored: restore the entry to what the row holds, and promise above this ballot
-        (ACC-5)."""
+        """Note that an accept was not stored, and promise above its ballot (ACC-5). If the entry shows this accept,
+        restore it to what the row holds. If that row is damaged, drop the entry instead; its promise then holds for all
+        keys without an entry (BOUND-3)."""
         entry = self.promises.get(key)
         promised = max(entry.promised if entry else self.promises.floor, after(ballot))
         if entry is not None and entry.ballot != ballot:

@@ -95,12 +95,13 @@ class Current(NamedTuple):
 
     @property
     def newest(self) -> bytes:
-        """The id of the operation that made the value, b"" if there is none."""
+        """The id of the operation that made the value, b"" if there is none. Valid only in what a judge receives."""
         return newest_operation(self.value)
 
     def names(self, operation: bytes, since: bytes = b"") -> bool | None:
         """Whether an operation is in the value's history; None if the history is full and may have dropped it. `since`
-        is an operation chosen before this one was first tried: while the history has it, the result is not None."""
+        is an operation chosen before this one was first tried: while the history has it, the result is not None. Valid
+        only in what a judge receives."""
         return names_operation(self.value, operation, since)
 
 
@@ -130,10 +131,16 @@ class Ring(Protocol):
         """Generation and number of the epoch in force in one integer (`tag_of`); -1 before this peer has joined."""
 
     @property
-    def epoch(self) -> Epoch: ...
+    def epoch(self) -> Epoch:
+        """The epoch in force. Raises Unavailable before this peer has joined."""
+
     @property
-    def is_member(self) -> bool: ...
-    def owners_of_row(self, row_key: bytes) -> Owners: ...
+    def is_member(self) -> bool:
+        """Whether this peer is a member of the epoch in force; in a joint epoch, an old or a new one."""
+
+    def owners_of_row(self, row_key: bytes) -> Owners:
+        """The owners of a row in the epoch in force. Raises Unavailable before this peer has joined."""
+
     def prefer(self, owners: Iterable[str]) -> list[str]:
         """The owners in the order to ask them."""
 
@@ -264,6 +271,7 @@ class _Shared:
         self, env: Env, me: str, boot: int, ring: Ring, send: Send,
         missed: Callable[[str, bytes, bytes], None] | None, unsafe: frozenset[str],
     ) -> None:  # fmt: skip
+        """Create the coordinator's ballot clock, its record of full disks, and its counters."""
         self.env = env
         self.ring = ring
         self.send = send
@@ -289,7 +297,8 @@ class _Shared:
     async def after_refusal(self, rounds: Sequence[Round | ReadRound], until_s: float, sent: bool) -> None:
         """Handle rounds that found no majority. If an owner has a newer epoch or is fenced, and the time `until_s` has
         not come, try to fetch the epoch or lift the fence, and return: the caller tries again. Otherwise raise
-        UnknownOutcome if accepts were `sent`, else GateRefused, Full, ReadOnly or Unavailable."""
+        UnknownOutcome if `sent`, else GateRefused, Full, ReadOnly or Unavailable. `sent` says that an accept of the
+        change may still be chosen."""
         for status in (STALE, FENCED):
             for one in rounds:
                 refusal = one.refused_with(status)
@@ -313,9 +322,9 @@ class _Shared:
         raise error(f"no majority of the owners of this key answered ({why}); try again")
 
     def remember_chosen(self, key: bytes, op_id: bytes) -> None:
-        """Note the newest operation of a key that is known to be chosen. As long as the value's history contains it,
-        the history is complete from there on. So if a change that lost a race is missing there, it was certainly not
-        made (REG-3)."""
+        """Note the newest operation of a key that is known to be chosen. Only the last CHOSEN_KEPT keys are remembered.
+        As long as the value's history contains that operation, the history is complete from there on. So if a change
+        that lost a race is missing there, it was certainly not made (REG-3)."""
         self.last_chosen.pop(key, None)
         self.last_chosen[key] = op_id
         if len(self.last_chosen) > CHOSEN_KEPT:
@@ -329,6 +338,7 @@ class _Change:
         self, shared: _Shared, key: bytes, judge: Judge, gate: int, want_side: bool, until_s: float,
         operation: bytes = b"",
     ) -> None:  # fmt: skip
+        """`until_s` is the time at which retries end. Without an `operation`, the change gets a random id."""
         self.shared = shared
         self.key = key
         self.judge = judge
@@ -359,9 +369,12 @@ class _Change:
             await self._back_off()
 
     async def _attempt(self) -> Current | None:
-        """Make one attempt: prepare, then accept. None means that another one is needed, with a higher ballot. Raises
-        Unavailable if this peer has left the ring, UnknownOutcome if the outcome of an earlier attempt, here or through
-        another peer, cannot be learned, and what `_failed` and `_decide` raise."""
+        """Make one attempt: prepare, then accept if necessary. Return the register's value; None if another attempt is
+        needed, with a higher ballot.
+
+        Raises Unavailable if this peer has left the ring, UnknownOutcome if the outcome of an earlier attempt, here or
+        through another peer, cannot be learned, and what `_failed` and `_decide` raise.
+        """
         shared = self.shared
         ring = shared.ring
         if not ring.is_member:  # ATTEMPT-2
@@ -462,9 +475,12 @@ class _Change:
 
     async def _identity(self, ballot: bytes, member: str, best: Any, chosen: bool) -> Current | None:
         """Return the value in `best`, the PREPARE reply of `member`. Unless `chosen`, first have it accepted anew under
-        `ballot` (REG-2). That accept is skipped if owners lack room and a majority proves to hold the value already.
-        None means that another attempt is needed. Raises as `_failed`. `Registers.settle` needs the accept
-        (`self.anew`), so for it a skipped one raises Full or Unavailable."""
+        `ballot` (REG-2); a register without a row then gets a tombstone. None means that another attempt is needed.
+        Raises as `_failed`.
+
+        The accept is skipped if owners lack room and a majority proves to hold the value already. But
+        `Registers.settle` needs the accept (`self.anew`), so it gets Full or Unavailable in that case.
+        """
         if chosen:
             return Current(best[1], payload_of(best[2]), best[3])
         if refusal := await self._lack_of_room(payload_of(best[2]), ballot):

@@ -37,6 +37,7 @@ class Floors:
     """The promised ballots and floors of one owner, by partition."""
 
     def __init__(self, rows: RowStore, unsafe: frozenset[str] = frozenset()) -> None:
+        """Load the stored promises and floors. Raises Corrupt if one of their rows is damaged."""
         self._rows = rows
         self._forgetful = "purge_floor_off" in unsafe
         self._known: dict[int, tuple[bytes, bytes]] = {}
@@ -66,8 +67,8 @@ class Floors:
     def promise(
         self, partitions: Iterable[int], ballot: bytes, done: Callable[[AtollError | None], None]
     ) -> None:
-        """Promise this ballot for these partitions. The promise holds at once; `done` is called when it is durable, or
-        with an error."""
+        """Promise this ballot for these partitions; a higher promise stays. The promise holds at once; `done` is called
+        when it is durable, or with an error."""
         writes = []
         for partition in partitions:
             promised, floor = self._known.get(partition, _NOTHING)

@@ -32,6 +32,7 @@ class GateRefused(Refused):
     Nothing changed."""
 
     def __init__(self, state: str, generation: int) -> None:
+        """`generation` is the configuration generation of the gate, not of the request; 0 if the gate is absent."""
         super().__init__(f"the bucket's gate is {state} (generation {generation})", code="BucketChanged")
         self.state = state
         self.generation = generation
@@ -73,7 +74,7 @@ class Gates:
 
     def refusal(self, row_key: bytes, generation: int) -> tuple[Any, ...] | None:
         """None if a request with this configuration generation may read or change the row, else the reply that refuses
-        it."""
+        it. Gates and rows of the table SYSTEM have no gate, and always pass."""
         if row_key[0] < OBJECT:
             return None
         return self.shard_refusal(gate_key_of(row_key), generation)
@@ -81,7 +82,8 @@ class Gates:
     def shard_refusal(self, gate_key: bytes, generation: int) -> tuple[Any, ...] | None:
         """None if a request with this configuration generation may read or change the rows that the gate guards, else
         the reply that refuses it. An open gate at generation g admits g and all newer generations, a closed one only
-        BEHIND - g. For a damaged gate the reply is ABSTAIN."""
+        BEHIND - g. An absent gate refuses, unless this owner may not have merged it yet (`may_lack`). For a damaged
+        gate the reply is ABSTAIN."""
         try:
             gate = self._known[gate_key]
         except KeyError:

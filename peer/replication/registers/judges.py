@@ -16,6 +16,7 @@ def replace(old: bytes | None, new: bytes | None) -> Judge:
     wanted = Assign(new)
 
     def judge(current: Current) -> Assign | type[Keep]:
+        """Store `new` if the payload is `old`; otherwise keep the value."""
         return wanted if current.payload == old else Keep
 
     return judge

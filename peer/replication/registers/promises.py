@@ -49,6 +49,7 @@ class Promises:
     may have promised."""
 
     def __init__(self, rows: RowStore, unsafe: frozenset[str] = frozenset()) -> None:
+        """Load H; every key counts as promised there (BOUND-2). Raises Corrupt if its row is damaged."""
         self._rows = rows
         self._entries: OrderedDict[bytes, Entry] = OrderedDict()
         stored = meta.load(rows, _BOUND_KEY)
@@ -123,7 +124,8 @@ class Promises:
             resume(error)
 
     def _extend(self, counter: int) -> None:
-        """Commit a higher H, unless one that is high enough is already queued."""
+        """Queue the commit of an H that is AHEAD_US above `counter`, unless one at least half as far above it is stored
+        or queued."""
         if counter <= self._requested - AHEAD_US // 2:
             return
         bound = self._raise_above(counter)

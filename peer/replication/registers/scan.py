@@ -259,6 +259,7 @@ class Scans:
     def __init__(
         self, env: Env, ring: Ring, registers: Registers, send: Send, unsafe: frozenset[str] = frozenset()
     ) -> None:
+        """`registers` reads the keys on which owners differ. `unsafe` names safeguards that a simulation switches off."""
         self._env = env
         self._ring = ring
         self._registers = registers
@@ -274,8 +275,9 @@ class Scans:
         continue after `Page.bound` until that is None.
 
         A `limit` below 1 counts as 1. `gate` is the generation of the bucket's configuration, or BEHIND - g to list
-        behind gates that were closed at generation g. Raises Unavailable, or GateRefused if the bucket's configuration
-        has changed. A key on which owners differ is read with `Registers.read`, which may repair it, or raise Full.
+        behind gates that were closed at generation g. Raises Unavailable, or GateRefused if a gate is absent or does
+        not admit `gate`. A key on which owners differ is read with `Registers.read`, which may repair it, or raise Full
+        or ReadOnly.
         """
         self.counts["pages"] += 1
         for tries_left in reversed(range(EPOCHS_MOST)):
@@ -417,6 +419,8 @@ class Scans:
         ended = self._env.future()
 
         def look(_: object = None) -> None:
+            """Give the shards the answers that have come. End the wait if they are enough, or if all requests have
+            ended."""
             if ended.done():
                 return
             for one in asked:
