@@ -84,6 +84,7 @@ class Replica:
         self, env: Env, net: Network, rows: RowStore, me: str, listeners: Listeners = Listeners(),
         unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
+        """Build the parts, set their message handlers, and use the epoch stored in `rows`, if any. Nothing is sent."""
         self.env = env
         self.me = me
         self.unsafe = unsafe
@@ -206,15 +207,15 @@ class Replica:
         return [m for m in dict.fromkeys((*before, *self.epochs.earlier.owners(partition))) if m in known]
 
     def places_of(self, name: bytes) -> list[str]:
-        """The owners of a chunk, then its former owners, each group in the order in which to ask them. Fallbacks are
-        not included."""
+        """The owners of the chunk `name`, then its former owners, each group in the order in which to ask them.
+        Fallbacks are not included. Raises Unavailable before this peer has joined."""
         partition = partition_of(name, self.epoch.partition_power)
         owners = self.epoch.table.owners(partition)
         return [*self.prefer(owners), *self.prefer(self.former_owners(partition))]
 
     def plain(self, row_key: bytes) -> bool:
-        """Whether a row may be copied from another owner as it is: the row has one set of owners, this peer is one of
-        them, and it is not fenced (`Epochs.fenced`)."""
+        """Whether a row may be copied from another owner as it is: the row has one set of owners, and this peer is one
+        of them and is not fenced (`Epochs.fenced`)."""
         owners = self.owners_of_row(row_key)
         return not owners.joint and self.me in owners.everyone and not self.epochs.fenced
 
@@ -264,7 +265,8 @@ class Replica:
         await self.epochs.catch_up(tag)
 
     async def lift_fence(self) -> None:
-        """Try to release members that an unfinished change of the ring left fenced (`Proposals.lift_fence`)."""
+        """Try to release members that an unfinished change of the ring left fenced, by having the same ring decided
+        again as a new epoch. It is no error if that fails (`Proposals.lift_fence`)."""
         await self.proposals.lift_fence()
 
     @property
@@ -277,14 +279,14 @@ class Replica:
         return member == self.me or self._net.may_be_alive(member)
 
     def was_late(self, member: str) -> None:
-        """Note that a hedge was sent because this member had not answered. For a while other members are asked before
+        """Count a hedge that was sent because this member had not answered. For a while other members are asked before
         it."""
         self.preference.was_late(member)
         self.registers.counts["hedges"] += 1
 
     async def settle(self, row_key: bytes) -> None:
-        """Have a register's value accepted again by a majority, under a ballot above what this peer has promised.
-        Raises as `Registers.change`."""
+        """Have a register's value accepted again by a majority, under a ballot above what this peer has promised. A
+        register without a row gets a tombstone. Raises as `Registers.change`."""
         gate = self.acceptor.gates.generation_for(row_key)
         await self.registers.settle(row_key, gate=gate, above=self.acceptor.promised(row_key))
 
@@ -303,17 +305,20 @@ class Replica:
     # --- messages
 
     def send(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
-        """Send a message to a member. A message to this peer itself does not use the network and has no deadline, and
-        its `done` may run before this returns. Never raises: `done` gets the error, because the caller may have sent
-        the same message to other members already."""
+        """Send a message to a member. `done` gets the reply or the error. A failure is not raised, because the caller
+        may have sent the same message to other members already.
+
+        A message to this peer itself does not use the network and has no deadline. Its `done` may run before this
+        returns. If such a message is malformed, ProtocolError may be raised.
+        """
         if member == self.me:
             self.handle(self.me, own(message), once(done))
         else:
             self._net.call(member, message, deadline_s, done)
 
     def handle(self, sender: str, message: Message, reply: Reply) -> None:
-        """Answer one message. `reply` is called at once or later; a second time only if a handler raises after it has
-        answered. Never raises.
+        """Answer one message from the member `sender` ("" for a peer that has yet to join). `reply` is called at once
+        or later; a second time only if a handler raises after it has answered. Never raises.
 
         If a handler raises an AtollError, that is the answer. Any other exception is a fault of this software: it is
         logged, and the answer says that this peer failed.

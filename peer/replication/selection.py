@@ -161,6 +161,7 @@ class Watchdog:
     def __init__(
         self, heard: LastHeard, pending: Callable[[], Iterable[str]], needed: Callable[[], int], give_up: Callable[[], None]
     ) -> None:  # fmt: skip
+        """Start watching. The first check comes after SILENT_S."""
         self._heard = heard
         self._pending = pending
         self._needed = needed
@@ -169,7 +170,8 @@ class Watchdog:
         self._timer: Cancellable | None = heard.env.call_later(SILENT_S, self._look)
 
     def _look(self) -> None:
-        """Give up if too few owners have been heard lately; else set the timer for the next check."""
+        """Call `give_up` if fewer than `needed()` pending owners were heard within SILENT_S; else schedule the next
+        check."""
         silent = [self._heard.silent_s(owner, self._since_s) for owner in self._pending()]
         left = sorted(SILENT_S - silent_s for silent_s in silent if silent_s < SILENT_S - 0.001)
         needed = self._needed()

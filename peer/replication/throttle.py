@@ -33,6 +33,7 @@ class Activity:
     count is read every SAMPLE_S."""
 
     def __init__(self, env: Env, count: Callable[[], int]) -> None:
+        """Take the first sample. `count()` returns the number of requests so far."""
         self._env = env
         self._count = count
         self._seen = count()
@@ -92,12 +93,16 @@ class Throttle:
         self, items: Iterable[T], act: Callable[[T], Awaitable[None]], most: int, *, rests: bool = True
     ) -> None:
         """Call `act` for every item, for up to `most` items at once, or half as many while the peer is busy. With
-        `rests`, pause after each item while the peer is busy (`give_way`). After an AtollError no further item is
-        begun, and the first error is raised once the running ones have ended."""
+        `rests`, pause after each item while the peer is busy (`give_way`).
+
+        After an AtollError no further item is begun, and the first error is raised once the running ones have ended.
+        Any other exception is raised, too, but further items may be begun before that.
+        """
         waiting = deque(items)
         failed: list[AtollError] = []
 
         async def lane(number: int) -> None:
+            """Act on waiting items in turn, until none is left, one has failed, or `lanes` no longer allows this lane."""
             while waiting and not failed and (number == 0 or number < self.lanes(most)):
                 began_s = self._env.now()
                 try:

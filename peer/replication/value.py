@@ -47,8 +47,8 @@ NOTHING = Accepted(NONE, b"", 0)
 
 
 def wrap(payload: bytes | None, previous: bytes, op_id: bytes) -> bytes:
-    """Make a value with `payload`, or a tombstone if it is None. Its history is this operation, followed by those of the
-    value `previous`, at most OP_IDS_KEPT in all."""
+    """Make a value with `payload`, or a tombstone if it is None. Its history is `op_id`, followed by the operation ids
+    of the value `previous`, at most OP_IDS_KEPT in all."""
     kept = previous[1 : 1 + (OP_IDS_KEPT - 1) * OP_ID_BYTES] if previous else b""
     if previous:
         kept = kept[: (previous[0] & 0x1F) * OP_ID_BYTES]
@@ -98,7 +98,7 @@ def encode_row(key: bytes, ballot: bytes, side_id: int, value: bytes) -> bytes:
 
 
 def encode_side(key: bytes, side: bytes) -> bytes:
-    """The stored side row for the bytes of a small object."""
+    """The stored side row for `side`, the bytes of a small object, with a checksum that also covers `key`."""
     return zlib.crc32(side, zlib.crc32(key)).to_bytes(_CRC_BYTES, "big") + side
 
 

@@ -130,7 +130,7 @@ class Worker(ABC):
         return None
 
     def slowed_by(self) -> str:
-        """The worker's own limit that slows it now, in words; "" if none does."""
+        """The worker's own limit in words, if its rate has reached the fraction NEAR of `per_second`; else ""."""
         if self.per_second and self.rate() >= NEAR * self.per_second:
             return f"its limit of {self.per_second:g} a second"
         return ""
@@ -156,7 +156,7 @@ class Worker(ABC):
             self._wake.set_result(None)
 
     def did(self, items: int = 1, size: int = 0) -> None:
-        """Count finished items and bytes moved."""
+        """Count `items` as finished and `size` bytes as moved. The items count towards the worker's rate and its limit."""
         if not (items or size):
             return
         self.done += items
@@ -183,8 +183,8 @@ class Worker(ABC):
         self._rated_s = now
 
     async def keep_position(self, rows: RowStore, key: bytes, position: Any) -> None:
-        """Store the position of a pass. If the commit fails, no error is raised: a restarted peer repeats a part of the
-        pass."""
+        """Store the position of a pass durably, under `key` in the table `meta`. If the commit fails, no error is
+        raised: a restarted peer repeats a part of the pass."""
         write = meta.write(key, bytes(msgpack.packb(position)))
         with suppress(AtollError):
             await durable(self.env, partial(rows.commit, [write]))
@@ -211,6 +211,7 @@ class PassWorker(Worker):
     or at most PASS_AGAIN_S after it if something failed."""
 
     def __init__(self, env: Env, pass_every_s: float) -> None:
+        """The first pass is due at once."""
         super().__init__(env)
         self._pass_every_s = pass_every_s
         self._next_s = env.now()
@@ -254,6 +255,7 @@ class Workers:
     """Runs a peer's workers, which share `throttle`."""
 
     def __init__(self, env: Env, rows: RowStore, throttle: Throttle) -> None:
+        """Load the stored pauses and limits. No worker runs before `add`."""
         self._env = env
         self._rows = rows
         self._all: dict[str, Worker] = {}
@@ -274,9 +276,11 @@ class Workers:
 
     @property
     def names(self) -> list[str]:
+        """The names of all workers, paused ones included."""
         return list(self._all)
 
     def statuses(self) -> list[Status]:
+        """The present state of each worker, for operators."""
         return [self._status(worker) for worker in self._all.values()]
 
     def _status(self, worker: Worker) -> Status:
@@ -297,7 +301,7 @@ class Workers:
             await self._keep_paused(self._paused | set(names))
 
     async def resume(self, names: list[str]) -> None:
-        """End the pause of these workers. Raises Full or Unavailable; then nothing changed."""
+        """End the pause of these workers durably, and wake them. Raises Full or Unavailable; then nothing changed."""
         async with self._setting:
             await self._keep_paused(self._paused - set(names))
         for name in names:
@@ -337,8 +341,9 @@ class Workers:
         await durable(self._env, partial(self._rows.commit, [write]))
 
     async def _run(self, worker: Worker) -> None:
-        """The task of one worker: take steps, with pauses, for ever. An exception of a step is logged, and the step is
-        retried (WORK-2)."""
+        """The task of one worker: take steps for ever, except while it is paused. Between steps, wait as the throttle
+        and its limit require, and rest if it has nothing to do. A step's exception is logged and shown in `last_error`;
+        the step is retried after a back-off (WORK-2)."""
         backoff_s = BACKOFF_S
         while True:
             if worker.name in self._paused:
@@ -367,7 +372,8 @@ class Workers:
                 await worker.rest(worker.rest_s())
 
     async def _pace(self, worker: Worker) -> None:
-        """Keep the worker below its limit: wait as long as the last step's items may take, at most PACE_MOST_S (WORK-1)."""
+        """If the worker has a limit, sleep 1 / `per_second` seconds for each item that it has finished since the last
+        call, but at most PACE_MOST_S in all (WORK-1)."""
         items, self._paced[worker.name] = worker.done - self._paced.get(worker.name, 0), worker.done
         if items and worker.per_second:
             await self._env.sleep(min(PACE_MOST_S, items / worker.per_second))

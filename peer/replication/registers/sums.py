@@ -56,6 +56,7 @@ class Sums:
     """The sums of one owner. The acceptor weighs values with `weigh` and reports each commit to `fold`."""
 
     def __init__(self, weigh: Weigh, scan: Scan) -> None:
+        """`scan` reads the weights of stored rows. Nothing is counted before `ring_changed` and `build` are called."""
         self.weigh = weigh
         self.todo: dict[int, None] = {}
         """The partitions that are not yet fully counted."""
@@ -65,8 +66,8 @@ class Sums:
         self._groups: dict[Owners, Totals] = {}
 
     def ring_changed(self, owners: Mapping[int, Owners]) -> None:
-        """Set the partitions to count, each with its owners. Sums already made are kept; those of other partitions are
-        dropped."""
+        """Set the partitions to count, each with its owners, and put those not fully counted into `todo`. The sums of
+        all other partitions are dropped."""
         self._owners = owners
         self._groups = {}
         self._known = {partition: one for partition, one in self._known.items() if partition in owners}
@@ -105,7 +106,7 @@ class Sums:
 
     def build(self, partition: int, limit: int = SLICE_ROWS) -> int:
         """Count the next `limit` rows of a partition and return how many were read. If fewer were left, remove the
-        partition from `todo`."""
+        partition from `todo`. Raises what `scan` raises."""
         known = self._known.get(partition)
         if known is None:
             known = self._known[partition] = _Partition(self._group(partition), ranges_of(partition)[0][0])
@@ -169,7 +170,7 @@ def _add(totals: Totals, label: bytes, size: int, count: int) -> None:
 
 
 def _total(found: Iterator[list[int]]) -> tuple[int, int]:
-    """The sum of these totals."""
+    """(size, count), summed over these totals."""
     size = count = 0
     for one in found:
         size += one[0]
