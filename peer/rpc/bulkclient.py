@@ -68,6 +68,8 @@ class Job:
         self, route: Route, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | None,
         now: float, silence_s: float, done: Done | None, request_id: str = "",
     ) -> None:  # fmt: skip
+        """`payload` is sent, and `into` receives the reply's payload. Both deadlines count from `now`, in loop time
+        (BULK-4)."""
         self.route = route
         self.request_id = request_id  # the client's request for which it is made
         self.header = header
@@ -137,6 +139,7 @@ class BulkClient:
         threads: int = THREADS, per_member: int = PER_MEMBER, chunk_bytes: int = DEFAULT_CHUNK_BYTES,
         stats: Stats | None = None,
     ) -> None:  # fmt: skip
+        """`hello()` returns this peer's hello, and `key` is the cluster key. Threads and connections are made on demand."""
         self.stats = stats or Stats()
         self.seals = BufferPool(SEALS, name="seal", chunk_bytes=chunk_bytes)
         self._opened = BufferPool(OPENED, name="opened", chunk_bytes=chunk_bytes)
@@ -169,13 +172,13 @@ class BulkClient:
         silence_s: float,
         done: Done,
     ) -> Transfer:
-        """Send header and payload. `done` gets (reply header, bytes received into `into`) or an AtollError. The
-        transfer fails after `silence_s` without a byte, after LONGEST_S in all (BULK-4), or when the returned Transfer
-        is cancelled. It fails without being tried during the back-off after a failed dial, if too many transfers wait
-        (BULK-2), and after `close`.
-
+        """Send header and payload to a member. `done` gets (reply header, bytes received into `into`) or an AtollError.
         After Unavailable the peer may or may not have acted on the transfer. Do not change `payload` or `into` before
         `done` is called (BULK-1).
+
+        The transfer fails after `silence_s` without a byte, after LONGEST_S in all (BULK-4), or when the returned
+        Transfer is cancelled. It fails without being tried if the member's address is unknown, during the back-off
+        after a failed dial, if too many transfers wait (BULK-2), and after `close`.
         """
         route = self._members.get(member_id) or self._members.setdefault(member_id, Route(member_id))
         now = self._loop.time()
@@ -203,7 +206,8 @@ class BulkClient:
             self._expire(job)
 
     def _fail(self, job: Job, error: AtollError) -> None:
-        """Report a failure once the current callback has returned. A result that comes later is dropped (BULK-1)."""
+        """Pass `error` to the job's `done`, once the current callback has returned. A result that comes later is
+        dropped (BULK-1)."""
         done, job.done = job.done, None
         if done is not None:
             self.stats.bulk_failed += 1
@@ -351,7 +355,8 @@ class BulkClient:
 
     def _expire(self, job: Job) -> None:
         """Give up a transfer that a worker has. If the worker has not begun to use the caller's memory, it no longer
-        will, and the failure is reported at once. Otherwise the worker is woken and reports it."""
+        will, and the failure is reported at once. Otherwise the worker is woken and reports the failure, or the result
+        if it has one already."""
         with self._lock:
             job.expired = True
             started = job.started
@@ -365,8 +370,8 @@ class BulkClient:
         self._fail(job, Unavailable(f"no bulk connection to peer {job.route.id} in time"))
 
     async def close(self) -> None:
-        """Fail all transfers, also running and later ones, and close all connections. Waits up to CLOSE_TIMEOUT_S for
-        each thread. Idempotent."""
+        """Fail all unfinished and all later transfers, and close all connections. Waits up to CLOSE_TIMEOUT_S for each
+        thread. Idempotent."""
         self._closing = True
         self._fail_waiting(list(self._waiting), Unavailable("this peer is shutting down"))
         for job in list(self._running):
@@ -388,7 +393,8 @@ class BulkClient:
     # -- in the worker threads
 
     def _work_on(self) -> None:
-        """A worker thread: run transfers until it takes None from the queue, or finds the event loop closed."""
+        """A worker thread: run transfers, dialling if needed, and pass each result or error to `_finished` on the loop.
+        Ends when it takes None from the queue, or finds the event loop closed."""
         while (item := self._work.get()) is not None:
             job, address = item
             CURRENT.set(job.request_id)  # only for this thread, until the next job

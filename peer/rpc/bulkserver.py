@@ -48,6 +48,7 @@ class BulkServer:
     """
 
     def __init__(self, handler: Handler, buffers: BufferPool, *, stats: Stats | None = None) -> None:
+        """`buffers` lends the memory for received payloads. The pools for sealing and decrypting are this server's own."""
         self.stats = stats or Stats()
         self.seals = BufferPool(SEALS, name="seal", chunk_bytes=buffers.chunk_bytes)
         self._opened = BufferPool(OPENED, name="opened", chunk_bytes=buffers.chunk_bytes)
@@ -90,7 +91,7 @@ class BulkServer:
         self._trimmer = asyncio.get_running_loop().call_later(TRIM_S, self._trim) if again else None
 
     def _serve(self, connection: BulkSocket) -> None:
-        """The thread of one connection: serve transfers until it ends."""
+        """The thread of one connection: serve transfers until it ends or fails, then close it. Errors are not raised."""
         try:
             while self._serve_one(connection):
                 pass
@@ -157,7 +158,7 @@ class BulkServer:
             return (False, frames.describe(error)), None, None
 
     async def close(self) -> None:
-        """End every connection and wait up to JOIN_S for each thread. Idempotent."""
+        """End every connection, refuse further ones, and wait up to JOIN_S for each thread. Idempotent."""
         self._closing = True
         if self._trimmer is not None:
             self._trimmer.cancel()

@@ -67,6 +67,7 @@ class BulkSocket:
     )
 
     def __init__(self, sock: socket.socket, session: Session) -> None:
+        """Take over a blocking socket after its handshake. Call `limit` before the first transfer."""
         self._sock = sock
         self._session = session
         self._limit_s = self._whole_s = 0.0
@@ -104,6 +105,7 @@ class BulkSocket:
             self._sock.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
+        """Close the socket. To wake a thread that is blocked in it, use `shut`."""
         with self._lock:
             self._sock.close()
 
@@ -118,8 +120,9 @@ class BulkSocket:
         return True
 
     def send(self, body: object, payload: memoryview | None, seals: BufferPool, request_id: str = "") -> None:
-        """Send one transfer. `seals` lends the memory for the sealed payload while it is being sent. Raises Invalid if
-        the transfer is too large or cannot be packed, Unavailable if `seals` has no free buffer in time."""
+        """Send one transfer: `body` in its header, then `payload`, if any. `request_id` goes along if the other side
+        reads such ids. `seals` lends the memory for the sealed payload while it is being sent. Raises Invalid if the
+        transfer is too large or cannot be packed, Unavailable if `seals` has no free buffer in time."""
         size = 0 if payload is None else len(payload)
         try:
             carries = request_id and self._session.takes_request_ids

@@ -38,6 +38,7 @@ class Exchange:
         *,
         stats: Stats | None = None,
     ) -> None:
+        """`hello()` returns this peer's hello, and `key` is the cluster key."""
         self.stats = stats or Stats()
         self._hello = hello
         self._key = key

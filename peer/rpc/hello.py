@@ -158,8 +158,8 @@ def answer(
 
 
 def refusal_of(dialler: Hello, listener: Hello, wanted: str) -> Refused | None:
-    """Why these two peers must not be connected, as the listener says it; None if they may. Both sides check it.
-    `wanted` is the member id that the dialler expects, or ""."""
+    """Why these two peers must not be connected; None if they may. Both sides call this, but the error is worded from
+    the listener's side. `wanted` is the member id that the dialler expects, or ""."""
     if dialler.cluster_id and listener.cluster_id and dialler.cluster_id != listener.cluster_id:
         return Refused(
             f"this peer belongs to cluster {listener.cluster_id}, not {dialler.cluster_id}",
@@ -209,6 +209,7 @@ def outdated(who: str) -> Refused:
 
 
 def _pack(value: object) -> bytes:
+    """Pack a hello, or the answer to one, as msgpack. Safe in any thread."""
     packed: bytes = msgpack.packb(value)  # not `frames.pack`: bulk connections are dialled in threads
     return packed
 

@@ -204,7 +204,7 @@ class Link(asyncio.Protocol):
             self.abort(Unavailable(f"peer {self.peer_id} broke the protocol: {e}"))
 
     def _receive(self, message: Any) -> None:
-        """Handle one message. Raises ProtocolError if it is malformed."""
+        """Handle one request, reply, failure report or GOODBYE. Raises ProtocolError if it is malformed."""
         request_id = ""
         if type(message) is list and len(message) == 3:
             kind, call_id, body = message
@@ -348,7 +348,8 @@ class Link(asyncio.Protocol):
         self._owner.lost(self)
 
     def _die(self, why: AtollError | None) -> None:
-        """Mark the link as closed, drop the queued messages, and fail the calls in flight."""
+        """Mark the link as closed, drop the queued messages, and fail the calls in flight with `why`, or with
+        Unavailable if it is None. Only the first call has an effect. The transport is not closed here."""
         if self.dead:
             return
         self.dead = True

@@ -52,6 +52,7 @@ class Listener:
         *,
         stats: Stats | None = None,
     ) -> None:
+        """`hello()` returns this peer's hello, and `key` is the cluster key. The port is not opened before `start`."""
         self.stats = stats or Stats()
         self._hello = hello
         self._key = key

@@ -48,6 +48,7 @@ class Cipher:
     __slots__ = ("_aead", "_decrypt", "_encrypt", "nonce")
 
     def __init__(self, key: bytes) -> None:
+        """`key` has KEY_BYTES bytes. The counter begins at 0."""
         assert len(key) == KEY_BYTES
         self._aead = AESGCM(key)
         self._encrypt = self._aead.encrypt
@@ -108,6 +109,8 @@ class Handshake:
     def __init__(
         self, *, initiator: bool, key: bytes, prologue: bytes, ephemeral: bytes | None = None
     ) -> None:
+        """Begin a handshake with the cluster `key` and a `prologue` that both sides share. Raises ValueError if the key
+        does not have KEY_BYTES bytes."""
         if len(key) != KEY_BYTES:
             raise ValueError(f"a cluster key has {KEY_BYTES} bytes, this one {len(key)}")
         self._initiator = initiator

@@ -68,6 +68,8 @@ class Peers:
         stats: Stats | None = None,
         jitter: Callable[[], float] = random.random,
     ) -> None:
+        """`hello()` returns this peer's hello, and `key` is the cluster key. `jitter()`, from 0 to 1, varies the
+        back-off."""
         self.handle = handle
         self.stats = stats or Stats()
         self._hello = hello
@@ -125,9 +127,9 @@ class Peers:
             )
 
     async def call_address(self, host: str, port: int, message: Message, deadline_s: float) -> list[Any]:
-        """Call whichever peer answers at an address, and return its reply; for joining. `deadline_s` counts from now,
-        and includes up to DIAL_TIMEOUT_S for opening a connection. Raises the AtollError that `done` of `call` would
-        get.
+        """Call whichever peer answers at an address, and return its reply; for joining. A link that was dialled to that
+        address is reused. `deadline_s` counts from now, and includes up to DIAL_TIMEOUT_S for opening a connection.
+        Raises the AtollError that `done` of `call` would get.
 
         Refused with code Self means that the address is this peer's own.
         """
@@ -176,7 +178,8 @@ class Peers:
     # -- links
 
     async def _dial(self, member_id: str, route: _Route) -> None:
-        """Open a link to a peer. If that fails, fail the waiting calls and begin the back-off."""
+        """Open a link to a peer. If that fails, begin the back-off, and fail the waiting calls unless the peer has
+        opened a link meanwhile."""
         try:
             address = self._address_of(member_id)
             if address is None:
@@ -347,7 +350,7 @@ class Peers:
     # -- the end
 
     def in_flight(self) -> int:
-        """Calls that have no answer yet, including those that wait for a connection."""
+        """The number of calls that are neither answered nor failed, including those that wait for a connection."""
         return sum(len(n.pending) for n in self._links) + sum(len(r.waiting) for r in self._routes.values())
 
     async def close(self) -> None:
