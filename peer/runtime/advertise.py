@@ -44,6 +44,7 @@ class Readdressed(PeerConfig):
 
     @property
     def advertised_host(self) -> str:
+        """The host that other peers and clients connect to: `present_host`, in place of `--advertise`."""
         return self.present_host
 
 
@@ -73,10 +74,12 @@ def own_address_entry(config: PeerConfig, before: Any) -> dict[str, str]:
 
 
 async def with_present_address(config: PeerConfig, before: Any, others: Places) -> PeerConfig:
-    """Return a `Readdressed` copy of `config` if the machine has lost the address of `--advertise`, else `config`. The
-    copy advertises an address that has a route to one of the first ASKED_MOST of `others`. Without such an address, or
-    if `--host` is no wildcard, return `config`, too. `before` is the content of DIR/peer.json, which shows whether the
-    machine ever had the address."""
+    """Return `config`, or a `Readdressed` copy if the machine has lost the address of `--advertise`.
+
+    `before`, the content of DIR/peer.json, must show that the machine had that address, and `--host` must be a
+    wildcard. The copy advertises a local address with a route to one of the first ASKED_MOST of `others`. If there is
+    none, a warning is logged and `config` is returned.
+    """
     gone = config.advertise
     known = isinstance(before, dict) and before.get(OWN) == gone
     if not (gone and known and is_wildcard(config.host)) or is_own(gone):
@@ -91,9 +94,12 @@ async def with_present_address(config: PeerConfig, before: Any, others: Places) 
 
 
 async def watch(config: PeerConfig, others: Callable[[], Places]) -> NoReturn:
-    """Raise Moved when the advertised address has to change: the machine has lost it and has another one, or has the
-    operator's address again. Never returns. Never raises if the machine did not have the advertised address at the
-    start, or if `--host` is not a wildcard."""
+    """Check the advertised address every LOOK_EVERY_S, and raise Moved when it has to change. Never returns.
+
+    It has to change if it is missing twice in a row and another address has a route to one of `others()`, or if the
+    machine has the operator's address again. It never changes if the machine did not have it at the start, or if
+    `--host` is not a wildcard.
+    """
     advertised = config.advertised_host
     mine = is_wildcard(config.host) and is_own(advertised)
     missed = False
