@@ -71,8 +71,11 @@ class VersionLister:
 
     async def run(self, after_key: bytes, after_version: str) -> VersionsPage:
         """Return a page that begins after the version `after_version` of `after_key`, or after all versions of that key
-        if `after_version` is "". If it is "null" and the null version is gone, the page begins with that key's first
-        version. Raises Invalid for a malformed id, Corrupt, and as `Scans.page`."""
+        if `after_version` is "". Raises Invalid for a malformed id, Corrupt, and as `Scans.page`.
+
+        After "null", if the null version is gone, the page begins with that key's newest version. `after_version` is
+        ignored if the key lacks the listing's prefix or falls under a common prefix.
+        """
         page = self._page
         start = page.begin(after_key)
         if after_version and page.lists(after_key):
@@ -83,13 +86,14 @@ class VersionLister:
         return VersionsPage(page.entries, page.prefixes, page.next)
 
     async def of_key(self, key: bytes, after_version: str) -> VersionsPage:
-        """Return a page of this key's versions alone: those after a version, or the first ones for "". The lister's
-        prefix must be the key. Raises as `run`."""
+        """Return a page of this key's versions alone: those older than `after_version`, or from the newest on if that
+        is "". The lister's prefix must be the key. Raises as `run`."""
         await self._list_key(key, await self._current(self._known, key), after_version)
         return VersionsPage(self._page.entries, self._page.prefixes, self._page.next)
 
     async def _list_from(self, start: bytes) -> bytes | None:
-        """List some keys from `start` on. Return the key to go on with, None if the page ends."""
+        """Add the versions of the next keys, from `start` on, to the page. Return the key to go on with, None if the
+        page ends."""
         page, known = self._page, self._known
         found = await self._scans.page(self._heads, start, page.end, page.left + 1, known.generation)
         settled = await settle_heads(self._env, found.entries, known, self._current)
@@ -167,9 +171,9 @@ class VersionLister:
 
 
 def _place_behind(after: str, apart: list[Head]) -> bytes | None:
-    """Return the place of the version id `after`. For "null" that is the place of the null version among the versions
-    `apart`. Return None if they have none: it is gone, so the key is listed from its beginning. Raises Invalid for a
-    malformed id."""
+    """Return the place of the version id `after`. For "null" that is the place of the null version in `apart`, which
+    holds the key's head and null version. Return None if the null version is gone: the key is then listed from its
+    beginning. Raises Invalid for a malformed id."""
     if after == NULL:
         return next((version.place for version in apart if version.is_null), None)
     place = place_in(after)

@@ -34,7 +34,7 @@ def user_label(user: bytes) -> bytes:
 
 def weigh(row: bytes, value: bytes) -> Weight | None:
     """Return the bytes and objects that a row adds to usage, and under which labels; None if it does not count, or if
-    this version cannot read it. `row`: the row key. `value`: the register's whole value, not only its payload."""
+    this software cannot read it. `row`: the row key. `value`: the register's whole value, not only its payload."""
     table = row[0]
     if table not in (OBJECT, HISTORY, PART):
         return None
@@ -58,7 +58,8 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
 
 
 def _weight(bucket: bytes, size: int, count: int, more: dict[str, Any] | None) -> Weight:
-    """`size` bytes and `count` objects, charged to the bucket and to the user that `more` names, if any."""
+    """The weight of `size` bytes and `count` objects. It is charged to the bucket, and to the user if `more`, the
+    record's optional fields, names one."""
     user = (more or {}).get(USER)
     return Weight((bucket,) if user is None else (bucket, user_label(user)), size, count)
 

@@ -45,6 +45,7 @@ class Writes:
     def __init__(
         self, replica: Replica, chunks: Chunks, buckets: Buckets, rekeying: Rekeying, garbage: GarbageCan | None
     ) -> None:  # fmt: skip
+        """`garbage` is told of chunks that may no longer be needed; with None, they are not reported."""
         self.replica = replica
         self.rekeying = rekeying
         self.chunks = chunks
@@ -101,11 +102,11 @@ class Writes:
     async def commit(
         self, bucket: str, key: bytes, change: HeadChange, attempts: contextlib.ExitStack, referred: Bucket | None = None
     ) -> Done:  # fmt: skip
-        """Have a head accepted (`peer.objects.commit`). `referred`: the bucket for which its bytes were stored; None
-        for a deletion. The attempts that this issues stay open until `attempts` closes. If the bucket has got limits or
-        another encryption key since `referred`, room is reserved or the bytes are stored again first. In a bucket with
-        versions, the key may then be tidied in the background (`_tidy`). Raises as `in_bucket`, `Commit.run`,
-        `Allowance.need` and `_rekeyed`.
+        """Commit a change of a key's head (`peer.objects.commit`). `referred`: the bucket's record for which the bytes
+        were stored; None for a deletion. If the bucket has got its first limits since, room is reserved first. If it
+        has another encryption key, the bytes are stored again first. The attempts that this issues stay open until
+        `attempts` closes. In a bucket with versions, the key may be tidied afterwards in the background (`_tidy`).
+        Raises as `in_bucket`, `Commit.run`, `Allowance.need` and `_rekeyed`.
 
         BUCKET-5  A head is accepted only if its bytes are encrypted with the key that the bucket's record names, at the
         record's generation. So once a bucket's encryption is on, no plain object is added (BUCKET-3).
@@ -175,13 +176,15 @@ class Writes:
             return await commit.run(known, attempts)
 
     def _tidy(self, known: Bucket, key: bytes, head: Head) -> None:
-        """Tidy the versions of a key in the background, unless TIDYING_MOST such tasks run: move a delete marker into
-        history, and remove a null version that a new one has replaced. `upkeep` does what is left undone here."""
+        """Start a background task that tidies a key after the write of `head`. It moves a delete marker into history,
+        or removes the null version that a new one has replaced. Does nothing for other heads, or while TIDYING_MOST
+        such tasks run. `upkeep` does what is left undone here."""
         if not (head.is_marker or head.is_null) or self.tidying >= TIDYING_MOST:
             return
         self.tidying += 1
 
         async def tidy() -> None:
+            """Run `History.tidy`; an AtollError is only logged."""
             try:
                 await self.history(known, key).tidy(head)
             except AtollError as error:
@@ -204,8 +207,8 @@ class Writes:
             await self.chunks.refer_all(split_names(names), attempt, back)
 
     def abandon(self, attempt: bytes, back: bytes, named: Sequence[tuple[bytes, int]]) -> None:
-        """Report what was stored for this attempt to garbage collection, as perhaps no head names it. `back`: the
-        head's row key. `named`: groups (concatenated chunk names, kind), as `layout.named_in` returns them."""
+        """Report what was stored for this attempt to `garbage`, unless that is None: perhaps no head names it. `back`:
+        the head's row key. `named`: groups (concatenated chunk names, kind), as `layout.named_in` returns them."""
         for names, kind in named:
             if self.garbage is not None and names:
                 self.garbage.failed(attempt, back, names, kind)
