@@ -54,6 +54,7 @@ class _Member:
     """One data directory. Its peer may be running."""
 
     def __init__(self, path: Path) -> None:
+        """Open the directory read-only, without a lock. Raises NotFound or Corrupt if it has no readable database."""
         self.rows = OfflineRows(path / "rows" / "atoll.db")
         self.segments = OfflineSegments(path / "segments")
 
@@ -114,6 +115,7 @@ class _Auditor:
     """One audit of a cluster in the ring `epoch`. `members` has the data directories by member id."""
 
     def __init__(self, epoch: Epoch, members: dict[str, _Member], deep: bool) -> None:
+        """`deep`: also read and verify the bytes of the chunks that are in use."""
         self._epoch = epoch
         self._members = members
         self._deep = deep
@@ -163,7 +165,7 @@ class _Auditor:
 
     def _record(self, key: bytes, payload: bytes) -> None:
         """Check the chunks that the record in the row `key` uses. If it is the head of a key that has an object, count
-        that. Raises Corrupt."""
+        that object. Raises Corrupt."""
         if key[0] == OBJECT:
             head = decode_head(payload)
             if isinstance(head, Unsettled):

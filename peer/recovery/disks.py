@@ -51,6 +51,7 @@ class Disk:
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Close the database, and release the directory's lock."""
         self.close()
 
     def close(self) -> None:
@@ -60,7 +61,8 @@ class Disk:
         self._lock.close()
 
     def epoch(self) -> Epoch | None:
-        """The newest ring that this peer knew; None if it knew none or its row cannot be read."""
+        """The newest ring that this peer knew; None if it knew none or its row cannot be read. Damage is noted in
+        `problems`."""
         if self.rows is None:
             return None
         try:
@@ -95,6 +97,7 @@ class ChunkIndex:
     is built when it is first used, which reads all segments."""
 
     def __init__(self, disks: Sequence[Disk]) -> None:
+        """Create a temporary folder for the index; `close` deletes it."""
         self._disks = disks
         self._found: sqlite3.Connection | None = None
         self._folder = tempfile.TemporaryDirectory(prefix="atoll-recover-")

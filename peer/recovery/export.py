@@ -43,11 +43,12 @@ class Export:
     """The buckets and objects that several data directories hold together.
 
     Raises StartupError if a peer runs in one of them, NotFound if one is no data directory or none knows its ring,
-    Corrupt if they belong to different clusters, Invalid if `master_file` is unreadable or malformed.
+    Corrupt if they belong to different clusters, Invalid if `master_file` is unreadable or malformed, OSError if a
+    directory cannot be opened.
     """
 
     def __init__(self, paths: Sequence[Path], master_file: Path | None = None) -> None:
-        """`master_file`: a file with the master keys that encrypted buckets need."""
+        """Lock and open the directories. `master_file`: a file with the master keys that encrypted buckets need."""
         self._masters = Masters(
             () if master_file is None else masters_in(_text_of(master_file), str(master_file))
         )
@@ -77,6 +78,7 @@ class Export:
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Close and unlock the directories, and delete the temporary index of chunks."""
         self._stack.close()
 
     @property
@@ -100,10 +102,12 @@ class Export:
         return found
 
     def objects(self) -> Iterator[Found | str]:
-        """Yield the current version of every key, unless it is a delete marker, in the order of row keys, not of names.
-        If the removal of the current version was interrupted, yield the version that a peer would make current. If a
-        head cannot be decoded, yield a sentence that says so instead. An object without an intact row is only noted in
-        `problems`. A bucket without a readable record is named `bucket-` and its id in hex."""
+        """Yield the current version of every key, unless it is a delete marker. The order is that of row keys, not of
+        names. If the removal of the current version was interrupted, yield the version that a peer would make current.
+
+        For a head that cannot be decoded, yield a sentence that says so. An object without an intact row is only noted
+        in `problems`. A bucket without a readable record is named `bucket-` and its id in hex.
+        """
         names = self.buckets()
         for key, _, payload, held in self._registers(bytes((OBJECT,)), bytes((OBJECT + 1,))):
             if payload is None:
@@ -199,8 +203,8 @@ class Export:
         raise Corrupt("its bytes are on none of these disks")
 
     def _chunk(self, name: bytes) -> bytes:
-        """The verified bytes of a chunk, found by its row or, failing that, by its header. The first search by header
-        reads all segments. Raises Corrupt if no disk holds the chunk intact."""
+        """The verified bytes of a chunk, found by its row or, failing that, by its record's header in a segment. The
+        first search by header reads all segments. Raises Corrupt if no disk holds the chunk intact."""
         key = chunk_key(name, self._power)
         for disk in self.disks:
             data = disk.chunk(key)

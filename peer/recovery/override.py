@@ -46,7 +46,7 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
 
     Raises Invalid if `lost` is empty, has a wrong name or names the survivor, NotFound if `disk` is no data directory,
     Conflict (code NotNeeded) if every partition and the voters keep a majority, Corrupt if the survivor does not know
-    its ring, StartupError if a peer runs there.
+    its ring, StartupError if a peer runs there, OSError if `disk` cannot be opened.
     """
     with Disk(disk) as opened:
         epoch = opened.epoch()
@@ -124,6 +124,7 @@ async def write_ring(database: Path, epoch: Epoch, more: Sequence[Write]) -> Non
     done: asyncio.Future[AtollError | None] = loop.create_future()
 
     def end(error: AtollError | None) -> None:
+        """End the wait with the commit's outcome: None or an error. Only the first call counts."""
         if not done.done():
             done.set_result(error)
 
