@@ -38,7 +38,8 @@ def is_ceiling(ballot: bytes) -> bool:
 
 
 def after(ballot: bytes) -> bytes:
-    """The least ballot above this one. An owner that promises it no longer accepts this one."""
+    """The least ballot above this one; the greatest possible ballot is returned as it is. An owner that promises the
+    result no longer accepts lower ballots."""
     number = int.from_bytes(ballot, "big") + 1
     return min(number, (1 << 8 * BALLOT_BYTES) - 1).to_bytes(BALLOT_BYTES, "big")
 
@@ -47,6 +48,7 @@ class BallotClock:
     """Issues ballots for one start of this peer. Each is greater than all earlier ones, and than every `above` so far."""
 
     def __init__(self, env: Env, member_id: str, boot: int) -> None:
+        """`member_id`: 16 hex digits. `boot`: the number of this start of the peer (BALLOT-1)."""
         self._env = env
         self._tail = bytes.fromhex(member_id) + boot.to_bytes(4, "big")
         assert len(self._tail) == 12, "a member id is 8 bytes"

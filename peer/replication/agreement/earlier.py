@@ -20,6 +20,7 @@ class Earlier:
     """The last KEPT different tables before the present one, newest first. They are durable."""
 
     def __init__(self, rows: RowStore) -> None:
+        """Load the kept tables from the database. Raises Corrupt if one is damaged."""
         found = meta.items(rows, _TABLES, 2 * KEPT)
         self.tables: list[tuple[int, Table]] = [
             (int.from_bytes(key[len(_TABLES) :], "big"), Table.decode(value))
@@ -27,17 +28,20 @@ class Earlier:
         ]
 
     def owners(self, partition: int) -> list[str]:
-        """The owners of a partition in the kept tables, the latest first. Some may still be owners, or have left the
-        ring."""
+        """The owners of a partition in the kept tables, each once, the latest first. Some may still be owners, or have
+        left the ring."""
         found: dict[str, None] = {}
         for _, table in self.tables:
             found.update(dict.fromkeys(table.owners(partition)))
         return list(found)
 
     def replaced(self, old: Epoch | None, new: Epoch) -> tuple[list[Write], Callable[[], None]]:
-        """Prepare to keep the tables that `new` replaces: that of `old`, and `new.previous`. A kept table that equals the
-        one of `new` is dropped, as are the oldest beyond KEPT. Nothing changes yet: return the writes to add to the commit
-        that installs `new` after `old`, and a function that updates `tables`, to call once the commit is durable."""
+        """Prepare to keep the tables that the epoch `new` replaces: that of `old`, and `new.previous`. A kept table
+        that equals the one of `new` is dropped, as are the oldest beyond KEPT.
+
+        Nothing changes yet. Return the writes for the commit that installs `new`, and a function to call once that
+        commit is durable.
+        """
         tag = new.generation << 40 | new.number
         before = {old.generation << 40 | old.number: old.table} if old is not None else {}
         if new.previous is not None and new.previous not in before.values():
@@ -55,6 +59,7 @@ class Earlier:
         writes += [meta.remove(_key(at)) for at, _ in self.tables if at not in wanted]
 
         def kept() -> None:
+            """Update `tables` to what the commit has stored."""
             self.tables = list(wanted.items())
 
         return writes, kept

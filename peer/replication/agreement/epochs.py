@@ -59,10 +59,12 @@ def tag_of(epoch: Epoch) -> int:
 def store(
     rows: RowStore, epoch: Epoch, more: Sequence[Write], done: Callable[[AtollError | None], None]
 ) -> None:
-    """Store this epoch as the current one of a database, in one commit with the writes `more` (EPOCH-6). The commit
-    also adds it to the history of epochs, which keeps the last HISTORY_KEPT, and raises the database's format to what
-    its level needs. `done` gets None once the commit is durable, or its error. A newer stored epoch is overwritten,
-    too."""
+    """Queue a commit that stores this epoch as the current one of a database, even over a newer one, with the writes
+    `more`. `done` gets None once the commit is durable, or its error.
+
+    The commit also adds the epoch to the history, which keeps the last HISTORY_KEPT. It upgrades the database's format
+    to what the epoch's level needs (EPOCH-6).
+    """
     key = _HISTORY + tag_of(epoch).to_bytes(8, "big")
     # Only the keys are read, so that a damaged summary does not keep an epoch from being installed.
     earlier = [known for known, _ in rows.scan(meta.TABLE, _HISTORY, key, 2 * HISTORY_KEPT)]
@@ -116,9 +118,10 @@ class Epochs:
         installed: Callable[[Epoch], None],
         raised: Callable[[], None] = lambda: None,
     ) -> None:
-        """`holds_rows()` says whether this peer holds rows, or has purged some. `installed(epoch)` is called when a
-        newer epoch is durable and in force, but not for the one on the disk at the start. `raised()` is called when the
-        database has become ready for a higher format level (`self.level`)."""
+        """Load the current epoch and this peer's vote from the database. `holds_rows()` says whether this peer holds
+        rows, or has purged some. `installed(epoch)` is called when a newer epoch is durable and in force, but not for
+        the one on the disk at the start. `raised()` is called when the database has become ready for a higher format
+        level (`self.level`)."""
         self._env = env
         self._rows = rows
         self._me = me
@@ -196,12 +199,14 @@ class Epochs:
         return None
 
     def _persist(self, durable: Callable[[], None], reply: Reply) -> None:
-        """Store this peer's vote, raise `self.level` to that of the accepted epoch (EPOCH-6), then call `durable`. If
-        the commit fails, answer with the status of the error; vote and fence then stay changed in memory."""
+        """Store this peer's vote. Once it is durable, lift `self.level` to that of the accepted epoch (EPOCH-6) and
+        call `durable`. If the commit fails, answer with the status of the error; vote and fence then stay changed in
+        memory."""
         state = (self.tag, self._promised, self._accepted, self._value, self._fenced)
         level = Epoch.decode(self._value).format_level if self._value else 0
 
         def done(error: AtollError | None) -> None:
+            """Answer with the commit's error, or else update `self.level` and call `durable`."""
             if error is not None:
                 reply((status_of(error),))
             else:
@@ -224,6 +229,7 @@ class Epochs:
         is as new or newer."""
 
         def installed(error: AtollError | None) -> None:
+            """Answer OK, FAILED if the epoch was refused, or the status of the commit's error."""
             if isinstance(error, Refused):
                 return reply((FAILED, error.code, str(error)))
             return reply((status_of(error),) if error else (OK,))
@@ -251,6 +257,7 @@ class Epochs:
         writes, stored = self.earlier.replaced(self.current, epoch)
 
         def done(error: AtollError | None) -> None:
+            """Put the stored epoch in force, unless the commit failed or one as new is in force. Then call `then`."""
             if error is None and tag > self.tag:
                 stored()
                 self.current = epoch
@@ -280,7 +287,7 @@ class Epochs:
     async def catch_up(self, tag: int, first: str = "") -> None:
         """Fetch and install the epoch `tag` or a newer one. Ask the member `first`, then the others in turn until one
         sends it. It is no error if none is found. If another call is fetching already, only wait for that one, whatever
-        its tag. Does nothing before this peer has joined.
+        its tag. Does nothing if the current epoch is as new, or before this peer has joined.
 
         If this peer's disk cannot store the epoch, no error is raised. The caller may have sent accepts, and such an
         error would mean that nothing changed (REG-3).

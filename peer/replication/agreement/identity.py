@@ -71,8 +71,9 @@ class Identity:
         self, env: Env, rows: RowStore, me: str, send: Send, on_amnesia: Callable[[Amnesia], None],
         unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
-        """`on_amnesia` is called if the answers to a report (`report_to`) show, while this peer runs, that it is an old
-        copy. `unsafe` names safeguards that a simulation switches off."""
+        """Load the known starts, and add this one in memory; `begin` stores it. `on_amnesia` is called if the answers
+        to a report (`report_to`) show, while this peer runs, that it is an old copy. `unsafe` names safeguards that a
+        simulation switches off."""
         self._env = env
         self._rows = rows
         self._send = send
@@ -173,10 +174,13 @@ class Identity:
         return (BOOTS, 0, [mine, *self._known()], self._before, self._lineage)
 
     def on_boots(self, message: messages.Boots, reply: Reply) -> None:
-        """Record the starts that the sender lists, its own and those of others, and answer with the starts that this
-        peer knew before. The answer waits until new starts are durable; higher commit sequences are stored later. A
-        failed commit is answered with its status. If this peer's records show that the sender is an old copy, nothing
-        is recorded, and the answer shows it the evidence (ID-4)."""
+        """Record the starts that the sender lists, its own and those of others. Answer with the starts that this peer
+        knew before, and with its own if that is confirmed (ID-5).
+
+        The answer waits until new starts are durable; higher commit sequences are stored later. A failed commit is
+        answered with its status. If this peer's records show that the sender is an old copy, nothing is recorded, and
+        the answer shows it the evidence (ID-4).
+        """
         table, sender_before, lineage = message.table, message.before, message.lineage
         before = self._known()
         if self.confirmed:  # ID-5
@@ -194,14 +198,15 @@ class Identity:
             return reply((OK, before))
 
         def done(error: AtollError | None) -> None:
+            """Answer with the starts known before, or with the status of the commit's error."""
             reply((status_of(error),) if error is not None else (OK, before))
 
         self._persist(done)
         return None
 
     def _note(self, member: str, boot: int, sequence: int, nonce: int) -> None:
-        """Record a start of a member, or raise the commit sequence seen in it (ID-4). Only memory changes, within the
-        limits MEMBERS_KEPT and STARTS_KEPT."""
+        """Record a start of a member, or raise the commit sequence seen in it (ID-4). Only memory changes. Members
+        beyond MEMBERS_KEPT are ignored; beyond STARTS_KEPT, a member's oldest start is forgotten."""
         starts = self._seen.get(member)
         if starts is None:
             if len(self._seen) >= MEMBERS_KEPT:
@@ -226,7 +231,8 @@ class Identity:
                 del starts[start]
 
     def ring_changed(self, everybody: frozenset[str]) -> None:
-        """Forget peers that are not members now and were not at the last change (ID-7)."""
+        """Forget peers that are not members now and were not at the last change (ID-7). `everybody`: the ids of the new
+        ring's members; in a joint epoch also of its previous ones."""
         strangers = self._seen.keys() - everybody
         for member in strangers & self._strangers:
             del self._seen[member]
@@ -248,6 +254,7 @@ class Identity:
         self._persisted_s = self._env.now()
 
         def committed(error: AtollError | None) -> None:
+            """Unless the commit failed, count its starts as durable. Then call `done`."""
             if error is None:
                 self._starts_durable = max(self._starts_durable, starts)
             done(error)

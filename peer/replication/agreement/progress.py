@@ -24,6 +24,7 @@ class Progress:
     earlier time as owner (PROGRESS-1), MERGED at the end."""
 
     def __init__(self, rows: RowStore) -> None:
+        """No epoch's states are known until `load` is called."""
         self._rows = rows
         self._tag = -1
         self._states: dict[int, int] = {}
@@ -46,17 +47,18 @@ class Progress:
             self._rows.commit(stale, lambda _: None)
 
     def state(self, partition: int) -> int:
-        """The state of a partition in the present epoch: 0, CLEAN or MERGED."""
+        """The state of a partition in the epoch that was loaded last: 0, CLEAN or MERGED."""
         return self._states.get(partition, 0)
 
     def writes(self, tag: int, partitions: Iterable[int], state: int) -> list[Write]:
-        """The writes that make a state durable. Call `note` once they are committed."""
+        """The writes that store `state` for these partitions in the epoch `tag`. Call `note` once they are committed."""
         prefix = _PREFIX + tag.to_bytes(8, "big")
         return [
             meta.write(prefix + partition.to_bytes(2, "big"), bytes((state,))) for partition in partitions
         ]
 
     def note(self, tag: int, partitions: Iterable[int], state: int) -> None:
-        """Note that the writes of this state are durable. Does nothing if another epoch is in force by now."""
+        """Set the state of these partitions in memory, once its `writes` are durable. Does nothing unless `tag` is the
+        epoch that was loaded last."""
         if tag == self._tag:
             self._states.update(dict.fromkeys(partitions, state))

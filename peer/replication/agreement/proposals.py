@@ -75,6 +75,7 @@ class _Plan:
     With `joint`, owners change in two steps, through a joint epoch."""
 
     def __init__(self, tag: int, joint: bool) -> None:
+        """Begin a plan that knows of no other proposer's change."""
         self.tag = tag
         self.joint = joint  # in two steps
         self.fence = False  # complete another proposer's change in one step
@@ -87,6 +88,8 @@ class Proposals:
     def __init__(
         self, env: Env, me: str, boot: int, epochs: Epochs, send: Send, holds_rows: Callable[[], bool]
     ) -> None:  # fmt: skip
+        """`boot`: the number of this peer's start, for ballots. `holds_rows()`: whether it holds rows, or has purged
+        some."""
         self._env = env
         self._me = me
         self._epochs = epochs
@@ -99,11 +102,14 @@ class Proposals:
         """Have `transform(current epoch)` decided, and return the epoch that is then in force.
 
         `transform` returns the wanted final epoch, or its argument if there is nothing left to do. It is called again
-        after every attempt, also a successful one, until it returns its argument. If sets of owners differ and the ring
-        holds rows, or cannot be fenced for a removal, the joint epoch that leads to the wanted one is decided and
-        returned; `transition` completes the change. Raises what `transform` raises, Unavailable, or UnknownOutcome if
-        this peer could not store what was decided. After Unavailable the change may still be decided, by another
-        proposer, if a voter has accepted it. An attempt that ends after `budget_s` is the last one.
+        after every attempt, also a successful one, until it returns its argument. An attempt that ends after `budget_s`
+        is the last one.
+
+        If sets of owners differ and the ring holds rows, or cannot be fenced for a removal, the joint epoch that leads
+        to the wanted one is decided and returned; `transition` completes the change.
+
+        Raises what `transform` raises, Unavailable, or UnknownOutcome if this peer could not store what was decided.
+        After Unavailable the change may still be decided, by another proposer, if a voter has accepted it.
         """
         until_s = self._env.now() + budget_s
         highest = NONE
@@ -152,9 +158,9 @@ class Proposals:
 
     async def _try(self, base: Epoch, wanted: Epoch, ballot: bytes, plan: _Plan, *, fence: bool) -> bytes:
         """Run Paxos once for the epoch after `base`. If a voter has accepted an epoch that may be decided, propose that
-        one, else `wanted`. Return NONE if an epoch was decided and installed, else the conflicting ballot, or `ballot`
-        if there is none. With `fence`, all members must promise and are fenced (EPOCH-1). Raises _NoFence, _FenceFirst,
-        Unavailable, or UnknownOutcome (`_announce`)."""
+        one, else `wanted`. Return NONE if a newer epoch is installed by now, also another proposer's, else the
+        conflicting ballot, or `ballot` if there is none. With `fence`, all members must promise and are fenced
+        (EPOCH-1). Raises _NoFence, _FenceFirst, Unavailable, or UnknownOutcome (`_announce`)."""
         tag = tag_of(base)
         voters = set(base.voters())
         majority = len(voters) // 2 + 1

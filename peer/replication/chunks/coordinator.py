@@ -73,6 +73,7 @@ class Chunks:
         named = self._env.future()
 
         def hashed(name: bytes) -> None:
+            """Pass the chunk's name to the waiting put; if that was cancelled, release the buffer."""
             if named.cancelled():
                 release(buffer)
             else:
@@ -93,8 +94,8 @@ class Chunks:
         reference says that the put `attempt` needs the chunk; `back` is the row key of the head that will name the attempt.
 
         If that fails, as when too few owners hold the bytes, the chunk is read and put again; then fallbacks count
-        towards the majority. For each owner that lacks the chunk a hint is kept. Raises Corrupt if no member holds the
-        chunk, Unavailable or Full.
+        towards the majority. For each owner that lacks the chunk a hint is kept, within the limits of HINT-3. Raises
+        Corrupt if no member holds the chunk, Unavailable or Full.
         """
         try:
             await Put(self._shared, name, attempt, back).run()
@@ -180,8 +181,8 @@ class Chunks:
                 self._repair(owner, get.name, get.source)
 
     def _repair(self, owner: str, name: bytes, source: str) -> None:
-        """Have one owner fetch a chunk from `source`. Another peer is not asked while the same request is open, or
-        REPAIRS_MOST requests are: anti-entropy finds the chunk later."""
+        """Ask one owner to fetch a chunk from `source`; for this peer itself, call `on_bad_copy`. Another peer is not
+        asked while the same request is open, or REPAIRS_MOST requests are: anti-entropy finds the chunk later."""
         if owner == self._me:
             return self.store.settled(name, lambda: self.on_bad_copy(name, source))
         one = (owner, name)

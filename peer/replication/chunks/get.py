@@ -109,6 +109,7 @@ class Get:
         """Read the chunk from this peer's own disk. A damaged copy is quarantined."""
 
         def read(result: int | AtollError) -> None:
+            """Pass the read's result to `_got`, and count a Corrupt error."""
             if isinstance(result, Corrupt):
                 self._shared.counts["corrupt"] += 1
             self._got(me, buffer, result)
@@ -121,6 +122,7 @@ class Get:
         shared.counts["remote_gets"] += 1
 
         def received(result: Any) -> None:
+            """Hash the received bytes to verify them; pass an error or a refusal to `_got`."""
             if isinstance(result, AtollError):
                 return self._got(member, buffer, result)
             reply, length = result
@@ -128,6 +130,7 @@ class Get:
                 return self._got(member, buffer, error_of(reply) or Refused("refused"))
 
             def named(name: bytes) -> None:
+                """Pass the length to `_got` if the bytes' hash is the chunk's name, else Corrupt."""
                 good = name == self.name
                 if not good:
                     shared.counts["corrupt"] += 1
@@ -158,8 +161,8 @@ class Get:
             self._left -= 1
 
     def _failed(self, member: str, error: AtollError) -> None:
-        """Note a member's error, and ask the next member. If there is none and no request is open, try the rest of the
-        ring once (`_ask_others`), or else end the get."""
+        """Note a member's error and, unless the get has ended, ask the next member. If there is none and no request is
+        open, try the rest of the ring once (`_ask_others`), or else end the get."""
         self._left -= 1
         self.failures.append((member, error))
         if self._future.done():
@@ -181,7 +184,8 @@ class Get:
             self._places = ring.prefer([one.id for one in ring.epoch.everybody if one.id not in asked])
 
     def _hedge(self, late: str) -> None:
-        """Report the member `late` as late, and ask the next one as well. Does nothing if none is left."""
+        """Report the member `late` as late, and ask the next one as well. Does nothing if none is left, or the get has
+        ended."""
         self._timer = None
         if not self._future.done() and self._places:
             self._shared.counts["hedges"] += 1

@@ -139,11 +139,13 @@ class Put:
             return True
 
     def _add_ref(self, member: str) -> None:
-        """Ask a member to add a reference to the bytes that it holds. If it lacks them, send them."""
+        """Ask a member to add a reference to the bytes that it holds. If it lacks them, go on with `_send_bytes`,
+        unless the put's transfers were cancelled meanwhile."""
         self._users += 1  # the bytes may have to be sent next
         self._asking.add(member)
 
         def replied(reply: Any) -> None:
+            """Send the bytes if the member lacks them and was not cut off; else note its answer."""
             if member not in self._asking:  # cut off meanwhile: the buffer may be in use for something else
                 return self._answered(member, error_of(reply))
             self._asking.discard(member)
@@ -196,6 +198,7 @@ class Put:
         header = ("put", self._ring.tag, self._name, self._attempt, self._back, *self._for_owner(member))
 
         def sent(result: Any) -> None:
+            """Note the transfer's result, and end its use of the buffer."""
             self._answered(member, error_of(result if isinstance(result, AtollError) else result[0]))
             self._end_use()
 
@@ -205,10 +208,12 @@ class Put:
     # --- their answers
 
     def _answered(self, member: str, error: AtollError | None) -> None:
-        """Note that a member holds the chunk durably (`error` None), or did not take it. After a failure a fallback is
-        asked for its slot, if the slot is empty, no other member is being asked for it, and the put has not failed.
-        This peer's held-back copy is stored if the majority needs it now. End the put once a majority of the slots is
-        filled, or can no longer be. With a majority, keep hints for the slots that stay empty."""
+        """Note that a member holds the chunk durably (`error` None), or did not take it. End the put once a majority of
+        the slots is filled, or can no longer be. With a majority, keep hints for the slots that stay empty.
+
+        After a failure, ask a fallback if the slot is empty, no other member is being asked for it, and the put has not
+        failed. If no fallback can be asked, store this peer's held-back copy if the majority needs it.
+        """
         slot = self._pending.pop(member)
         if error is None:
             self._shared.heard.note(member)
@@ -236,7 +241,8 @@ class Put:
             self._future.set_result(False)
 
     def _hint(self, *slots: str) -> None:
-        """Keep a hint for each of these owners whose slot is empty: it lacks this chunk and its reference."""
+        """Keep a hint for each of these owners whose slot is empty: it lacks this chunk and its reference. A hint may
+        be dropped (HINT-3)."""
         store = self._shared.store
         for slot in slots:
             if slot not in self._filled:

@@ -23,6 +23,7 @@ class Refer:
     """Adds references of one attempt to at least one and at most NAMES_MOST chunks."""
 
     def __init__(self, shared: Shared, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
+        """`attempt` and `back` are the reference to add to each chunk (`Chunks.put`). Nothing is sent before `run`."""
         self._shared = shared
         self._attempt = attempt
         self._back = back

@@ -70,8 +70,8 @@ def decode_reference(key: bytes, row: bytes) -> bytes:
 def named_extents(
     rows: RowStore, damaged: Callable[[], None] = lambda: None, lost: Callable[[bytes], None] | None = None
 ) -> Iterator[tuple[bytes, Extent]]:
-    """Yield (chunk name, extent) for every chunk whose bytes should be on disk, without damaged rows. Reads the rows in
-    pages.
+    """Yield (chunk name, extent) for every live or quarantined chunk. Rows that fail their checksum are skipped. Reads
+    the rows in pages.
 
     `damaged` is called for each chunk that is marked as lost or quarantined. `lost`, if it is given, is called with the
     name of each lost chunk; then these chunks are yielded, too, because their bytes may be there again.

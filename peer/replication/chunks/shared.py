@@ -56,6 +56,7 @@ class Shared:
     """A peer has one. `Chunks` creates it and passes it to each `Put`, `Get` and `Refer`."""
 
     def __init__(self, env: Env, ring: ChunkRing, store: ChunkStore, bulk: Bulk) -> None:
+        """Also sets `bulk.on_progress`, so that moving bytes count as a member's progress."""
         self.env = env
         self.me = ring.me
         self.ring = ring

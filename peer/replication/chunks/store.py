@@ -130,8 +130,8 @@ class ChunkStore:
         self.on_reference: Callable[[bytes], None] = lambda key: None
         """Called with the key of each new reference row (chunk key + attempt), once it is durable."""
         self.on_change: Callable[[bytes], None] = lambda key: None
-        """Called with a chunk's key when the chunk is stored again, lost, quarantined or deleted, or when references to
-        it are deleted."""
+        """Called with a chunk's key when the chunk is stored again, quarantined or deleted, or when references to it
+        are deleted. `lost` and `found_again` do not call it."""
         self.damaged = 0
         """The number of chunks whose bytes are lost or quarantined on this peer and have not been stored again."""
         self.counts = dict.fromkeys(_COUNTS, 0)
@@ -172,6 +172,7 @@ class ChunkStore:
         """
 
         def appended(result: Extent | AtollError) -> None:
+            """Commit the extent, unless the write failed or `tag` is no longer in force. Always call `release`."""
             try:
                 if isinstance(result, AtollError):
                     done(result)
@@ -211,6 +212,7 @@ class ChunkStore:
             writes.append(("chunks", key, encode_chunk_row(key, LIVE, extent)))
 
         def committed(error: AtollError | None) -> None:
+            """Unless the chunk was here already, keep or release the extent and resume waiting calls. Then call `done`."""
             if not duplicate:
                 if error is None:
                     self._disk.named(extent)
@@ -286,6 +288,7 @@ class ChunkStore:
         hint, hinted = self.hints.write_of(instead_of, key, size, back)
 
         def committed(error: AtollError | None) -> None:
+            """Report the commit's outcome to the hints, then to `done`."""
             hinted(error)
             done(error)
 
@@ -300,6 +303,7 @@ class ChunkStore:
             self._pending[key[:NAME_END]] += 1
 
         def committed(error: AtollError | None) -> None:
+            """Stop counting the references as pending, call `on_reference` for the new durable ones, then `done`."""
             for key, new in references.items():
                 chunk = key[:NAME_END]
                 self._pending[chunk] -= 1
@@ -369,6 +373,7 @@ class ChunkStore:
             return reply((BUSY,))
 
         def done(error: AtollError | None) -> None:
+            """Answer MISSING for NotFound, otherwise as `answer_to`."""
             reply((MISSING,) if isinstance(error, NotFound) else answer_to(error))
 
         return self.refer(message.name, message.attempt, message.back, done, message.instead_of)
@@ -381,6 +386,7 @@ class ChunkStore:
             return reply((BUSY,))
 
         def done(result: list[bool] | AtollError) -> None:
+            """Answer OK and which chunks are held, or with the status of the error."""
             reply(answer_to(result) if isinstance(result, AtollError) else (OK, result))
 
         return self.refer_all(message.names, message.attempt, message.back, done)
@@ -404,6 +410,8 @@ class ChunkStore:
             return done(NotFound("this peer does not hold the chunk"))
 
         def read(result: int | AtollError) -> None:
+            """Pass the result to `done`, after quarantining damaged bytes. If the chunk has moved, read it again
+            instead."""
             if isinstance(result, NotFound):
                 try:
                     moved = self.find(name) not in (None, extent)
@@ -443,7 +451,8 @@ class ChunkStore:
 
     def references(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bool]]:
         """Up to `limit` reference rows with start <= key < end, each as (key, whether it counts as a copy). A row does
-        not count if its commit has not been reported yet, if it is damaged, or if this peer lacks the chunk's bytes."""
+        not count if its commit has not been reported yet, if it is damaged, or if this peer lacks the chunk's bytes.
+        Raises Corrupt or Unavailable if the rows cannot be read."""
         live: dict[bytes, bool] = {}
         found = []
         for key, row in self._rows.scan("refs", start, end, limit):
@@ -493,6 +502,7 @@ class ChunkStore:
             return done(None)
 
         def committed(error: AtollError | None) -> None:
+            """Unless the commit failed, count the deletions and call `on_change` for each. Then call `done`."""
             if error is None:
                 self.counts["dropped"] += len(there)
                 for key in there:
@@ -552,6 +562,8 @@ class ChunkStore:
             self._committing[name] = []
 
         def committed(error: AtollError | None) -> None:
+            """Unless the commit failed, release the extent and call `on_change`. Then resume waiting calls, and call
+            `done`."""
             gone = extent.record_bytes if extent is not None and state != LOST else 0
             if error is None:
                 self.damaged -= state in (QUARANTINED, LOST)
@@ -582,6 +594,7 @@ class ChunkStore:
         key = self.key_of(name)
 
         def committed(error: AtollError | None) -> None:
+            """Count the chunk as damaged unless the commit failed. Call `on_change`, the waiting calls and `done`."""
             self.damaged += error is None
             self.on_change(key)
             for resume in self._committing.pop(name):
@@ -602,6 +615,8 @@ class ChunkStore:
         self._committing[name] = []
 
         def committed(error: AtollError | None) -> None:
+            """If a lost chunk is live again, update `damaged` and call `on_change`. Then call `done` and the waiting
+            calls."""
             if error is None and state == LOST:
                 self.damaged -= 1
                 self.on_change(key)
@@ -617,10 +632,12 @@ class ChunkStore:
 
     def found_again(self, extents: Iterable[tuple[bytes, Extent]], done: Ended) -> None:
         """Mark these chunks, each (name, extent), as live again. An earlier start had not found their bytes, for
-        example because a disk was not mounted. The bytes are not verified now; each read verifies them."""
+        example because a disk was not mounted. The bytes are not verified now; each read verifies them. `done` is
+        called when the change is durable or has failed."""
         keys = [(self.key_of(name), extent) for name, extent in extents]
 
         def committed(error: AtollError | None) -> None:
+            """Unless the commit failed, stop counting the chunks as damaged. Then call `done`."""
             if error is None:
                 self.damaged -= len(keys)
             done(error)
@@ -640,6 +657,8 @@ class ChunkStore:
             writes.append(("chunks", key, encode_chunk_row(key, LOST, extent)))
 
         def committed(error: AtollError | None) -> None:
+            """Unless the commit failed, count the chunks as lost, and those that were live as damaged. Then call
+            `done`."""
             if error is None:
                 self.damaged += live
                 self.counts["lost"] += len(writes)
