@@ -90,6 +90,7 @@ class Row:
 
     @staticmethod
     def of(head: Head) -> Row:
+        """Return the row of history to which this version belongs, whether or not it is stored there."""
         return Row(column_of(head.place, head.is_null))
 
     def holds(self, head: Head) -> bool:
@@ -111,6 +112,7 @@ class History:
     def __init__(
         self, replica: Replica, known: Bucket, key: bytes, garbage: GarbageCan | None = None
     ) -> None:
+        """`garbage` is told of the chunks of removed and replaced versions; with None they are not reported."""
         self._registers = replica.registers
         self._replica = replica
         self._garbage = garbage
@@ -125,14 +127,17 @@ class History:
 
     @property
     def _space(self) -> Space:
+        """The key space of the bucket's history."""
         return self._known.history(self._power)
 
     # --- reading
 
     async def current(self, *, want_side: bool = False) -> Version | None:
-        """Return the version in the head, which may be a delete marker; None if the head is empty, as it also is once a
-        delete marker was moved into history. An interrupted removal is finished first; if the disks are too full for
-        that, return the version that it will make current."""
+        """Return the version in the head, which may be a delete marker; None if the head is empty. The head is also
+        empty once a delete marker was moved into history.
+
+        An interrupted removal is finished first. If the disks are too full for that, return the version that the
+        removal will make current."""
         for _ in range(TRIES):
             read = await self._registers.read(self.row, gate=self._known.generation, want_side=want_side)
             head, self._head_ballot = decoded(read), read.ballot
@@ -171,7 +176,8 @@ class History:
         raise contended()
 
     async def newest(self) -> Head | None:
-        """Return the newest version in history, which may be a delete marker; None if history is empty."""
+        """Return the newest version in history, which may be a delete marker or a copy of the current version; None if
+        history is empty."""
         prefix = escaped(self._key)
         shard = self._space.shard_of(self._key)
         start: bytes | None = prefix
@@ -203,13 +209,15 @@ class History:
     # --- writing
 
     async def keep(self, read: Current) -> bytes:
-        """Copy the version that was read in the head into history. Return NONE once it is there, otherwise the ballot above
-        which the head must be read again."""
+        """Copy a version from the head into history, in place of what its row holds. `read`: a reading of the head,
+        with its inline bytes. Return NONE once the copy is there, otherwise the ballot above which the head must be
+        read again."""
         assert read.payload is not None
         head = Head.decode(read.payload)
         copy = copy_of(head)
 
         def judge(row: Current) -> Say:
+            """Write the copy and its inline bytes, unless the row holds it already."""
             return STANDS if row.payload == copy else Assign(copy, read.side)
 
         said, _ = await self._alter(Row.of(head), read, judge)
@@ -237,9 +245,11 @@ class History:
             await self._replace(mine.encode(), Assign(None))
 
     async def note_copy(self, mine: Head) -> None:
-        """If `mine` is still in the head and has a row in history as well, update that row and flag the head as KEPT;
-        give up if either changes meanwhile. Without the flag the version is counted twice (`weights`). Such a row
-        remains if a peer died before it replaced the head, or if the head was changed since."""
+        """Flag the head `mine` as KEPT if history has a row of this version, after updating that row. Without the flag
+        the version is counted twice (`weights`). Gives up if the head is no longer `mine`, or if the row changes
+        meanwhile.
+
+        Such a row remains if a peer died before it replaced the head, or if the head was changed since."""
         read = await self._read_head(want_side=True)
         if read.payload != mine.encode():
             return
@@ -250,7 +260,8 @@ class History:
 
     async def describe(self, version: str | None, change: Callable[[Head], Head]) -> Version | None:
         """Change the properties of a version, such as its tags; with `version` None, of the current one. Return the
-        version as it is afterwards; None if there is none, or if the id is malformed. A delete marker is not changed."""
+        version as it is afterwards; None if there is none, or if the id is malformed. A delete marker is not changed.
+        `change` takes the head and returns the new one; it may be called more than once."""
         row = None if version is None else row_named(version)
         if row is None and version is not None:
             return None
@@ -339,6 +350,7 @@ class History:
         now_us = self._replica.env.wall_us()  # one time for all judgements, as a lock could end in between
 
         def locked(head: Head) -> Denied | None:
+            """Return the error if the version's lock forbids its removal; None if it does not."""
             return None if head.more is None else Lock.of(head.more).refusal(now_us, bypass=bypass)
 
         above = NONE
@@ -428,6 +440,7 @@ class History:
         told: list[Current] = []
 
         def judge(current: Current) -> type[Keep]:
+            """Note the head's value in `told`, and keep it."""
             told.append(current)
             return Keep
 
@@ -438,8 +451,9 @@ class History:
         self, row: Row, head: Current, judge: Callable[[Current], Say], *, want_side: bool = False,
         stands: Head | None = None, attempt: bytes = b"",
     ) -> tuple[Say, Current]:  # fmt: skip
-        """Change a row after a reading of the head (VERSION-4). Return the judge's verdict, and the value that it
-        judged. If the verdict is a ballot, the row is too young: the head must be read again, above this ballot.
+        """Change a row of history as `judge` decides. `head`: the preceding reading of the head (VERSION-4). Return the
+        judge's verdict, and the value that it judged. If the verdict is a ballot, the row is too young: the head must
+        be read again, above this ballot.
 
         The chunks of a replaced value are reported as garbage, unless the version `stands`, by default the new value,
         has the same `holder`. `attempt`: that of chunks which the new value is the first to name; Unavailable is raised
@@ -448,6 +462,8 @@ class History:
         sent: list[tuple[Say, Current]] = []
 
         def judge_age(current: Current) -> Any:
+            """Decide as `judge`, but write nothing to a row that is too young. Note the verdict in `told`, a write also
+            in `sent`."""
             said = judge(current)
             age = max(current.ballot, current.floor) if current.payload is None else current.ballot
             if isinstance(said, Assign) and age >= head.under and "old_reading" not in self._unsafe:
@@ -476,11 +492,12 @@ class History:
     async def _replace(
         self, there: bytes | None, by: Assign, since: bytes | None = None, *, attempt: bytes = b""
     ) -> bool:
-        """Replace the head's value if it is still `there` and, with `since`, still has that ballot. Return whether it was
-        replaced. `attempt`: that of chunks which `by` is the first to name; Unavailable is raised if it is no longer
-        open."""
+        """Write `by` into the head if it still holds the payload `there` and, with `since`, still has that ballot.
+        Return whether it was replaced. `attempt`: that of chunks which `by` is the first to name; Unavailable is raised
+        if it is no longer open."""
 
         def judge(current: Current) -> Any:
+            """Write `by` if the head's payload is `there` and its ballot matches `since`; otherwise keep the value."""
             found = current.payload
             if "any_token" in self._unsafe and all(
                 (one or b"").startswith(REMOVING) for one in (there, found)

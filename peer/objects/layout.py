@@ -48,11 +48,16 @@ class StoredContent(Protocol):
     """A record that says where bytes lie: the head of an object, or the record of a part."""
 
     @property
-    def size(self) -> int: ...
+    def size(self) -> int:
+        """The length of the object or part, in bytes."""
+
     @property
-    def kind(self) -> int: ...
+    def kind(self) -> int:
+        """Where the bytes lie, and so which form `names` has: INLINE, CHUNKS or another kind of `heads`."""
+
     @property
-    def names(self) -> bytes: ...
+    def names(self) -> bytes:
+        """The encoded list of the chunks, or of their manifests."""
 
 
 class Piece(NamedTuple):
@@ -122,8 +127,8 @@ class Run(NamedTuple):
 
 
 def runs_of(head: StoredContent, chunk_bytes: int) -> list[Run]:
-    """Return the lists of an object's chunks, in order; none if its bytes lie beside its head. `chunk_bytes`: the cluster's
-    chunk size. Raises Corrupt for a head that contradicts itself."""
+    """Return the lists of an object's chunks, in order; none if it is empty, or its bytes lie beside its head.
+    `chunk_bytes`: the cluster's chunk size. Raises Corrupt for a head that contradicts itself."""
     if head.kind == INLINE or not head.size:
         return []
     equal = 0 if head.kind in (PIECES, PIECE_MANIFESTS) else chunk_bytes
@@ -236,9 +241,9 @@ class Lists:
         self._covered = 0
 
     def names(self) -> list[tuple[bytes, int]]:
-        """Return what garbage collection must look at if no head is accepted, as two groups (concatenated names, kind):
-        the manifests stored so far, and, with kind 0, the chunks added since the last manifest. The second group is cut
-        off after as many chunks as a head can list."""
+        """Return what garbage collection must look at if no head is accepted, as two groups (concatenated names, kind).
+        The first has the manifests stored so far. The second, of kind 0, has the chunks added since the last manifest,
+        but only as many as a head can list."""
         manifests = Head(0, "", 0, "", None, b"", self._manifest, bytes(self._manifests))
         loose = Head(
             0, "", 0, "", None, b"", PIECES if self._sized else CHUNKS, bytes(self._listed[: self._most])

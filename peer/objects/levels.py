@@ -11,7 +11,8 @@ class Leveled(Protocol):
     """What has a format level, such as an epoch."""
 
     @property
-    def format_level(self) -> int: ...
+    def format_level(self) -> int:
+        """The ring's format level, which decides what formats peers may write."""
 
 
 def need(epoch: Leveled, level: int) -> None:

@@ -92,12 +92,13 @@ class Rule:
 
 
 def _given(fields: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Return the fields that have a value; None if there are none."""
+    """Return the fields that are not None; None if there are none."""
     return {name: value for name, value in fields.items() if value is not None} or None
 
 
 class Lifecycle:
-    """The rules of one bucket. `source`: the text that another protocol needs to return the rules as it got them.
+    """The rules of one bucket. `source`: notes on the form of each rule, so that S3 returns the rules as it got them
+    (`peer.s3.lifecycle`).
 
     `day_s`: the length of a day, which tests shorten.
     """
@@ -111,8 +112,8 @@ class Lifecycle:
 
     @staticmethod
     def parse(told: object, source: str = "") -> Lifecycle:
-        """Read the rules in a JSON document. Raises Invalid, which names the rule and what is wrong with it; also if
-        there is no rule, or more than RULES_MOST."""
+        """Read the rules in the decoded JSON document `told`. Raises Invalid, which names the rule and what is wrong
+        with it; also if there is no rule, or more than RULES_MOST."""
         document = _Fields("the document", told)
         rules = document.take("rules", list)
         document.end()
@@ -171,8 +172,8 @@ class Lifecycle:
         )
 
     def old_expired(self, key: bytes, head: Head, replaced_us: int, newer: int, now_us: int) -> bool:
-        """Whether an old version has expired that was replaced at `replaced_us`. `newer`: how many old versions are
-        newer."""
+        """Whether the old version `head` has expired. `replaced_us`: when it was replaced. `newer`: how many old
+        versions of the key are newer. Locks are not considered."""
         return any(
             rule.old_days is not None
             and newer >= rule.keep
@@ -211,6 +212,7 @@ class VersionsOfKey:
     """Judges the versions of one key. They are passed to `expired` one by one, newest first."""
 
     def __init__(self, lifecycle: Lifecycle, key: bytes, now_us: int) -> None:
+        """`now_us`: the time at which expiry is judged, in microseconds since 1970."""
         self._lifecycle = lifecycle
         self._key = key
         self._now_us = now_us
@@ -229,7 +231,8 @@ class VersionsOfKey:
         return self._lifecycle.old_expired(self._key, head, newer.modified_us, self._old - 1, self._now_us)
 
     def useless(self) -> Head | None:
-        """Call it after the last version. Return the delete marker if it is the only version and has expired, else None."""
+        """Return the key's delete marker if it is the only version and has expired, else None. Call it after all
+        versions were passed to `expired`."""
         last = self._last
         if self._told != 1 or last is None or not last.is_marker:
             return None
@@ -355,12 +358,12 @@ def _between(value: int, least: int, most: int) -> str:
 
 
 def _days(value: int) -> str:
-    """What is wrong with a number of days; "" if nothing is."""
+    """What is wrong with a number of days, which must be from 1 to DAYS_MOST; "" if nothing is."""
     return _between(value, 1, DAYS_MOST)
 
 
 def _length(value: str, most: int) -> str:
-    """What is wrong with a text that must have 1 to `most` characters; "" if nothing is."""
+    """What is wrong with a text that must be valid Unicode of 1 to `most` characters; "" if nothing is."""
     return (
         "" if value and len(value) <= most and _is_text(value) else f"must be text of 1 to {most} characters"
     )
@@ -394,7 +397,7 @@ def _tags(value: dict[Any, Any]) -> str:
 
 
 def _date(value: str) -> str:
-    """What is wrong with a date; "" if nothing is."""
+    """What is wrong with a date, which must be an ISO date of ten characters, in 1970 or later; "" if nothing is."""
     try:
         if len(value) == len("2027-01-31") and date.fromisoformat(value).year >= 1970:
             return ""
@@ -409,4 +412,5 @@ def _midnight_us(day: str) -> int:
 
 
 def _wrong(problem: str) -> Invalid:
+    """The error (InvalidLifecycle) for rules that have this problem."""
     return Invalid(f"lifecycle rules: {problem}", code="InvalidLifecycle")

@@ -41,6 +41,7 @@ async def list_objects(
     """
 
     async def page(known: Bucket) -> Listing:
+        """Scan the bucket's heads into one page. Delete markers are skipped, and interrupted removals are finished."""
         filling: PageBuilder[tuple[bytes, Head]] = PageBuilder(replica.env, prefix, delimiter, limit)
         space = known.objects(replica.epoch.partition_power)
         start = filling.begin(after)

@@ -66,8 +66,9 @@ class Masters:
     def __init__(
         self, keys: Sequence[bytes] = (), source: Source | None = None, *, every_s: float = math.inf, problem: str = ""
     ) -> None:  # fmt: skip
-        """`source` reads the keys again, for masters that were added since the start. `every_s`: how often that is done
-        even if no master is missing. `problem`: why the keys could not be read."""
+        """`keys`: the master keys, the newest first. `source` reads the keys again, for masters that were added since
+        the start. `every_s`: how often that is done even if no master is missing. `problem`: why the keys could not be
+        read."""
         self._source = source
         self.every_s = every_s
         self.problem = problem
@@ -126,6 +127,7 @@ def sealed_by(sealed: bytes) -> bytes:
 
 
 def missing_master(fingerprint: bytes = b"") -> MissingMaster:
+    """The error for a master key that this peer lacks. The message names its `fingerprint`, if one is given."""
     which = f" {fingerprint.hex()}" if fingerprint else ""
     return MissingMaster(
         f"this peer lacks the master key{which} for encrypted buckets; start it with --encryption-key-file, or ask"

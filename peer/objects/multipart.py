@@ -120,16 +120,18 @@ class Multipart:
     async def _at(
         self, bucket: str, key: bytes, upload: bytes, act: Callable[[UploadRows], Awaitable[T]]
     ) -> T:
-        """Call `act` with the rows of an upload, in the bucket as this peer knows it (`Writes.in_bucket`). Return its
-        result. Raises Invalid for a malformed key."""
+        """Call `act` with the rows of an upload, and return its result. The call is repeated if this peer's record of
+        the bucket was outdated. Raises as `Writes.in_bucket`, and Invalid for a malformed key."""
         check_key(key)
 
         async def in_bucket(known: Bucket) -> T:
+            """Call `act` with the upload's rows under this record of the bucket."""
             return await act(self._rows(known, key, upload))
 
         return await self._writes.in_bucket(bucket, in_bucket)
 
     def _rows(self, known: Bucket, key: bytes, upload: bytes) -> UploadRows:
+        """Return the accessor of an upload's row and parts in the bucket `known`. Nothing is read."""
         return UploadRows(self._replica, known, key, upload, self._writes.garbage)
 
     # --- begin, and send parts
@@ -161,6 +163,7 @@ class Multipart:
             raise too_large(self._uploads.largest)
 
         def begin(place: PartPlace) -> Upload:
+            """Return the Upload that will store the body as chunks, however small it is."""
             source = metered(body, size, place.allowance)
             return Upload(
                 self._uploads,
@@ -173,6 +176,7 @@ class Multipart:
             )
 
         def check(stored: Stored) -> Sealed:
+            """Return what `seal` adds to the part. Raises Invalid if the body did not have the announced `size`."""
             if size is not None and stored.size != size:
                 raise incomplete(stored.size, size)
             return Sealed() if seal is None else seal()
@@ -206,6 +210,7 @@ class Multipart:
         opens = await self._keys.cipher(KeyId(source.bucket_id, source.head.key_number))
 
         def begin(place: PartPlace) -> Excerpt:
+            """Return the Excerpt that will store the range, encrypted as the target bucket demands."""
             seals = PartKey(place.key, place.cipher)
             return Excerpt(self._uploads, source, start, stop, place.attempt, place.back, opens, seals)
 
@@ -215,9 +220,9 @@ class Multipart:
         self, bucket: str, key: bytes, upload: str, number: int, size: int, begin: Callable[[PartPlace], Storing],
         check: Callable[[Stored], Sealed],
     ) -> Part:  # fmt: skip
-        """Store the bytes that `begin` provides, and keep them as a part unless `check` raises. `size`: the number of
-        bytes to reserve in the quotas; 0 if it is not known. Raises Invalid unless `number` is from 1 to PARTS_MOST,
-        and as `_taking_parts`."""
+        """Store a part and return it. `begin` returns what stores the bytes. `check` then returns their ETag and
+        checksums, or raises to refuse the part. `size`: the number of bytes to reserve in the quotas; 0 if it is not
+        known. Raises Invalid unless `number` is from 1 to PARTS_MOST, and as `_taking_parts`."""
         place = upload_in(upload)
         if not 1 <= number <= PARTS_MOST:
             raise Invalid(
@@ -276,6 +281,7 @@ class Multipart:
         """Return up to `limit` stored parts with numbers above `after`. Raises NotFound (NoSuchUpload), Unavailable."""
 
         async def read(rows: UploadRows) -> PartsPage:
+            """Read the upload's record and one page of its parts. Raises NotFound if the upload is gone."""
             record = await rows.read()
             if record is None:
                 raise no_such_upload()
@@ -296,6 +302,7 @@ class Multipart:
         Unavailable."""
 
         async def page(known: Bucket) -> UploadsPage:
+            """Fill one page of uploads under this record of the bucket."""
             filling: PageBuilder[UnfinishedUpload] = PageBuilder(self._env, prefix, delimiter, limit)
             await self._fill(filling, known, after_key, after_upload, user, shows)
             return UploadsPage(filling.entries, filling.prefixes, filling.next)
@@ -377,7 +384,8 @@ class Multipart:
         return head
 
     async def _end(self, rows: UploadRows) -> None:
-        """Remove the row of a completed upload, and its parts in the background. What fails is left to upkeep."""
+        """Remove the row of a completed upload, then start to remove its parts in the background. What fails is left to
+        upkeep."""
         try:
             while (record := await rows.read()) is not None and not await rows.swap(record, None):
                 pass
@@ -392,6 +400,8 @@ class Multipart:
         completed, Unavailable."""
 
         async def remove(rows: UploadRows) -> None:
+            """Cancel an abandoned completion, then remove the upload. Raises NotFound also if the completion had
+            happened."""
             while True:
                 record = await rows.read()
                 if record is None:
@@ -408,8 +418,8 @@ class Multipart:
         await self._at(bucket, key, upload_in(upload), remove)
 
     async def tidy(self, known: Bucket, key: bytes, upload: bytes) -> None:
-        """Finish what a dead peer left undone; for upkeep. Removes the parts of an upload that is gone, and an upload
-        whose abandoned completion (`is_stale`) has made the object, if `made_by` still finds that. Raises Unavailable,
+        """Finish what a dead peer left undone with an upload; for upkeep. If the upload is gone, remove its parts. If
+        its completion is abandoned (`is_stale`) and `made_by` finds the object, remove the upload. Raises Unavailable,
         GateRefused."""
         rows = self._rows(known, key, upload)
         record = await rows.read()
@@ -428,6 +438,7 @@ class Multipart:
         self._dropping += 1
 
         async def drop() -> None:
+            """Remove the parts, and count this task as ended. An AtollError is only logged."""
             try:
                 await rows.drop_parts()
             except AtollError as error:

@@ -64,7 +64,7 @@ class Rule(NamedTuple):
     service: str = QUEUE
 
     def fits(self, event: str, key: bytes) -> bool:
-        """Whether the rule matches this change of this key."""
+        """Whether the rule matches this change of this key. `event`: S3's name for it, such as `s3:ObjectCreated:Put`."""
         return (
             (event in self.events or f"{event.rpartition(':')[0]}:*" in self.events)
             and key.startswith(self.prefix.encode())
@@ -79,7 +79,7 @@ class Rule(NamedTuple):
 
 
 def rules_of(bucket: Bucket) -> Sequence[Rule]:
-    """Return the rules of a bucket."""
+    """Return the notification rules in a bucket's record."""
     found = None if bucket.more is None else bucket.more.get(RULES)
     return [Rule(id, target, tuple(events), *rest) for id, target, events, *rest in found or ()]
 
@@ -98,6 +98,7 @@ async def set_rules(
     check(rules)
 
     def changed(bucket: Bucket) -> Bucket:
+        """Return the record with the new rules; without the field for them if there are none."""
         more = {field: value for field, value in (bucket.more or {}).items() if field != RULES}
         return replace(bucket, more=more | ({RULES: [list(rule) for rule in rules]} if rules else {}) or None)
 
@@ -209,4 +210,5 @@ def _members(events: Iterable[str]) -> set[str]:
 
 
 def _wrong(why: str) -> Invalid:
+    """The error (InvalidArgument) for notification rules that are refused for this reason."""
     return Invalid(f"these rules for notifications cannot be set: {why}", code="InvalidArgument")

@@ -35,6 +35,7 @@ class PageBuilder(Generic[E]):
     position after which the next page begins; None until more is found."""
 
     def __init__(self, env: Env, prefix: bytes, delimiter: bytes, limit: int) -> None:
+        """Begin an empty page. Its time (LONGEST_S) runs from now. `delimiter`: b"" for no common prefixes."""
         self._now = env.now
         self._until_s = env.now() + LONGEST_S
         self._prefix = prefix

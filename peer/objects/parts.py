@@ -60,6 +60,7 @@ class UploadRecord(NamedTuple):
     more: dict[str, Any] | None = None
 
     def encode(self) -> bytes:
+        """Return the payload of the upload's row."""
         return bytes(_pack((1, *self)))
 
     @staticmethod
@@ -86,6 +87,7 @@ class PartRecord(NamedTuple):
         return number
 
     def encode(self) -> bytes:
+        """Return the payload of the part's row."""
         return bytes(_pack((1, *self)))
 
     @staticmethod
@@ -105,6 +107,7 @@ class Part(NamedTuple):
 
     @staticmethod
     def of(number: int, record: PartRecord) -> Part:
+        """Return what clients see of the stored part with this number."""
         sums = (record.more or {}).get(SUMS)
         return Part(number, record.size, record.etag, record.modified_us, sums)
 
@@ -118,6 +121,7 @@ def upload_in(upload: str) -> bytes:
 
 
 def no_such_upload() -> NotFound:
+    """The error (NoSuchUpload) for an upload that is finished, aborted or unknown."""
     return NotFound(
         "there is no such upload: it was finished or aborted, or never begun; check its id and the key",
         code="NoSuchUpload",
@@ -130,6 +134,7 @@ class UploadRows:
     def __init__(
         self, replica: Replica, known: Bucket, key: bytes, upload: bytes, garbage: GarbageCan | None
     ) -> None:
+        """`upload`: the 20 bytes of the upload's id. `garbage` is told of the chunks of replaced and removed parts."""
         self.known = known
         self.key = key
         self.upload = upload
@@ -192,7 +197,7 @@ class UploadRows:
         return found[:limit], len(found) > limit
 
     async def drop_parts(self) -> None:
-        """Remove all parts that are there."""
+        """Remove the rows of all parts of the upload, and report their chunks as garbage (`put_part`)."""
         after, more = 0, True
         while more:
             found, more = await self.parts(after, DROPPED_AT_ONCE)

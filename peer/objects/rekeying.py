@@ -42,9 +42,11 @@ class Rekeying:
         moved: Moved | None = None,
     ) -> tuple[Head, bytes | None]:  # fmt: skip
         """Encrypt an object's bytes with the key `new` instead of `old`. `side`: its inline bytes as they are stored.
-        Return the new head, which is not committed, and its inline bytes, None if it has chunks. New chunks get
-        `attempt` and `back` as references, and the head names that attempt; an inline head keeps its own. `moved` is
-        awaited after each chunk, with its length. Raises as `add`."""
+        Return the new head, which is not committed, and its inline bytes, None if it has chunks.
+
+        The references of the new chunks get `attempt` and the back pointer `back`. The head names that attempt; an
+        inline head keeps its own. `moved` is awaited after each chunk, with its length. Raises as `add`; the new chunks
+        are then reported as possible garbage."""
         if head.kind == INLINE:
             cipher = await self.keys.cipher(old)
             text = side or b"" if cipher is None else cipher.opened(side or b"", head.salt)
@@ -73,8 +75,9 @@ class Rekeying:
         self, lists: Lists, source: StoredContent, old: KeyId, new: KeyId, attempt: bytes, back: bytes,
         moved: Moved | None = None,
     ) -> None:  # fmt: skip
-        """Store the chunks of an object or part with another key, and add them to `lists`. `moved` is awaited after
-        each chunk. Raises as `BucketKeys.cipher`, `chunk` and `Lists.add`."""
+        """Store the chunks of an object or part again, with the key `new` instead of `old`, and add them to `lists`.
+        Their references get `attempt` and the back pointer `back`. `moved` is awaited after each chunk. Raises as
+        `BucketKeys.cipher`, `chunk` and `Lists.add`."""
         opens, seals = await self.keys.cipher(old), await self.keys.cipher(new)
         pieces = Pieces(self._chunks.load, source, self._uploads.chunk_bytes)
         while piece := await pieces.next():

@@ -26,9 +26,9 @@ class Rewriting:
         self._writes = writes
 
     async def encrypt(self, known: Bucket, key: bytes, version: str) -> bool:
-        """Encrypt a version with its bucket's key, within the workers' limit of bytes a second. Return whether that was
-        done; it is not if the version is gone, is a delete marker, was changed meanwhile, or has the key already. In
-        the last case an outdated copy in history is updated (`History.renew`). Raises as `Rekeying.head` and
+        """Encrypt a version with its bucket's key, within the workers' limit of bytes a second, and return True. Return
+        False if the version is gone, is a delete marker, or was changed meanwhile. Also return False if it has the key
+        already; an outdated copy in history is then updated (`History.renew`). Raises as `Rekeying.head` and
         `History.swap`."""
         writes = self._writes
         history = writes.history(known, key)
@@ -57,5 +57,5 @@ class Rewriting:
 
 
 def is_plain(bucket: Bucket, head: Head) -> bool:
-    """Whether a version still has to be encrypted."""
+    """Whether a version still has to be encrypted: its bucket has a key that it lacks. False for a delete marker."""
     return head.key_number != bucket.key_number != 0 and not head.is_marker

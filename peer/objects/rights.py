@@ -57,8 +57,9 @@ class Rights:
         return None if rights is None else (bucket, rights)
 
     async def judging(self, name: str, *, fresh: bool = False) -> tuple[Bucket, Mapping[str, str]]:
-        """Return a bucket and the rights in it; {} if none are set. Raises NotFound, Unavailable. With `fresh`, the
-        bucket's record is read again, not taken from the cache."""
+        """Return a bucket and the rights by which requests in it are judged; {} if none are set. Raises as
+        `Buckets.find`, so NotFound for a bucket of another tenant than the caller's. Raises Unavailable also if the
+        rights keep changing. With `fresh`, the bucket's record is read again, not taken from the cache."""
         for tries in range(TRIES):
             bucket = await self._buckets.find(name, fresh=fresh or tries > 0)
             if not (id := rights_id(bucket)):

@@ -63,6 +63,7 @@ class Settings:
         wanted = Assign(None) if content is None else Assign(_HERE, content)
 
         def judge(_: Current) -> Assign:
+            """Write the new setting, whatever the register holds."""
             return wanted
 
         await self._replica.registers.change(self._row(found, name), judge)

@@ -98,8 +98,9 @@ class Objects:
         self, replica: Replica, chunks: Chunks, pool: BufferPool, inline_max: int = INLINE_MAX,
         garbage: GarbageCan | None = None, masters: Masters | None = None, work: Work = here,
     ) -> None:  # fmt: skip
-        """`pool`: the buffers that `chunks` reads into, and that bodies are read into. `masters`: the master keys that this
-        peer was given. `work` encrypts and decrypts."""
+        """`pool`: the buffers that `chunks` reads into, and that bodies are read into. `inline_max`: the size of the
+        largest object that is stored beside its head. `masters`: the master keys that this peer was given. `work`
+        encrypts and decrypts."""
         self.keys = BucketKeys(replica, chunks, pool, garbage, masters or Masters())
         self.buckets = Buckets(replica, self.keys)
         self.settings = Settings(replica, self.buckets)
@@ -134,7 +135,8 @@ class Objects:
         tags: dict[str, str] | None = None, seal: Seal | None = None, acl: str = "", lock: Lock = UNLOCKED,
         how: str = PUT, hash_chunk: HashChunk | None = None,
     ) -> Head:  # fmt: skip
-        """Store an object. It is durable on a majority when this returns. `size`: the body's length, None if it is unknown.
+        """Store an object, and return its head. It is durable on a majority when this returns. `size`: the body's
+        length, None if it is unknown.
 
         First the bytes are stored, then the head is accepted; until then nothing is visible. `operation`, 8 bytes: the
         id of this put. It is not done again, through any peer, while it is among the key's last 16 changes.
@@ -184,7 +186,8 @@ class Objects:
                     self._writes.abandon(attempt, upload.back, upload.names())
 
     def _more(self, acl: str, lock: Lock, sealed: Sealed, user: bytes) -> dict[str, Any] | None:
-        """Return the optional fields of a new head; None if it has none. Checksums are left out at format level 1."""
+        """Return the optional fields of a new head: ACL, checksums, user and lock; None if it has none. Checksums are
+        left out at format level 1."""
         more: dict[str, Any] = {ACL: acl} if acl else {}
         if sealed.sums and self._replica.epoch.format_level >= 2:
             more[SUMS] = sealed.sums
@@ -221,6 +224,7 @@ class Objects:
         version exists. `bypass` overrides a retention in governance mode."""
 
         async def remove(known: Bucket) -> Deleted:
+            """Remove the version under this record of the bucket. A record without versioning is read again first."""
             # A cached record may be outdated, and no owner is asked below that would refuse it.
             if known.versioning == NEVER:
                 known = await self.buckets.find(bucket, fresh=True)
@@ -250,6 +254,7 @@ class Objects:
         """Set who else may read an object, or one of its versions; "" for nobody else. Raises as `find` and `put`."""
 
         def changed(head: Head) -> Head:
+            """Return the head with the new ACL; without that field if `acl` is empty."""
             more = {name: value for name, value in (head.more or {}).items() if name != ACL}
             return head._replace(more=more | ({ACL: acl} if acl else {}) or None)
 
@@ -270,12 +275,14 @@ class Objects:
         self, bucket: str, key: bytes, change: Callable[[Lock], Lock], version: str | None = None, *,
         bypass: bool = False,
     ) -> Head:  # fmt: skip
-        """Change the lock of a version, or of the current one. `change` takes the old lock and returns the new one.
-        Raises as `find`, Denied if the present retention forbids the change, and Invalid if the bucket has no locks.
-        `bypass` overrides a retention in governance mode."""
+        """Change the lock of a version, or of the current one. `change` takes the old lock and returns the new one; it
+        may be called more than once. Raises as `find`, Denied if the present retention forbids the change, and Invalid
+        if the bucket has no locks. `bypass` overrides a retention in governance mode."""
         refusal: AtollError | None = None
 
         def changed(head: Head) -> Head:
+            """Return the head with its new lock. If the old lock forbids that, set `refusal` and return the head as it
+            is."""
             nonlocal refusal
             old = Lock.of(head.more)
             new = change(old)
@@ -298,6 +305,7 @@ class Objects:
         check_key(key)
 
         async def describe(known: Bucket) -> Head:
+            """Change the version, queue its event if a notification rule matches, and return the new head."""
             change = partial(
                 self.history(known, key).describe, version, lambda head: self._writes.allowed(changed(head))
             )
@@ -329,6 +337,8 @@ class Objects:
         check_key(key)
 
         async def read(known: Bucket) -> tuple[bytes, Version | None]:
+            """Return the bucket's id and the version, which may be a delete marker, even one in history; None if there
+            is none."""
             versions = self.history(known, key)
             if version is not None:
                 return known.id, await versions.find(version, want_side=inline)
@@ -353,7 +363,7 @@ class Objects:
 
     async def current(self, known: Bucket, key: bytes) -> Head | None:
         """Return the version in the head of a key, which may be a delete marker; None if the head is empty. An
-        interrupted removal is finished first."""
+        interrupted removal is finished first, unless the disks are too full (`History.current`)."""
         version = await self.history(known, key).current()
         return None if version is None else version.head
 
@@ -366,6 +376,7 @@ class Objects:
         `after_key`, or after all versions of that key if `after_version` is "". Raises NotFound, Invalid, Unavailable."""
 
         async def page(known: Bucket) -> VersionsPage:
+            """List one page of versions under this record of the bucket."""
             lister = VersionLister(
                 self._replica, known, self.current, prefix=prefix, delimiter=delimiter, limit=limit
             )
@@ -375,7 +386,8 @@ class Objects:
 
     @staticmethod
     def _present(found: Version | None, bucket: str, key: bytes, version: str | None) -> Version:
-        """Return the version if it is an object. Raises NotFound if there is none, or DeleteMarker."""
+        """Return `found`. Raises NotFound if it is None, and DeleteMarker if it is one. The other arguments are for the
+        error."""
         if found is not None and not found.head.is_marker:
             return found
         shown = key[:80].decode("utf-8", "replace")
@@ -398,7 +410,7 @@ class Objects:
         self, found: Found, start: int, stop: int, *, ahead: bool = True
     ) -> AsyncGenerator[tuple[memoryview, Callable[[], None]], None]:
         """Yield the verified bytes [start, stop), in order, as (bytes, release). Call `release` when the bytes were
-        sent. For an inline object, `found` must have its bytes.
+        sent. `stop` must not exceed the object's size. For an inline object, `found` must have its bytes.
 
         Reads only the chunks that the range needs. With `ahead`, the next chunk is fetched while one is being sent. If
         a chunk is missing or damaged, raises Unavailable (ObjectReplaced) or Corrupt (`_why_gone`). Also raises as
@@ -451,7 +463,8 @@ class Objects:
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:
         """Look the version up again, and return the error for a chunk that could not be read. That is Unavailable
         (ObjectReplaced) if the version was overwritten, removed or encrypted meanwhile, as its chunks are only kept for
-        a while then. Otherwise it is `error`, also if the version is kept as an old one."""
+        a while then. Otherwise it is `error`, also if the version is kept as an old one. Raises the lookup's errors
+        other than NotFound."""
         try:
             now = await self.find(found.bucket, found.key, inline=False, version=found.head.version)
             replaced = now.head.holder != found.head.holder

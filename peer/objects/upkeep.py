@@ -116,6 +116,7 @@ class Upkeep(PassWorker):
         self, replica: Replica, rows: RowStore, objects: Objects, *,
         pass_every_s: float = PASS_EVERY_S, day_s: float = DAY_S,
     ) -> None:  # fmt: skip
+        """Load the stored position, so that an interrupted pass goes on. `rows`: this peer's own copies of rows."""
         super().__init__(replica.env, pass_every_s)
         self._replica = replica
         self._rows = rows
@@ -141,8 +142,9 @@ class Upkeep(PassWorker):
         )
 
     async def step(self) -> bool:
-        """If a pass is due, examine the next rows and do the jobs that they need. Does nothing while the ring changes.
-        Return whether to go on at once."""
+        """If a pass is due, do its next step, and return whether to go on at once. A pass searches for rows of deleted
+        buckets, then examines the rows of each bucket and does the jobs that they need. Does nothing while the ring
+        changes."""
         epoch = self._replica.epoch
         if epoch.previous is not None or self.env.now() < self._next_s:
             return False  # while owners change, a new one may lack rows
@@ -202,8 +204,8 @@ class Upkeep(PassWorker):
 
     async def _open(self, bucket: Bucket) -> None:
         """Read a bucket's lifecycle rules and set `_visit`. If the bucket is being deleted or its settings are
-        changing, leave `_visit` unset; the peer that is responsible for its record tries to finish that instead. Raises
-        Corrupt if the rules cannot be decoded; the pass then skips the whole bucket."""
+        changing, leave `_visit` unset. This peer then tries to finish that change, if it is responsible for the
+        bucket's record. Raises Corrupt if the rules cannot be decoded; the pass then skips the whole bucket."""
         if bucket.state == DELETING or is_changing(bucket):
             if self._own.is_mine(bucket_names(self._power).row_key(bucket.name.encode())):
                 await self._objects.buckets.find(bucket.name, fresh=True)
@@ -312,7 +314,7 @@ class Upkeep(PassWorker):
         return copy is not None and not (head.flags & KEPT and copy == copy_of(head))
 
     async def _tidy(self, bucket: Bucket, key: bytes, head: Head | Unsettled) -> None:
-        """Finish what a dead coordinator left undone with the versions of a key."""
+        """Finish what was left undone with the versions of a key (`_is_untidy`). `head`: as this peer's copy has it."""
         history = self._objects.history(bucket, key)
         if isinstance(head, Unsettled):
             await history.settle()
@@ -323,8 +325,8 @@ class Upkeep(PassWorker):
         self._did("tidied")
 
     async def _expire(self, bucket: Bucket, key: bytes, head: Head) -> None:
-        """Delete an expired current version, as a client would. Raises Conflict or NotFound if it is no longer `head`
-        (UPKEEP-1)."""
+        """Delete an expired current version, as a client would: in a bucket with versions, by a delete marker. Raises
+        Conflict or NotFound if it is no longer `head` (UPKEEP-1)."""
         await self._objects.delete(bucket.name, key, Conditions(judged=head))
         self._did("expired")
 
@@ -343,7 +345,7 @@ class Upkeep(PassWorker):
         self._did("expired")
 
     async def _end_upload(self, bucket: Bucket, key: bytes, upload: bytes) -> None:
-        """Remove the rows that are left of a completed or aborted upload (`Multipart.tidy`)."""
+        """Remove the rows of an upload if it turns out to be completed or aborted (`Multipart.tidy`)."""
         await self._objects.multipart.tidy(bucket, key, upload)
         self._did("tidied")
 
@@ -351,7 +353,7 @@ class Upkeep(PassWorker):
         self, visit: ExaminedBucket, key: bytes, prefix: bytes, start: bytes
     ) -> None:
         """Remove the expired old versions of a key. Then encrypt the plain ones that remain in the rows which the scan
-        skips: those with `prefix`, from `start` on."""
+        skips: those with `prefix`, from `start` on. A job that fails does not stop the others (`_do`)."""
         await self._do(partial(self._expire_old, visit, key))
         if visit.bucket.key_number:
             for _, payload in self._own.live(prefix, start):

@@ -116,7 +116,8 @@ class Uploads:
 
     async def store(self, data: bytes, attempt: bytes, back: bytes) -> bytes:
         """Store a few bytes, such as a list of chunks, as a chunk. Return its name. Its reference gets `attempt` and
-        the back pointer `back`. Raises as `Chunks.put`."""
+        the back pointer `back`. Raises as `Chunks.put`, and Unavailable (SlowDown) if no buffer is free within
+        BUFFER_WAIT_S."""
         buffer = await self.pool.take(BUFFER_WAIT_S)
         buffer.payload(len(data))[:] = data
         return await self.chunks.put(buffer, len(data), attempt, back, self.pool.give)
@@ -171,9 +172,9 @@ class Upload:
         self, uploads: Uploads, body: Body, attempt: bytes, back: bytes, *, inline: bool = True,
         cipher: BucketCipher | None = None, hash_chunk: HashChunk | None = None,
     ) -> None:  # fmt: skip
-        """The chunks get `attempt` and `back` as references. `inline`: whether a small body may be stored beside the
-        head. `cipher` encrypts the bytes; None leaves them plain. `hash_chunk` is called with the plain bytes of each
-        chunk, in order."""
+        """The references of the chunks get `attempt` and the back pointer `back`. `inline`: whether a small body may be
+        stored beside the head. `cipher` encrypts the bytes; None leaves them plain. `hash_chunk` is called with the
+        plain bytes of each chunk, in order."""
         self._uploads = uploads
         self._pool = uploads.pool
         self._body = body
@@ -193,7 +194,7 @@ class Upload:
     async def run(self) -> Stored:
         """Read the body to its end and store it. All chunks are durable when this returns. A body that may be inline
         and has at most `inline_max` bytes is only returned, in `Stored.inline`. Raises as `Body.read`, `Uploads.turn`,
-        `Chunks.put` and `Lists.add`."""
+        `BufferPool.take`, `Chunks.put` and `Lists.add`."""
         try:
             return await self._run()
         finally:
@@ -202,7 +203,7 @@ class Upload:
             await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _run(self) -> Stored:
-        """As `run`, without cleaning up after an error."""
+        """Do the work of `run`. After an error, puts of chunks may still be running."""
         gathered, more = await self._gather()
         if len(gathered) <= self._inline_max and not more:
             return stored_inline(bytes(gathered), self._cipher)
@@ -220,8 +221,8 @@ class Upload:
         return Stored(kind, names, self._size, self._etag.value(), None)
 
     async def _gather(self) -> tuple[bytearray, bool]:
-        """Read into memory, without a buffer of the pool, until there are GATHER_BYTES or a chunk's worth, or the body
-        ends. Return the bytes, and whether more may follow."""
+        """Read into memory, without a buffer of the pool, until there are at least GATHER_BYTES or a chunk's worth, or
+        the body ends. Return the bytes, and whether more may follow."""
         gathered = bytearray()
         while len(gathered) < min(GATHER_BYTES, self._chunk_bytes):
             piece = await self._body.read()
@@ -249,9 +250,9 @@ class Upload:
                 self._body.holds_buffer(False)
 
     async def _fill(self, buffer: Buffer, pending: list[memoryview], more: bool) -> bool:
-        """Fill a buffer from `pending`, then from the body, and start its put once fewer than IN_FLIGHT run. The buffer
-        is given back in every case. Return False if the body has ended. `more`: whether the body may have more bytes
-        than `pending`."""
+        """Fill a buffer from `pending`, then from the body, and start its put once fewer than IN_FLIGHT run; no put if
+        there were no bytes. The buffer is given back in every case. Return False if the body has ended. `more`: whether
+        the body may have more bytes than `pending`."""
         filled = 0
         handed_over = False
         try:
@@ -285,6 +286,7 @@ class Upload:
         handed_over = released = False
 
         def release(_: Buffer) -> None:
+            """Give the buffer back to the pool, as soon as `hash_chunk` has finished with it."""
             nonlocal released
             # The pool cannot notice this once it has lent the buffer again, and two uploads would then share it.
             assert not released, "a buffer was released twice"
@@ -295,10 +297,12 @@ class Upload:
                 hashing.add_done_callback(lambda _: self._pool.give(buffer))
 
         async def hashed() -> None:
+            """Wait until `hash_chunk`, if there is one, has finished with the buffer."""
             if hashing is not None:
                 await asyncio.shield(hashing)  # cancelling it would not stop the thread that reads the buffer
 
         async def put() -> tuple[StoredChunk, int]:
+            """Store the chunk, encrypted if there is a cipher, and wait for its hash. Return the chunk and its length."""
             nonlocal handed_over
             uploads, attempt, back = self._uploads, self._attempt, self.back
             if self._cipher is not None:
@@ -311,6 +315,7 @@ class Upload:
             return StoredChunk(name, name, NO_SALT), length
 
         def ended(_: asyncio.Task[tuple[StoredChunk, int]]) -> None:
+            """Release the buffer if the task ended before it handed the buffer over, as when it was cancelled."""
             if not handed_over:
                 release(buffer)
 
@@ -347,7 +352,7 @@ async def read_all(body: Body, size: int) -> bytes:
 
 
 def stored_inline(data: bytes, cipher: BucketCipher | None = None) -> Stored:
-    """Return bytes that will be stored beside the head, encrypted if there is a `cipher`."""
+    """Return the `Stored` for bytes that will lie beside the head, encrypted if there is a `cipher`. Nothing is written."""
     etag = etag_of(data) if data else EMPTY_ETAG
     if cipher is None:
         return Stored(INLINE, b"", len(data), etag, data)
