@@ -134,7 +134,7 @@ class Assembly:
         return me or secrets.token_hex(8)
 
     def _storage(self) -> None:
-        """Build the chunk store and its disk threads. The segments are not opened yet."""
+        """Build the chunk files and their disk threads. The segments are not opened yet."""
         options = ChunkOptions(
             limits=Limits(floor=self._directory.floor_bytes, capacity=self._config.capacity_bytes),
             erase_after_s=self._config.erase_after_s,
@@ -145,8 +145,8 @@ class Assembly:
         self.disk = DiskThreads(self.files, self._loop)
 
     def _replication(self) -> None:
-        """Build registers, chunks and the workers that repair them, and the connections through which they call other
-        peers."""
+        """Build the replica of registers, the chunk store, the buffer pools, healing, and the connections to other
+        peers. `--join`, if given, replaces the seeds in the address book."""
         config = self._config
         self.book = address_book(self._directory)
         self.book.seeds = config.join or self.book.seeds
@@ -228,8 +228,9 @@ class Assembly:
         self.changes.connect(self.sources, self.book, self.peers, self.events, self.reporter)
 
     def _surfaces(self) -> None:
-        """Build the S3 and API servers, with the objects and accounts behind them. Reads the master keys. The servers
-        do not listen yet."""
+        """Build the S3 and API servers, the objects and accounts behind them, and the workers for expiry and
+        notifications. Nothing listens or runs yet. Reads the master keys. Raises StartupError if the options for mails
+        or the code hook are wrong."""
         config, sources = self._config, self.sources
         objects = Objects(
             self.replica,

@@ -34,8 +34,8 @@ KEY_FILES = (ROOT_FILE, "ca.pem", KEY_FILE)
 def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str:
     """Found a cluster in `config.data` if there is none (FOUND-1, FOUND-2). Return a sentence that says what was done.
 
-    `secrets` is the directory from which peers read the cluster key. If it has none, KEY_FILES are copied there, also
-    from a cluster that exists already. `others` are the directories of the other peers.
+    `secrets` is the directory from which peers read the cluster key. If it has none, the KEY_FILES that exist are
+    copied there, from the founder or from a peer that has run already. `others` are the directories of the other peers.
 
     Raises StartupError if `secrets` or one of `others` is missing, if a used directory has no cluster key, if the
     directories belong to different clusters, or if another founding is running; then nothing was founded. Raises an

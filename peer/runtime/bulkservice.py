@@ -64,6 +64,7 @@ class BulkService:
         files: ChunkFiles,
         pool: BufferPool,
     ) -> None:
+        """`pool` has the buffers into which gets read their chunks."""
         self._loop = loop
         self._replica = replica
         self._store = store
@@ -76,7 +77,7 @@ class BulkService:
 
         A `sender` without a member id ("") is refused. So is one that is not in this peer's ring, unless its header
         names a newer epoch. All are refused until this peer is in a ring. A refused or malformed request is answered
-        with FAILED. Raises Unavailable if a get finds no free buffer within BUFFER_S.
+        with FAILED. A get raises as `_get`.
         """
         kind = header[0] if header else None
         log.debug("bulk %s of %d bytes from %s", kind, length, sender or "a stranger")
@@ -155,9 +156,12 @@ class BulkService:
 
     def _get(self, name: bytes) -> Answer:
         """Read and verify a chunk. Answer OK with the payload, MISSING, or FAILED for a damaged copy, which is also
-        quarantined. A chunk that moves during both of two reads counts as MISSING. The payload lies in a buffer of the
-        pool, which is given back when it has been sent. Raises Unavailable if no buffer becomes free within
-        BUFFER_S."""
+        quarantined. If the chunk has moved, it is read once more; if it has moved again, the answer is MISSING.
+
+        The payload lies in a buffer of the pool, which the answer's callback gives back. Raises Unavailable if no
+        buffer becomes free within BUFFER_S, or descriptors or memory are lacking. Raises Corrupt or Unavailable if the
+        rows cannot be read.
+        """
         buffer = self._pool.take_blocking(BUFFER_S)
         try:
             for _ in range(2):

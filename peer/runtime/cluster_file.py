@@ -40,7 +40,8 @@ class Known:
 
 
 def known_cluster(data: Path) -> Known:
-    """The content of DIR/cluster.json; empty if there is no such file. Raises StartupError if it is damaged."""
+    """The content of DIR/cluster.json; empty if there is no such file. Raises StartupError if it is damaged or
+    unreadable."""
     kept = read_json(data / CLUSTER_FILE)
     if kept is None:
         return Known("", ())
@@ -55,7 +56,7 @@ def known_cluster(data: Path) -> Known:
 
 
 def known_peers(data: Path) -> tuple[tuple[str, int], ...]:
-    """Addresses at which other peers may be; empty if none are known, or if the file is damaged."""
+    """The addresses of other peers in DIR/cluster.json; empty if the file is missing, damaged or unreadable."""
     try:
         return known_cluster(data).seeds
     except StartupError:
@@ -63,7 +64,8 @@ def known_peers(data: Path) -> tuple[tuple[str, int], ...]:
 
 
 def address_book(directory: DataDir) -> AddressBook:
-    """The address book that an earlier start has kept; empty if there is none, or if the file is damaged."""
+    """The address book in DIR/cluster.json; empty if there is none. A damaged or unreadable file is logged, and gives
+    an empty book, too."""
     book = AddressBook()
     try:
         kept = known_cluster(directory.path).book
@@ -75,16 +77,19 @@ def address_book(directory: DataDir) -> AddressBook:
 
 
 def joined_at(epoch: Epoch, me: str) -> dict[str, tuple[str, int]]:
-    """The addresses with which the other members joined, keyed by member id."""
+    """The addresses with which the members other than `me` joined, keyed by member id. Includes the members that a
+    joint epoch removes."""
     return {one.id: (one.host, one.peer_port) for one in epoch.everybody if one.id != me}
 
 
 def note_cluster(
     directory: DataDir, me: str, epoch: Epoch, addresses: Mapping[str, Any] | None = None
 ) -> None:
-    """Write DIR/cluster.json. `me` is this peer's member id; if `epoch` lacks it, the zone and weight in the file are
-    kept. `addresses` is the result of `AddressBook.kept`; with None the addresses in the file are kept. Raises
-    OSError."""
+    """Write DIR/cluster.json (`Known`) for `epoch`, with up to SEEDS_KEPT seeds. Raises OSError.
+
+    `me` is this peer's member id; if `epoch` lacks it, the zone and weight in the file are kept. `addresses` is the
+    result of `AddressBook.kept`; with None the address book in the file is used.
+    """
     book = address_book(directory)
     if addresses is not None:
         book.restore(addresses)

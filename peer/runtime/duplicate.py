@@ -45,6 +45,7 @@ class Search:
     """The search for another process that runs as member `me` of the cluster."""
 
     def __init__(self, me: str, cluster_id: str, peers: Peers, exchange: Exchange) -> None:
+        """`peers` dials the addresses where the member may run. `exchange` asks other peers about it, by gossip."""
         self._me = me
         self._request = encode_state(cluster_id, me, STATE, ())
         self._cluster_id = cluster_id
@@ -52,8 +53,9 @@ class Search:
         self._exchange = exchange
 
     async def refuse(self, here: Address, before: Address, others: Sequence[Address]) -> None:
-        """Raise StartupError if another process answers as this member, or if after SURE_S most of the peers that
-        report on the member still believe it alive at a silent address other than `here` (DUPLICATE-3).
+        """Raise StartupError if another process answers as this member. If most of the peers that know the member
+        believe it alive at a silent address other than `here`, wait until they no longer do. After SURE_S, raise
+        StartupError, too (DUPLICATE-3).
 
         `here` is the address that this process will have, `before` the last one of its directory, and `others` are
         those of other peers, of which up to ASKED_MOST are asked.
@@ -78,7 +80,8 @@ class Search:
             await asyncio.sleep(PAUSE_S)
 
     async def _silent(self, places: set[Address]) -> list[Address]:
-        """The addresses that do not answer at all. Raises StartupError if the member answers at one."""
+        """Dial the member at `places`, and return those that are unreachable, silent or close the connection. An
+        address where nothing listens is not returned. Raises StartupError if the member answers at one."""
         ordered = sorted(places)
         answers = await asyncio.gather(*(self._peers.answers(*place, self._me, CALL_S) for place in ordered))
         for place, there in zip(ordered, answers, strict=True):
@@ -95,7 +98,7 @@ class Search:
 
     async def _ask(self, other: Address) -> Sight | None:
         """Ask the peer at `other` about the member. Return (the member's address, whether it is alive or suspect); None
-        if that peer does not answer, or does not know the member. If it is the member itself, return (`other`,
+        if that peer does not answer, refuses, or does not know the member. If it is the member itself, return (`other`,
         True)."""
         try:
             reply = decode(self._cluster_id, await self._exchange(other, self._request, CALL_S))

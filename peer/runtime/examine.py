@@ -99,7 +99,8 @@ def _packages() -> Finding:
 
 
 def _open_files() -> Finding:
-    """Check how many files a process may open. The hard limit counts, because a peer raises the soft one itself."""
+    """Warn if a process may open fewer than FEW_OPEN_FILES files. The hard limit counts, because a peer raises the soft
+    one itself."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     if most != resource.RLIM_INFINITY and most < FEW_OPEN_FILES:
         remedy = (
@@ -115,7 +116,7 @@ _NOT_SYNCHRONISED = 5  # TIME_ERROR of adjtimex(2)
 
 
 def _clock() -> Finding:
-    """Warn if the kernel reports that the clock is not synchronised."""
+    """Warn if the kernel reports that the clock is not synchronised. If the kernel does not tell, the finding is OK."""
     libc = ctypes.CDLL(None, use_errno=True)
     # struct timex has at most 208 bytes. Its first field, `modes`, is 0, so that the call sets nothing.
     state = libc.adjtimex(ctypes.create_string_buffer(512))
@@ -149,7 +150,8 @@ def _ports(config: PeerConfig) -> str:
 
 
 def _free(config: PeerConfig) -> None:
-    """Raise StartupError if a port cannot be bound, or if the API would be exposed without TLS or `--insecure`."""
+    """Raise StartupError if `--host` does not resolve, if a port cannot be bound, or if the API would be exposed
+    without TLS or `--insecure`."""
     preflight.refuse_options(config)
     preflight.try_ports(config)
 
@@ -164,7 +166,8 @@ def _tried(check: str, attempt: Callable[[], object], fine: str) -> Finding:
 
 
 def _directory(data: Path) -> Iterator[Finding]:
-    """Check the directory, its owner, the features of its file system and the free space."""
+    """Check the directory, its owner, the features of its file system and the free space. The first problem ends the
+    checks."""
     try:
         concerns = DataDir.examine(data)
     except StartupError as error:

@@ -108,7 +108,7 @@ def cut_network() -> None:
 
 
 def restore_network() -> None:
-    """End the effect of `cut_network`."""
+    """Undo `cut_network`, if it is in effect. The connections that it broke stay closed."""
     patched = [name for name in OUTWARD if name in vars(socket.socket)]
     for name in patched:
         delattr(socket.socket, name)
@@ -121,6 +121,7 @@ def _unreachable(real: Callable[..., Any]) -> Callable[..., Any]:
     """A method that raises ENETUNREACH, except for Unix sockets, for which it calls `real`."""
 
     def refuse(self: socket.socket, *arguments: Any) -> Any:
+        """Call `real` on a Unix socket; raise ENETUNREACH on any other."""
         if self.family == socket.AF_UNIX:
             return real(self, *arguments)
         raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))

@@ -24,8 +24,8 @@ async def do_housekeeping(
     pools: Sequence[BufferPool],
     tell_full: Callable[[bool], None],
 ) -> NoReturn:
-    """Every EVERY_S until cancelled: run `_is_full` in a thread, which also restores the ballast and bounds the
-    database's log; pass its result to `tell_full`; and return the pools' unused buffers to the system."""
+    """Every EVERY_S until cancelled, tell `tell_full` whether a disk is full, and return the pools' unused buffers to
+    the system. The check (`_is_full`) also restores the ballast and bounds the database's log."""
     while True:
         tell_full(await asyncio.to_thread(_is_full, directory, rows, files))
         await asyncio.sleep(EVERY_S)
@@ -34,9 +34,11 @@ async def do_housekeeping(
 
 
 def _is_full(directory: DataDir, rows: SqliteRows, files: ChunkFiles) -> bool:
-    """Return whether the disk of the chunks, or that of the rows, is full. If there is room and the database is not
-    read-only, also reserve the ballast again, which a commit releases when it finds the disk full. Also wake the
-    database's writer to checkpoint its log if that is long (`SqliteRows.tidy`). Blocks on the disk."""
+    """Return whether the disk of the chunks, or that of the rows, is full. Blocks on the disk.
+
+    First reserve the ballast again, if there is room and the database is not read-only: a commit releases it on a full
+    disk. Also have the database's log checkpointed if it is long (`SqliteRows.tidy`).
+    """
     if not rows.read_only:
         try:
             directory.ballast.take()

@@ -13,12 +13,13 @@ from ring.epoch import Epoch
 
 
 def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
-    """The cluster key in the directory. If it has none, first store one: that of `--cluster-key-file`, or else, with
-    `--found` and only if no peer was in a ring with this directory, a random one.
+    """Return the cluster key, and store it in DIR/cluster.key if it is new there.
 
-    Until the peer has entered a ring, the key of `--cluster-key-file` replaces the one in the directory, which a
-    refused start may have left. Afterwards a different key raises StartupError. So does a named file that is missing or
-    damaged, and having no key at all.
+    Until the peer has entered a ring, the key of `--cluster-key-file` replaces the directory's, which a refused start
+    may have left. If neither exists, `--found` makes a random key, unless a peer was in a ring with this directory.
+
+    Raises StartupError if there is no key, if a key file is damaged, or if the named file is missing. After the peer
+    has entered a ring, it also does so if the two keys differ.
     """
     kept = directory.cluster_key()
     given = read_cluster_key(config.cluster_key_file) if config.cluster_key_file is not None else None

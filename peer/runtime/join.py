@@ -52,7 +52,8 @@ _OTHER_RING = ("WrongRing", "WrongPartitionPower")
 
 
 def member_of(config: PeerConfig, me: str, capacity_bytes: int) -> Member:
-    """This peer as a member of the ring. `capacity_bytes` is its weight unless the options name a capacity."""
+    """This peer, whose id is `me`, as a member of the ring. Unless the options name them, its weight is
+    `capacity_bytes`, its zone is the machine's host name, and its name is made from its id."""
     s3, api, peer = config.ports
     return Member(
         id=me, name=config.name or f"peer-{me[:6]}", host=config.advertised_host, peer_port=peer, s3_port=s3,
@@ -72,7 +73,8 @@ def record_of(
 
 
 def founding_epoch(config: PeerConfig, member: Member) -> Epoch:
-    """The first epoch of a new cluster, with its founder as the only member, and with the root access key."""
+    """The first epoch of a new cluster, with a random cluster id and the founder as the only member. The root access
+    key is that of the options, or else a random one."""
     return Epoch(
         generation=0, number=1, kind="final", cluster_id=secrets.token_hex(16), members=(member,),
         replicas=config.replicas, partition_power=config.partition_power, format_level=READS,
@@ -145,7 +147,7 @@ async def _ask(
     `reasons` under the seed's address.
 
     `instead` is the member to replace ("" for none), and whether this peer was that member. Raises StartupError if the
-    seed refuses this peer, unless it is only busy.
+    seed refuses this peer, unless it is only busy or answers with one of _LATER.
     """
     seed = address_text(host, port)
     try:
@@ -202,6 +204,7 @@ class LeftOut(AtollError):
     code = "Removed"
 
     def __init__(self, epoch: Epoch, overrules: bool, asked: bool = False) -> None:
+        """Make the error, with a message that names the cause of the removal if it is known."""
         cause = " by an operator's override, which made a new ring without it" if overrules else ""
         cause = cause or (", after it had been asked to leave" if asked else "")
         super().__init__(f"this peer was removed from the ring while it was away{cause}")
@@ -304,8 +307,8 @@ def _find(ring: Epoch, name: str) -> Member:
 async def _refuse_living(
     old_id: str, again: bool, replica: Replica, peers: Peers, gossip: Membership | None
 ) -> None:
-    """Dial a member at its addresses in the ring and in gossip, as only a dead member may be replaced. `again` changes
-    only the error's text: the joining peer was that member, so if the member answers, its directory was copied.
+    """Check that the member `old_id` is dead, so that it may be replaced: dial it at its addresses in the ring and in
+    gossip. `again` says that the joining peer was that member; it changes only the error's text.
 
     Raises Conflict if the member answers or is this peer, and Unavailable if an address is silent while gossip believes
     the member alive or suspect.

@@ -32,8 +32,8 @@ class LoggedMails:
 
 
 def carrier_of(config: PeerConfig, journal: Journal) -> Carrier | None:
-    """The sender of this peer's mails; None if the options name no mail server. Raises StartupError if the options are
-    wrong."""
+    """The sender of this peer's mails; None without `--smtp`. With `--smtp log` it only logs them (`LoggedMails`).
+    Raises StartupError if the options are wrong, or the password file cannot be read."""
     if not config.smtp:
         return None
     if config.smtp == SMTP_LOG:

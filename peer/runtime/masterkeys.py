@@ -51,6 +51,7 @@ def masters_of(config: PeerConfig) -> Masters:
     every_s = FILE_EVERY_S if config.encryption_key_file is not None else COMMAND_EVERY_S
 
     async def source() -> Sequence[bytes]:
+        """Read the keys again, in a thread. Raises Invalid, as `_read`."""
         return await asyncio.to_thread(_read, config)
 
     try:

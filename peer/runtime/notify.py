@@ -29,8 +29,8 @@ class Supervisor:
     """The supervisor of this process, if there is one."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ, pid: int | None = None) -> None:
-        """`environment` has NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID. The watchdog is not pinged if WATCHDOG_PID
-        names another process than `pid`; None: this one."""
+        """Read NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID from `environment`. The watchdog is not pinged if
+        WATCHDOG_PID names another process than `pid`, which by default is this one."""
         address = environment.get("NOTIFY_SOCKET", "")
         self._address = "\0" + address[1:] if address.startswith("@") else address
         if not self._address.startswith(("/", "\0")):
@@ -55,7 +55,7 @@ class Supervisor:
         self._waits_for, self._serving = waits_for, serving
 
     def stopping(self, drain_s: float) -> None:
-        """Report that the process stops. Requests in flight have `drain_s` seconds."""
+        """Report that the process stops. `drain_s`, the time left to requests in flight, is only shown in the status."""
         self._stopping = f"stopping: requests in flight get {drain_s:g} s"
         self.report()
 
@@ -69,7 +69,8 @@ class Supervisor:
             await asyncio.sleep(every_s)
 
     def report(self) -> None:
-        """Send what has changed, and a ping if there is a watchdog. If sending fails, the next call sends it again."""
+        """Send the supervisor what has changed (READY, STOPPING, STATUS), and a ping if there is a watchdog. If sending
+        fails, the next call sends it again."""
         nobody = [RETURNING if self._ready else STARTING]
         waits = nobody if self._waits_for is None else self._waits_for()
         status = self._stopping or "; ".join(waits) or self._serving
@@ -86,7 +87,8 @@ class Supervisor:
             self._ready = self._ready or ready
 
     def _sent(self, fields: Mapping[str, str]) -> bool:
-        """Send these assignments as one datagram. Return whether that succeeded. Never raises or blocks."""
+        """Send these assignments as one datagram. Return whether that succeeded; False without a supervisor. Never
+        raises or blocks."""
         if not self._address:
             return False
         text = "\n".join(f"{name}={value}" for name, value in fields.items())

@@ -43,8 +43,8 @@ class Peer:
     """One peer, from its open directory to its end. Call `stop` once, even if `start` has failed."""
 
     def __init__(self, config: PeerConfig, directory: DataDir, loop: asyncio.AbstractEventLoop) -> None:
-        """Raises Corrupt, Forgot, Full or StartupError if the directory or an option cannot be used; then nothing is
-        left open."""
+        """Open the database and build the peer's parts (`Assembly`). Raises Corrupt, Forgot, Full or StartupError if
+        the directory or an option cannot be used; then nothing is left open."""
         self.fatal: AtollError | None = None
         """Why this peer has to end, if it was not asked to stop."""
         self.ended = asyncio.Event()
@@ -67,8 +67,9 @@ class Peer:
     # --- start
 
     async def start(self) -> None:
-        """Enter the ring and start to serve. The peer's identity is then confirmed in the background. At its first
-        start, a founder that has master keys also turns on encryption for new buckets.
+        """Enter the ring, write DIR/peer.json and start to serve. The peer's identity is then confirmed in the
+        background. At its first start, a founder also prints the root key and, if it has master keys, turns on
+        encryption for new buckets.
 
         Raises StartupError, Refused, Unavailable, Invalid, Full, Corrupt or Amnesia if the peer cannot start, and
         LeftOut or Removed if it is no member any more.
@@ -129,7 +130,7 @@ class Peer:
 
     async def _enter_ring(self) -> None:
         """Make the member id durable and found or join a ring, unless the directory holds an epoch already. Raises
-        StartupError if it holds none, and neither `--found` nor `--join` is given."""
+        StartupError if it holds none, and neither `--found` nor `--join` is given. Otherwise raises as `join.enter`."""
         config, parts = self._config, self._parts
         if self._replica.epochs.current is not None:
             return
@@ -154,7 +155,8 @@ class Peer:
             parts.env.spawn(found.watch(), "certificates")
 
     async def _start_gossip(self) -> None:
-        """Start gossip with this peer's record, and contact the seeds in the background."""
+        """Start gossip with this peer's record, and contact the seeds in the background. Raises StartupError if the UDP
+        port cannot be bound."""
         config, parts = self._config, self._parts
         epoch, boot = self._replica.epoch, self._replica.identity.boot
         record = join.record_of(config, self.me, self._name, boot, epoch.order, parts.vitals.flags)
@@ -264,8 +266,8 @@ class Peer:
             self._parts.env.spawn(self._leave_when_safe(reason), "damaged database")
 
     async def _leave_when_safe(self, reason: str) -> None:
-        """Serve what a damaged database can still read, until every partition keeps its majority without this peer. Then
-        end it."""
+        """Wait, without a time limit, until every partition keeps its majority without this peer, then end it with
+        Forgot. Meanwhile the peer serves what its damaged database can still read."""
         log.error("%s; this peer comes back under a new id once the others can do without it", reason)
         while True:
             if self._parts.cluster.safe_without(self.me):

@@ -83,7 +83,7 @@ def try_ports(config: PeerConfig) -> None:
 
 
 def _remedy(error: OSError, host: str, port: int, option: str) -> str:
-    """What to do about a port that cannot be bound."""
+    """What to do about a port that cannot be bound. `option` is the command-line option that sets the port."""
     if error.errno == errno.EADDRNOTAVAIL:
         return f"{host} is not an address of this machine; give one of its addresses with --host"
     if error.errno == errno.EACCES:

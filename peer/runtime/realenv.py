@@ -35,6 +35,7 @@ class LoopEnv:
     """`replication.env.Env` on a running event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Take the monotonic clock, timers and futures from `loop`, and randomness from the operating system."""
         self._loop = loop
         self._tasks: set[asyncio.Task[Any]] = set()
         self.rng = random.SystemRandom()
@@ -43,15 +44,18 @@ class LoopEnv:
         self.future = partial(Awaited, loop=loop)
 
     def wall_us(self) -> int:
+        """The wall clock, in microseconds since 1970. It may jump."""
         return time.time_ns() // 1000
 
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
+        """Run `coro` in a new task, which `close` cancels if it still runs."""
         task = self._loop.create_task(coro, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return task
 
     async def sleep(self, delay_s: float) -> None:
+        """Wait for `delay_s` seconds without blocking the loop."""
         await asyncio.sleep(delay_s)
 
     def failed(self, what: str, error: Exception) -> AtollError:
@@ -79,6 +83,8 @@ class DiskThreads:
     """
 
     def __init__(self, files: ChunkFiles, loop: asyncio.AbstractEventLoop, threads: int = 8) -> None:
+        """Make two pools of up to `threads` threads: one for appends, one for the rest. The methods that are taken over
+        from `files`, such as `named` and `scan`, run in the caller's thread."""
         self._files = files
         self._loop = loop
         self._threads = ThreadPoolExecutor(threads, thread_name_prefix="disk")
@@ -185,6 +191,7 @@ class DiskThreads:
         be read, `done` gets Unavailable."""
 
         def work() -> list[tuple[bytes, Extent]]:
+            """Read up to `most` records from the scan. Raises Unavailable for an OSError."""
             try:
                 return list(islice(records, most))
             except OSError as error:
@@ -207,6 +214,7 @@ class DiskThreads:
         files = self._files
 
         def work() -> int:
+            """Scan the segment, report each record without a row as a stray, and return how many were queued."""
             try:
                 found = [extent for name, extent in files.scan(segment, buffer) if not named(name, extent)]
             except OSError as error:
@@ -218,9 +226,11 @@ class DiskThreads:
     def _run(
         self, work: Callable[[], Any], done: Callable[[Any], None], threads: ThreadPoolExecutor | None = None
     ) -> None:
-        """Run `work` in a thread, and pass its result, or an AtollError, to `done` on the loop."""
+        """Run `work` in a thread, and pass its result, or an AtollError, to `done` on the loop. `threads` is the pool;
+        by default the one that does no appends."""
 
         def run() -> None:
+            """Call `work` and schedule `done`. An unexpected exception is logged and becomes an AtollError."""
             try:
                 result: Any = work()
             except AtollError as error:

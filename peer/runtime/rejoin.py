@@ -260,9 +260,9 @@ def _finish(directory: DataDir, me: str, epoch: Epoch) -> None:
 
 
 async def keep_ring(directory: DataDir, me: str, ring: Callable[[], Epoch], book: AddressBook) -> NoReturn:
-    """Write DIR/cluster.json whenever the ring, or an address in it, changes. If this peer is returning to the ring,
-    also complete the return (`_finish`) once the ring is final without its former id. Errors of these files are
-    logged. Never returns."""
+    """Write DIR/cluster.json now, and whenever the ring, or an address in it, changes. If this peer is returning to the
+    ring, also complete the return (`_finish`) once the ring is final without its former id. Errors of these files are
+    logged, and the next change tries again. Never returns."""
     while True:
         book.changed.clear()
         epoch = ring()

@@ -71,7 +71,8 @@ def found(config: PeerConfig) -> None:
 
 
 def _run(config: PeerConfig, life: Life) -> None:
-    """Run `life` in an event loop, with the log and the process set up for a peer."""
+    """Set up the process for a peer (log, umask 077, garbage collector), then run `_serve` with `life` in a new event
+    loop until it ends."""
     logs.PEER.name = config.name
     logs.set_up(config.log_level, config.log_format)
     os.umask(0o077)  # other users must not read what a peer writes
@@ -87,8 +88,11 @@ def _run(config: PeerConfig, life: Life) -> None:
 
 
 async def _serve(config: PeerConfig, life: Life) -> None:
-    """Check packages, options, certificates, master keys and ports, open the directory, and run `life` in it. SIGTERM,
-    SIGINT and, without TLS, SIGHUP set the event `stop` that `life` gets. After `life` they are ignored."""
+    """Check packages, options, certificates, master keys and ports, open the directory, and run `life` in it. Meanwhile
+    report to the supervisor, and simulate the faults that `atoll dev` asks for.
+
+    SIGTERM, SIGINT and, without TLS, SIGHUP set the event `stop` that `life` gets. After `life` they are ignored.
+    """
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(FAILURES.on_loop)
     stop = asyncio.Event()
@@ -118,8 +122,8 @@ async def _serve(config: PeerConfig, life: Life) -> None:
 
 
 def _ignore_signals(loop: asyncio.AbstractEventLoop) -> None:
-    """Ignore further signals until this process has ended. Closing the loop restores their default action: if a
-    supervisor repeated SIGTERM, or the terminal closed, that would kill a peer during its orderly stop."""
+    """Ignore SIGTERM, SIGINT and SIGHUP until this process has ended. Closing the loop restores their default action:
+    if a supervisor repeated SIGTERM, or the terminal closed, that would kill a peer during its orderly stop."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         loop.remove_signal_handler(number)
         signal.signal(number, signal.SIG_IGN)
@@ -207,7 +211,8 @@ async def _run_once(
 
 async def _come_back(config: PeerConfig, directory: DataDir, why: AtollError, stop: asyncio.Event) -> bool:
     """Rejoin the ring under a new id. The peer keeps its chunks, and gets a new database. `why` is the error that ended
-    the peer. Return True once admitted, False if `stop` was set first. Raises as `rejoin.come_back`."""
+    the peer; the ring of a LeftOut is first written to DIR/cluster.json. Return True once admitted, False if `stop` was
+    set first. Raises as `rejoin.come_back`."""
     if isinstance(why, LeftOut):
         cluster_file.note_cluster(directory, "", why.epoch)
     key = identity_files.cluster_key(config, directory)

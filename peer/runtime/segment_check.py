@@ -37,8 +37,8 @@ async def open_segments(
     before: dict[bytes, Extent | None] = {}
 
     def named() -> Iterator[tuple[bytes, Extent]]:
-        """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`. Damaged rows
-        are skipped."""
+        """Yield the chunks that rows name, those marked as lost included, and note the latter in `before`. Calls
+        `holder.found_damaged` for each lost or quarantined chunk. Damaged rows are skipped."""
         for name, extent in named_extents(
             rows, holder.found_damaged, lambda name: before.update({name: None})
         ):
@@ -47,7 +47,8 @@ async def open_segments(
             yield name, extent
 
     def missing(name: bytes, extent: Extent, why: str) -> None:
-        """Add a chunk whose bytes are gone to `lost`. If it is marked as lost already, only drop it from `before`."""
+        """Add a chunk whose bytes are gone to `lost`, and log the first ten. If it is marked as lost already, only drop
+        it from `before`."""
         if name in before:
             del before[name]
             return

@@ -25,8 +25,8 @@ SQLITE_LEAST = (3, 24, 0)  # `on conflict ... do update`
 
 
 async def try_packages() -> None:
-    """Run the tests, which takes some milliseconds. Raises StartupError at the first that fails, with the package, its
-    version and the remedy."""
+    """Test the installed packages (TRIALS), which takes some milliseconds. Raises StartupError at the first that fails,
+    with the package, its version and the remedy."""
     for package, purpose, trial in TRIALS:
         try:
             result = trial()

@@ -211,8 +211,8 @@ class PeerConfig:
         return HttpLimits(**{name: getattr(self, name) for name in LIMITS})
 
     def to_json(self) -> dict[str, Any]:
-        """The options that a restart needs, for DIR/peer.json. The options in _SECRET are left out, as are `data` and
-        what only founding or joining uses."""
+        """The options that a restart needs, for DIR/peer.json, with absolute paths. The options in _SECRET are left
+        out, as are `data` and what only founding or joining uses."""
         kept = {item.name: getattr(self, item.name) for item in fields(self) if item.name in REMEMBERED}
         return {
             name: str(value.absolute()) if isinstance(value, Path) else value for name, value in kept.items()
@@ -238,8 +238,8 @@ _KINDS = {name: _kind_in(hint) for name, hint in get_type_hints(PeerConfig).item
 def remembered(data: Path) -> dict[str, Any]:
     """The options that an earlier start has written to DIR/peer.json; {} if there was none.
 
-    Raises StartupError if the file cannot be read, or if an option in it has a wrong type or value. Unknown names are
-    ignored.
+    Raises StartupError if the file cannot be read, or if an option in it has a wrong type or value. Unknown names and
+    null values are left out. Paths are returned as text.
     """
     path = data / PEER_FILE
     try:
@@ -266,7 +266,7 @@ def remembered(data: Path) -> dict[str, Any]:
 
 
 def damaged_message(path: Path, why: str = "") -> str:
-    """The error for a damaged DIR/peer.json, with the remedy."""
+    """The message for a damaged DIR/peer.json, with the remedy. `why` is inserted after "is damaged"."""
     return f"{path} is damaged{why}; remove it and start once more with the options of the first start"
 
 
@@ -308,6 +308,7 @@ def _problems(config: PeerConfig) -> list[str]:
     found: list[str] = []
 
     def check(holds: bool, problem: str) -> None:
+        """Add `problem` to the list unless the condition `holds`."""
         if not holds:
             found.append(problem)
 
@@ -507,8 +508,8 @@ _UNITS = {"": 1, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12, "P": 10**15} |
 
 
 def parse_size(text: str | int, what: str = "the size") -> int:
-    """The bytes in `500GB`, `4 mib`, `1.5T`, `4096` or `4096 bytes`. KB is 1,000 and KiB 1,024. Raises Invalid for
-    other text. `what` names the value in its message."""
+    """The bytes in `500GB`, `4 mib`, `1.5T`, `4096` or `4096 bytes`. KB is 1,000 and KiB 1,024; a fraction of a byte is
+    dropped. Raises Invalid for other text. `what` names the value in its message."""
     cleaned = re.sub("(B|BYTES?)$", "", str(text).strip().upper()).strip()
     number = cleaned.rstrip("KMGTPI")
     unit = cleaned[len(number) :]

@@ -21,7 +21,8 @@ RENEWED_AT = 2 / 3
 
 
 def check(config: PeerConfig) -> None:
-    """Raise StartupError if the certificate files that the options name cannot be used. Changes nothing."""
+    """Raise StartupError if the certificate files that the options name cannot be used. An expired certificate passes.
+    Changes nothing."""
     if config.tls_cert is not None and config.tls_key is not None:
         Certificates(Files(config.tls_cert, config.tls_key))
 
