@@ -161,7 +161,7 @@ async def put_of_object(call: S3Call) -> web.StreamResponse:
 
 
 async def get_ownership(call: S3Call) -> web.StreamResponse:
-    """GetBucketOwnershipControls."""
+    """GetBucketOwnershipControls. Raises S3Error if the bucket has none."""
     _, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
     if OWNERSHIP not in rights:
         raise S3Error("OwnershipControlsNotFoundError", BucketName=call.bucket)
@@ -169,7 +169,7 @@ async def get_ownership(call: S3Call) -> web.StreamResponse:
 
 
 async def put_ownership(call: S3Call) -> web.StreamResponse:
-    """PutBucketOwnershipControls."""
+    """PutBucketOwnershipControls. Raises S3Error for BucketOwnerEnforced while the bucket's ACL is not private."""
     asked = await call.read_xml("OwnershipControls")
     rule = asked.one("Rule")
     ownership = None if rule is None else rule.get("ObjectOwnership")

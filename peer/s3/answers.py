@@ -38,7 +38,7 @@ class NameEncoder:
     cannot contain every character of a key."""
 
     def __init__(self, call: S3Call) -> None:
-        """Raises S3Error for an encoding that S3 does not have."""
+        """Take the encoding from the query's `encoding-type`. Raises S3Error for any but `url`."""
         self.encoding = call.query.get("encoding-type") or None
         if self.encoding not in (None, "url"):
             raise S3Error(

@@ -21,7 +21,8 @@ ATTRIBUTES = ("ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize")
 
 
 async def get(call: S3Call) -> web.StreamResponse:
-    """GetObjectAttributes."""
+    """GetObjectAttributes: those that the header ASKED names, as far as the object has them. Raises S3Error if it names
+    none, or an unknown one."""
     asked = {name.strip() for line in call.headers.getall(ASKED, ()) for name in line.split(",")}
     if not asked or not asked <= set(ATTRIBUTES):
         raise S3Error("InvalidArgument", "Invalid attribute name specified.", ArgumentName=ASKED)

@@ -26,7 +26,8 @@ _REGION = re.compile(r"[A-Za-z0-9-]{1,64}")
 
 
 async def list_buckets(call: S3Call) -> web.StreamResponse:
-    """ListBuckets: the buckets of the sender's tenant that the grants of its access key let it know of."""
+    """ListBuckets: the buckets of the sender's tenant that the grants of its access key let it know of. The list is
+    empty for a `bucket-region` other than REGION."""
     most = call.number("max-buckets", 0, 1, MAX_BUCKETS)
     prefix = call.query.get("prefix", "")
     token = call.query.get("continuation-token")
@@ -54,9 +55,11 @@ async def list_buckets(call: S3Call) -> web.StreamResponse:
 
 
 async def _buckets(call: S3Call, after: str, prefix: str, most: int) -> list[Bucket]:
-    """Return the buckets after the name `after` that begin with `prefix` and that the sender may know of. Reads whole
-    pages until it has `most`, so it may return more; 0 means all. It stops after a page with a name that lacks the
-    prefix, so `after` must not sort before `_before(prefix)`."""
+    """Return the buckets after the name `after` that begin with `prefix` and that the sender may know of. `most` is how
+    many are wanted; 0 means all. Whole pages are read, so more may be returned.
+
+    The search ends after a page with a name that lacks the prefix, so `after` must not sort before `_before(prefix)`.
+    """
     found: list[Bucket] = []
     rest: str | None = after
     while rest is not None and (not most or len(found) < most):
@@ -80,7 +83,7 @@ def _before(prefix: str) -> str:
 async def create(call: S3Call) -> web.StreamResponse:
     """CreateBucket. Raises S3Error (BucketAlreadyOwnedByYou) if the sender's tenant has it already, except in a retry.
     Any well-formed region is accepted and ignored. Object lock, ACL and ownership are set after the bucket is created;
-    if that fails, the bucket remains."""
+    if that fails, the bucket remains. Object lock also enables versioning."""
     if call.request.can_read_body:
         wanted = await call.read_xml("CreateBucketConfiguration")
         wanted.only("LocationConstraint")
@@ -119,6 +122,7 @@ async def location(call: S3Call) -> web.StreamResponse:
 
 
 async def delete(call: S3Call) -> web.StreamResponse:
-    """DeleteBucket."""
+    """DeleteBucket. Raises Conflict (BucketNotEmpty) if the bucket has a version or a delete marker. Unfinished uploads
+    do not prevent the deletion."""
     await call.context.objects.buckets.delete(call.bucket)
     return web.Response(status=NO_CONTENT)

@@ -25,10 +25,12 @@ MOST = 1000
 
 
 async def delete_objects(call: S3Call) -> web.StreamResponse:
-    """DeleteObjects. The answer has a result for each key; with Quiet, only for those that failed. If a key could not
-    be deleted because peers are missing, the whole request is answered with 503, because clients repeat requests but
-    not single keys. Other keys may have been deleted by then. Raises Denied, and deletes nothing, if the grants of the
-    access key do not cover every key."""
+    """DeleteObjects. The answer has a result for each key; with Quiet, only for those that failed. Raises Denied, and
+    deletes nothing, if the grants of the access key do not cover every key.
+
+    If any key fails with Unavailable, the whole request does (503), because clients repeat requests but not single
+    keys. Other keys may have been deleted by then.
+    """
     asked = await call.read_xml("Delete")
     asked.only("Object", "Quiet")
     quiet = (asked.get("Quiet") or "").lower() == "true"

@@ -26,9 +26,11 @@ _COPIED_BYTES = 256 * 1024
 class Hasher(Protocol):
     """Has the methods of hashlib's hashers."""
 
-    def update(self, data: bytes | memoryview, /) -> None: ...
+    def update(self, data: bytes | memoryview, /) -> None:
+        """Add the next piece of the input."""
 
-    def digest(self) -> bytes: ...
+    def digest(self) -> bytes:
+        """Return the checksum of all pieces, as raw bytes."""
 
 
 class Crc:
@@ -41,9 +43,11 @@ class Crc:
         self._value = 0
 
     def update(self, data: bytes | memoryview, /) -> None:
+        """Continue the CRC over `data`."""
         self._value = self._add(data, self._value)
 
     def digest(self) -> bytes:
+        """Return the CRC so far, as big-endian bytes."""
         return self._value.to_bytes(self._size, "big")
 
 
@@ -51,13 +55,16 @@ class XXHash:
     """One of the XXHash family."""
 
     def __init__(self, new: Callable[[], crc.XXHash]) -> None:
+        """`new` makes the awscrt hasher of the wanted variant."""
         self._hash = new()
 
     def update(self, data: bytes | memoryview, /) -> None:
+        """Continue the hash over `data`."""
         for at in range(0, len(data), _COPIED_BYTES):  # it accepts no views, so they are copied in pieces
             self._hash.update(bytes(data[at : at + _COPIED_BYTES]))
 
     def digest(self) -> bytes:
+        """Return the hash so far, as raw bytes."""
         digest: bytes = self._hash.finalize()
         return digest
 
@@ -77,7 +84,7 @@ class Algorithm(NamedTuple):
 
     @property
     def label(self) -> str:
-        """Its name in XML and in headers that name an algorithm."""
+        """The algorithm's name in capitals, for XML and for headers that name an algorithm."""
         return self.name.upper()
 
     @property

@@ -115,7 +115,7 @@ def _rules(text: str) -> tuple[Rule, ...]:
 
 
 async def get(call: S3Call) -> web.StreamResponse:
-    """GetBucketCors."""
+    """GetBucketCors. Raises S3Error if the bucket has no rules."""
     _, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
     if CORS not in rights:
         raise S3Error("NoSuchCORSConfiguration", BucketName=call.bucket)
@@ -137,7 +137,7 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 
 async def put(call: S3Call) -> web.StreamResponse:
-    """PutBucketCors."""
+    """PutBucketCors: replace all rules of the bucket. Raises Invalid unless there are 1 to MOST."""
     asked = await call.read_xml("CORSConfiguration")
     asked.only("CORSRule")
     rules = [_rule(node) for node in asked.all("CORSRule")]
@@ -154,7 +154,8 @@ async def delete(call: S3Call) -> web.StreamResponse:
 
 
 def _rule(node: Node) -> Rule:
-    """Return the rule in an element. Raises S3Error, Invalid."""
+    """Parse a CORSRule element. Raises S3Error or Invalid if it is malformed, names a method outside METHODS, or has a
+    pattern with more than one `*`."""
     node.only("ID", "AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader", "MaxAgeSeconds")
     origins, methods, headers, exposed = (
         [one.text for one in node.all(name)]
