@@ -32,7 +32,8 @@ class Awaited(asyncio.Future[Any]):
 
 
 class Cancellable(Protocol):
-    def cancel(self) -> None: ...
+    def cancel(self) -> None:
+        """Cancel the timer or transfer, unless it has ended."""
 
 
 class Ring(Protocol):
@@ -43,7 +44,8 @@ class Ring(Protocol):
         """Generation and number of the epoch in force in one integer (`tag_of`); -1 before this peer has joined."""
 
     @property
-    def epoch(self) -> Epoch: ...
+    def epoch(self) -> Epoch:
+        """The epoch in force. Raises Unavailable before this peer has joined."""
 
 
 class Cluster(Ring, Protocol):
@@ -65,15 +67,20 @@ class Cluster(Ring, Protocol):
 
 
 class Chance(Protocol):
-    def random(self) -> float: ...
-    def getrandbits(self, k: int, /) -> int: ...
+    def random(self) -> float:
+        """A random number from 0 up to, but not including, 1."""
+
+    def getrandbits(self, k: int, /) -> int:
+        """A random integer from 0 to 2**k - 1."""
 
 
 class Env(Protocol):
     """One peer's clock, random source and tasks."""
 
     @property
-    def rng(self) -> Chance: ...
+    def rng(self) -> Chance:
+        """The source of randomness; in a simulation it is seeded."""
+
     def now(self) -> float:
         """Monotonic seconds."""
 
@@ -81,12 +88,18 @@ class Env(Protocol):
         """The wall clock, in microseconds since 1970. It may jump, so correctness does not depend on it. It is used for
         ballots, for times that are shown, and to decide when some background work is due."""
 
-    def call_later(self, delay_s: float, callback: Callable[[], None]) -> Cancellable: ...
-    def future(self) -> Awaited: ...
+    def call_later(self, delay_s: float, callback: Callable[[], None]) -> Cancellable:
+        """Have `callback` called on the event loop in `delay_s` seconds. Returns the timer."""
+
+    def future(self) -> Awaited:
+        """A new future on this peer's event loop."""
+
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
         """Run a task. A failure that nothing awaits is logged. The task is cancelled when the peer closes."""
 
-    async def sleep(self, delay_s: float) -> None: ...
+    async def sleep(self, delay_s: float) -> None:
+        """Wait for `delay_s` seconds; with 0, only let other tasks run."""
+
     def failed(self, what: str, error: Exception) -> AtollError:
         """Report an unexpected exception that was caught during `what`. Returns the error to answer with."""
 
@@ -119,7 +132,9 @@ class RowStore(Protocol):
         """Whether the disk has room for the peer to hold more data. `commit` does not enforce it."""
 
     @property
-    def read_only(self) -> bool: ...
+    def read_only(self) -> bool:
+        """True while the disk refuses writes: commits fail with ReadOnly."""
+
     @property
     def congested(self) -> bool:
         """True while so many commits are queued that new requests should be turned away."""
@@ -128,7 +143,9 @@ class RowStore(Protocol):
     def saturated(self) -> bool:
         """True while the queue of commits is full: another batch would fail with Unavailable (ROW-8)."""
 
-    def get(self, table: str, key: Any) -> bytes | None: ...
+    def get(self, table: str, key: Any) -> bytes | None:
+        """The committed value of a row; None if there is none. Raises Corrupt or Unavailable."""
+
     def scan(self, table: str, start: Any, end: Any, limit: int) -> list[tuple[Any, bytes]]:
         """At most `limit` rows (key, value) with start <= key < end, in key order. Raises Corrupt or Unavailable."""
 
@@ -162,6 +179,7 @@ def once(reply: Reply) -> Reply:
     waits = True
 
     def first(answer: tuple[Any, ...] | AtollError) -> None:
+        """Pass the first answer on to `reply`, and drop later ones."""
         nonlocal waits
         if waits:
             waits = False
@@ -178,6 +196,7 @@ def answer_later(
     answer = once(reply)
 
     async def run() -> None:
+        """Run `work`, and answer with its error if it fails before it has answered."""
         try:
             await work(answer)
         except AtollError as error:

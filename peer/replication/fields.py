@@ -38,11 +38,13 @@ class Plain:
     so that `Decoder` can join the tests of a whole message in one expression. `what` describes valid values."""
 
     def __init__(self, test: str, what: str) -> None:
+        """Compile `test` with `eval`, so it must never come from a message."""
         self.test = test
         self.what = what
         self._holds = eval(f"lambda value: {test.format('value')}", {"member_id": _MEMBER_ID})
 
     def __call__(self, value: Any) -> Any:
+        """Return the value if it passes the test; else raise Wrong."""
         if self._holds(value):
             return value
         raise Wrong(self.what)
@@ -68,6 +70,7 @@ def many(read: Read, least: int = 0) -> Read:
     """A reader of lists with at least `least` elements, each read by `read`."""
 
     def read_all(value: Any) -> tuple[Any, ...]:
+        """Read each element of a list, and return the results as a tuple. Raises Wrong."""
         if not isinstance(value, list | tuple) or len(value) < least:
             raise Wrong(f"a list of {least} or more" if least else "a list")
         return tuple([read(one) for one in value])
@@ -79,6 +82,7 @@ def row(*reads: Read) -> Read:
     """A reader of lists with exactly one element for each of `reads`."""
 
     def read_row(value: Any) -> tuple[Any, ...]:
+        """Read each element of a list with its own reader, and return the results as a tuple. Raises Wrong."""
         if not isinstance(value, list | tuple) or len(value) != len(reads):
             raise Wrong(f"a list of {len(reads)}")
         return tuple([read(one) for read, one in zip(reads, value, strict=True)])
@@ -165,6 +169,7 @@ class Decoder(Generic[R]):
     refused."""
 
     def __init__(self, name: str, record: Callable[..., R], grows: bool) -> None:
+        """Collect the readers of the NamedTuple class `record`. `name` is what errors call the message."""
         hints = get_type_hints(record, include_extras=True)
         self._name = name
         self._record = record
@@ -200,7 +205,8 @@ class Decoder(Generic[R]):
         return compiled
 
     def _checked(self, fields: Sequence[Any]) -> R:
-        """Make the record with the readers of all fields. Raises ProtocolError, which names the wrong field."""
+        """Make the record with the readers of all fields. Raises ProtocolError, which names the first wrong or missing
+        field, or says that there are too many."""
         if not self._least <= len(fields) <= self._most:
             fields = self._cut(fields)
         try:
@@ -209,9 +215,9 @@ class Decoder(Generic[R]):
             raise self._refusal(fields) from None
 
     def own(self, message: tuple[Any, ...]) -> R:
-        """Make the record of a message from this peer itself, if possible without checks. A message is checked, and may
-        raise ProtocolError, only if it omits an optional field or its type has a field whose reader is not `Plain`,
-        such as a list or an epoch."""
+        """Make the record of a message from this peer itself, without checks if possible. Two kinds of message are
+        still checked, and may raise ProtocolError: one that omits a field, and one whose type has a reader that is not
+        `Plain`, as for a list or an epoch."""
         if self._quick is None or len(message) <= self._most:
             return self(message)
         record: R = _new(self._record, message[1:])
@@ -227,7 +233,7 @@ class Decoder(Generic[R]):
         return fields[: self._most]
 
     def _refusal(self, fields: Sequence[Any]) -> ProtocolError:
-        """The error that names the wrong field and what was expected in it."""
+        """The error that names the first wrong field and what was expected in it. One of `fields` must be wrong."""
         for name, read, value in zip(self._names, self._reads, fields, strict=False):
             try:
                 read(value)
