@@ -46,6 +46,7 @@ class _Partition:
     __slots__ = ("cursor", "leaves", "root", "rows")
 
     def __init__(self, cursor: bytes | None) -> None:
+        """Begin an empty digest, whose scan starts at the key `cursor`."""
         self.leaves = array("Q", bytes(8 * LEAVES))
         self.root = b""  # computed on demand; b"" after the leaves have changed
         self.cursor = cursor  # where the scan continues; None once it has ended
@@ -75,8 +76,8 @@ class Digests:
         """How many rows are counted, in the partitions that have a digest or a part of one."""
 
     def fold(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
-        """Update the digest after a commit that replaced version `old` of a row by `new`; None stands for no row. This
-        costs little for partitions without a digest."""
+        """Update the digest after a commit that replaced version `old` of a row by `new`; None stands for no row. Does
+        nothing if the partition has no digest, or if its scan has yet to reach the row (DIGEST-2)."""
         known = self._known.get(self._partition_of(key))
         if known is None or (known.cursor is not None and key >= known.cursor):
             return
@@ -121,7 +122,8 @@ class Digests:
         return known.root
 
     def drop(self, partition: int) -> None:
-        """Forget a digest, because this peer no longer owns the partition, or because rows changed without `fold`."""
+        """Forget a partition's digest, if it has one: because this peer no longer owns the partition, or because the
+        digest may be wrong, as when rows changed without `fold`."""
         known = self._known.pop(partition, None)
         if known is not None:
             self.rows -= known.rows
@@ -141,7 +143,7 @@ class Digests:
             yield
 
     def _slice(self, partition: int, known: _Partition) -> None:
-        """Add the next SLICE_ROWS rows to the digest, and move the cursor."""
+        """Add up to SLICE_ROWS further rows to the digest, and move the cursor. With fewer, the digest is ready."""
         assert known.cursor is not None
         rows, known.cursor = scan_ranges(self._scan, self._ranges(partition), known.cursor, SLICE_ROWS)
         for key, version in rows:

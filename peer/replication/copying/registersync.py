@@ -42,6 +42,7 @@ class RegisterDataset:
         settle_row: Callable[[bytes], Awaitable[None]],
         plain: Callable[[bytes], bool] = lambda key: True,
     ) -> None:
+        """Set the acceptor's `on_commit` and `on_damage`, so that the digests follow its rows."""
         self._env = env
         self._rows = rows
         self._acceptor = acceptor
@@ -61,6 +62,7 @@ class RegisterDataset:
         return [(key, self._acceptor.committed_ballot(key, row)) for key, row in found]
 
     def ranges(self, partition: int) -> Sequence[tuple[bytes, bytes]]:
+        """The key ranges of a partition's registers, ascending."""
         return ranges_of(partition)
 
     def listed(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
@@ -138,9 +140,12 @@ class RegisterDataset:
 
     async def learn(self, found: Sequence[Any], chosen: Mapping[bytes, bytes], pulled: Pulled) -> list[bytes]:
         """Store fetched rows whose values are known to be chosen, whatever this peer has promised, and wait until they
-        are durable. A row is skipped if this peer has accepted a ballot as high. `chosen` maps each key to its chosen
-        ballot. Return the keys of rows with another ballot; these are not stored. Raises Unavailable if the disk cannot
-        store some."""
+        are durable. `chosen` maps each key to its chosen ballot. Return the keys of rows with another ballot; these are
+        not stored.
+
+        A row is skipped if this peer has accepted a ballot as high, but is still counted in `pulled`. Raises
+        Unavailable if the disk cannot store some rows.
+        """
         changed = [key for key, ballot, _, _ in found if ballot != chosen[key]]
         rows = [row for row in found if row[1] == chosen[row[0]]]
         waiting = len(rows)
@@ -168,10 +173,12 @@ class RegisterDataset:
         return changed
 
     async def settle(self, key: bytes, pulled: Pulled) -> None:
-        """Have the value accepted anew by a majority, and wait until this owner has accepted a higher ballot than
-        before; that commit may still be pending. Raises what `settle_row` raises, or Unavailable if this owner's accept
-        does not follow within SETTLE_S. Does nothing during the recovery after an override (`void_promises`), as no
-        peer votes then."""
+        """Have the register's value accepted anew by a majority, and wait until this owner has accepted a higher ballot
+        than before. Its commit may still be pending then.
+
+        Does nothing while `void_promises` is set: no peer votes during the recovery after an override. Raises what
+        `settle_row` raises, or Unavailable if this owner's accept does not follow within SETTLE_S.
+        """
         if self.void_promises:
             return
         before = self._acceptor.ballot_of(key)

@@ -37,7 +37,7 @@ FETCH_KEYS_MOST = 256  # in one COPY_FETCH message
 
 
 class CopyFailed(Unavailable):
-    """A member (`member`) did not answer a request for copying. Ask it again later, or ask another one."""
+    """A member (`member`) refused or did not answer a request for copying. Ask it again later, or ask another one."""
 
     def __init__(self, member: str, why: str) -> None:
         super().__init__(f"cannot compare with {member}: {why}")
@@ -47,7 +47,7 @@ class CopyFailed(Unavailable):
 @dataclass(slots=True)
 class Pulled:
     """What a pull did. `rows` were stored. `settled` is the number of rows that could not be stored as they were,
-    `missing` that of chunks that no member could send. `bytes` estimates the traffic in both directions."""
+    `missing` that of chunks that could not be fetched. `bytes` estimates the traffic in both directions."""
 
     partitions: int = 0
     rows: int = 0
@@ -65,8 +65,8 @@ class Dataset(Protocol):
         """The key ranges of a partition, ascending."""
 
     def listed(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
-        """At most `limit` committed rows in key order, each as (key, version). The version is None if the row cannot be
-        read."""
+        """At most `limit` committed rows in key order, each as (key, version). The version None marks an unreadable row
+        that has to be settled (COPY-3)."""
 
     def lacks(self, key: bytes, version: bytes) -> bool:
         """Whether this peer should fetch this version, because it has no such row or an older version."""
@@ -77,7 +77,7 @@ class Dataset(Protocol):
 
     async def apply(self, found: Sequence[Any], pulled: Pulled) -> list[bytes]:
         """Store durably those of the fetched rows that this peer needs. Return the keys of those that have to be
-        settled."""
+        settled. Raises an AtollError if that cannot be done now."""
 
     async def settle(self, key: bytes, pulled: Pulled) -> None:
         """Repair a row that cannot be stored as it is. Raises an AtollError if that fails; then try again later."""
@@ -89,7 +89,8 @@ def differing_leaves(mine: bytes, theirs: bytes) -> list[int]:
 
 
 class Copies:
-    """Copying on one peer: answers the comparisons of other peers, and pulls from them."""
+    """Copying on one peer: answers the comparisons of other peers, and pulls from them. In its methods, `number`
+    identifies a dataset, and `tag` is that of the epoch in which a pull began."""
 
     def __init__(self, env: Env, ring: Ring, send: Send, throttle: Throttle) -> None:
         self._env = env
@@ -120,7 +121,7 @@ class Copies:
     # --- this peer answers
 
     def _asked(self, number: int) -> Dataset:
-        """The dataset that a message names. Raises ProtocolError."""
+        """The dataset that a message names. Raises ProtocolError if there is no such dataset."""
         dataset = self._datasets.get(number)
         if dataset is None:
             raise ProtocolError(f"this peer copies no dataset {number}")
@@ -189,7 +190,7 @@ class Copies:
 
     async def pull(self, number: int, member: str, partitions: Sequence[int]) -> Pulled:
         """Fetch the rows of the dataset `number` in these partitions that `member` holds and this peer lacks.
-        `Dataset.apply` decides which are stored. Chunks that no member can send raise no error (`Pulled.missing`).
+        `Dataset.apply` decides which are stored. Chunks that cannot be fetched raise no error (`Pulled.missing`).
         Raises Unavailable, or what `Dataset.apply` and `Dataset.settle` raise. Rows copied by then stay."""
         dataset = self._datasets[number]
         pulled = Pulled(len(partitions))
@@ -213,7 +214,8 @@ class Copies:
         return pulled
 
     async def _ready(self, dataset: Dataset, partition: int) -> None:
-        """Make sure that the digest is ready. Call this after each `await`, as the digest may be dropped meanwhile."""
+        """Build the partition's digest, unless it is ready. Call this after each `await`, as the digest may be dropped
+        meanwhile."""
         while not dataset.digests.ready(partition):  # it may be dropped while it is built
             for _ in dataset.digests.build(partition):
                 await self._env.sleep(0)
@@ -284,7 +286,7 @@ class Copies:
         return found, more
 
     async def _ask(self, member: str, message: tuple[Any, ...]) -> Any:
-        """Send one member a message and return its reply, which is OK. Raises CopyFailed."""
+        """Send one member a message and return its reply, which is OK. Raises CopyFailed if the member refuses or fails."""
         try:
             return await ask(self._env, self._send, member, message, ASK_S)
         except Unavailable as error:
