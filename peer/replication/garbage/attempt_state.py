@@ -68,6 +68,7 @@ class AttemptStates:
         self, env: Env, cluster: Cluster, registers: Registers,
         stored: Callable[[bytes], tuple[Accepted, bytes | None]], naming: Naming, unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
+        """`unsafe` names safeguards that a simulation switches off."""
         self._env = env
         self._cluster = cluster
         self._registers = registers
@@ -110,7 +111,7 @@ class AttemptStates:
         return False
 
     def _named_in(self, row: bytes, payload: bytes | None, attempt: bytes) -> bool:
-        """Whether this payload of a row names the attempt. True also if it cannot be read."""
+        """Whether this payload of a row names the attempt. False for None (no value); True if it cannot be decoded."""
         if payload is None:
             return False
         try:
@@ -138,9 +139,12 @@ class AttemptStates:
         return [found[pair] for pair in pairs]
 
     async def wanted(self, pairs: Sequence[Pair]) -> list[bool | None]:
-        """For each pair (head's row key, attempt), whether the head names the attempt now, or a row to which its record
-        may have moved does. One owner's yes is believed; otherwise quorum reads decide (`_read`). None if a row cannot
-        be read at the moment. False does not prove that the attempt is dead."""
+        """For each pair (head's row key, attempt), whether the attempt is named now: by the head, or by a row to which
+        its record may have moved. None if a row cannot be read at the moment. False does not prove that the attempt is
+        dead.
+
+        One owner's yes is believed. Otherwise quorum reads decide, which may make identity changes (`_read`).
+        """
         answers = await self.named(pairs)
         doubtful = [at for at, answer in enumerate(answers) if not answer]
         for at in range(0, len(doubtful), AT_ONCE):
@@ -153,8 +157,11 @@ class AttemptStates:
     async def are_dead(self, pairs: Sequence[Pair]) -> list[bool | None]:
         """For each pair (head's row key, attempt), whether the attempt is dead: no head names it or ever will
         (STATE-2). True is final. False: a head names it, or may still come to name it. None: this cannot be decided at
-        the moment. This writes: the heads of attempts that are over get an identity change. Sets `silent` to the names
-        of the coordinators that did not answer."""
+        the moment.
+
+        This writes: the head of an attempt that is over, and not yet known to be dead, gets an identity change. Sets
+        `silent` to the names of the coordinators that did not answer.
+        """
         over = await self._over({attempt for _, attempt in pairs})
         verdicts: dict[Pair, bool | None] = dict.fromkeys(pairs)
         asked: list[Pair] = []
@@ -246,10 +253,13 @@ class AttemptStates:
             return None
 
     async def _named_elsewhere(self, pair: Pair, gate: int) -> bool:
-        """Whether a row to which the record may have moved (`Naming.elsewhere`) names the attempt, by quorum reads. The
-        caller must have read the head (`Naming.first_row`) before, or a record that moves meanwhile is missed
-        (VERSION-8). If the back pointer is among these rows, an accept in flight may still write the attempt there, so
-        an identity change settles that row, too (STATE-2). Raises as `Registers.read` and `Registers.settle`."""
+        """Whether a row to which the record may have moved (`Naming.elsewhere`) names the attempt, by quorum reads.
+        Raises as `Registers.read` and `Registers.settle`.
+
+        The caller must have read the head (`Naming.first_row`) before, or a record that moves meanwhile is missed
+        (VERSION-8). If the back pointer is among the rows, it gets an identity change instead of a read, because an
+        accept in flight may still write the attempt there (STATE-2).
+        """
         for row in self._elsewhere(*pair):
             if row == pair[0]:
                 current = await self._registers.settle(row, gate=gate, above=b"")

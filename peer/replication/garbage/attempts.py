@@ -108,6 +108,7 @@ class Attempts:
         open (ATTEMPT-4). An `attempt` of b"" is for values that name no new chunks: `judge` itself is returned."""
 
         def guarded(current: Current) -> Assign | type[Keep] | AtollError:
+            """Return the decision of `judge`, or Unavailable if it assigns a value and the attempt is not open."""
             said = judge(current)
             return _ended() if isinstance(said, Assign) and self.state(attempt) != OPEN else said
 
@@ -120,8 +121,8 @@ class Attempts:
             raise _ended()
 
     def state(self, attempt: bytes) -> int:
-        """OPEN or OVER; UNKNOWN for attempts of other members and of later starts (ATTEMPT-1), and for those that are
-        malformed or not issued yet."""
+        """Whether an attempt is OPEN or OVER. Those of this member's earlier starts are OVER (ATTEMPT-1). UNKNOWN for
+        an attempt that is malformed, not issued yet, or from another member or a later start."""
         if len(attempt) != ATTEMPT_BYTES:
             return UNKNOWN
         member, boot, number = _ATTEMPT.unpack(attempt)

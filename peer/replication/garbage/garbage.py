@@ -110,6 +110,7 @@ class Garbage(Worker):
         self, env: Env, rows: RowStore, cluster: Cluster, chunks: Chunks, states: AttemptStates, *,
         grace_s: float = GRACE_S, pass_every_s: float = PASS_EVERY_S,
     ) -> None:  # fmt: skip
+        """Load the stored position of the walk, which goes on from there."""
         super().__init__(env)
         self._rows = rows
         self._cluster = cluster
@@ -156,7 +157,8 @@ class Garbage(Worker):
         self.wake()
 
     def _drop_all(self, attempt: bytes, names: bytes, kind: int) -> None:
-        """Queue references of a dead attempt to be deleted. If the queue is full, the walk finds them later."""
+        """Queue references of a dead attempt to be deleted; `names` and `kind` are as in `replaced`. If the queue is
+        full, the walk finds them later."""
         if len(self._replaced) >= REPLACED_MOST:
             self._forgotten += 1
             return
@@ -173,8 +175,9 @@ class Garbage(Worker):
             self._forgotten += 1
 
     def check(self, chunk: bytes) -> None:
-        """Check later whether this chunk (its key) is an orphan: after `grace_s`, so that readers can end, or at once
-        if its bytes are lost or damaged, because it then has no readers."""
+        """Queue a chunk, given its key, to be checked as an orphan (`Orphans.add`). The check comes after `grace_s`, so
+        that readers can end. It comes at once if this peer has no good bytes of the chunk, because it then has no
+        readers."""
         read = self._store.find(chunk[2:]) is not None
         self.orphans.add(chunk, self.grace_s if read else 0.0)
         if not read:
@@ -190,6 +193,7 @@ class Garbage(Worker):
             self._doubted.pop(key, None)
 
         def dropped(error: AtollError | None) -> None:
+            """Answer with the result of the commit. If it succeeded, first queue the chunks to be checked as orphans."""
             if error is not None:
                 return reply(answer_to(error))
             self.detail["dropped"] += len(keys)
@@ -202,11 +206,11 @@ class Garbage(Worker):
     # --- Worker
 
     def queue(self) -> int:
-        """The number of replaced, failed, doubted and orphaned items that wait to be checked."""
+        """The number of replaced, failed, doubted and orphaned items that wait to be checked or deleted."""
         return len(self._replaced) + len(self._failed) + len(self._doubted) + len(self.orphans)
 
     def start(self) -> None:
-        """Continue the walk now, without waiting for its next page's time."""
+        """Make the walk's next page due now, and wake the worker. Between two passes, this begins the next one."""
         self._page_at_s = self.env.now()
         self.wake()
 
@@ -268,7 +272,8 @@ class Garbage(Worker):
 
     async def _check_failed(self) -> bool:
         """Check the attempts of some failed puts, and queue the references of dead ones to be deleted. Undecided ones
-        are checked again after RETRY_S. Return whether there was anything to check."""
+        are checked again after RETRY_S. Those that are not dead are left to the walk. Return whether there was anything
+        to check."""
         now = self.env.now()
         some = [one for one in self._failed if one.not_before_s <= now][:CHECKED_A_STEP]
         if not some:
@@ -297,7 +302,8 @@ class Garbage(Worker):
 
     async def _check_doubted(self) -> bool:
         """Check some references that no head seemed to name, and delete those of dead attempts. Undecided ones are
-        checked again after RETRY_S. Return whether there were any to check."""
+        checked again after RETRY_S. Those that are not dead are left to the walk. Return whether there were any to
+        check."""
         now = self.env.now()
         some: list[tuple[bytes, bytes]] = []
         for key, (back, not_before_s) in self._doubted.items():
@@ -369,7 +375,9 @@ class Garbage(Worker):
         return False
 
     async def _check_page(self, page: Sequence[tuple[bytes, bytes]]) -> None:
-        """Queue the references or chunks of a page that may be garbage. They are checked again before they are deleted.
+        """Queue what may be garbage in a page of the walk; it is checked again before it is deleted. A chunk is queued
+        if it has no reference or this peer does not own it. A reference is queued if one owner of its head says that
+        its attempt is not named. If that owner does not answer, the next pass comes within UNSURE_S of this one's end.
         Scrub handles damaged references."""
         if self._table == 1:
             for chunk, _ in page:

@@ -61,9 +61,9 @@ class Orphans:
         return len(self._queued)
 
     def add(self, chunk: bytes, after_s: float) -> None:
-        """Check this chunk (its key) in `after_s` seconds. If it is queued already, the later of the two times counts.
-        With 0, as for chunks whose bytes are lost or damaged, it is checked at once, even if it was queued for later. If
-        ORPHANS_MOST are queued, a new chunk is left to the walk."""
+        """Queue a chunk, given its key, to be checked in `after_s` seconds. If it is queued already, the later of the
+        two times counts, except that 0 always makes it due at once; that is for chunks whose bytes are lost or damaged.
+        If ORPHANS_MOST are queued, a new chunk is left to the walk."""
         due_s = self._env.now() + after_s
         queued_s = self._queued.get(chunk)
         if queued_s is None:
@@ -86,8 +86,8 @@ class Orphans:
         return any(self._cluster.me in owners for owners in live_sets(self._cluster.epoch, chunk))
 
     async def step(self) -> tuple[int, int]:
-        """Check some chunks whose time has come, and delete the orphans among them. Returns (chunks checked, bytes
-        deleted)."""
+        """Check up to CHUNKS_A_STEP chunks whose time has come, and delete the orphans among them. A chunk is queued
+        again if too few owners confirm that it may go. Returns (chunks checked, bytes deleted)."""
         chunks: list[bytes] = []
         now = self._env.now()
         while self._due and self._due[0][0] <= now and len(chunks) < CHUNKS_A_STEP:
@@ -111,12 +111,14 @@ class Orphans:
         return len(chunks), size
 
     async def _remove(self, tag: int, chunk: bytes, references: Sequence[bytes] | None = None) -> int:
-        """Delete a chunk, with the references of these attempts (`ChunkStore.remove`). Returns the number of bytes
-        deleted; 0 if the chunk has to stay after all. `tag`: the epoch in which it was found to be an orphan. If that
-        epoch has ended, the chunk is checked again later.
+        """Delete a chunk (`ChunkStore.remove`). Returns the number of bytes deleted; 0 if the chunk stays or its bytes
+        were lost. `tag` is that of the epoch in which it was found to be an orphan. If that epoch has ended, the chunk
+        is checked again later.
 
-        With REFERENCES_MOST `references` there may be more, which the owners have not confirmed. Then only these are
-        deleted, and the chunk is queued for the rest."""
+        `references` is for a chunk that this peer does not own: the attempts whose references the owners have
+        confirmed. These references are deleted with the chunk. If they number REFERENCES_MOST, there may be more. Then
+        the chunk stays, and is queued for the rest.
+        """
         if self._cluster.tag != tag:
             self.add(chunk, RETRY_S)
             return 0
@@ -140,9 +142,12 @@ class Orphans:
 
     async def _unnamed(self, chunks: Sequence[bytes]) -> list[bytes]:
         """Ask the other owners of these chunks, which this peer owns as well, for references. Return the chunks without
-        any. A chunk is returned only if a majority of every set of owners, this peer counted, has answered; if not, it
-        is checked again later. References that this peer lacks are copied from the other owners. Those whose attempts
-        are known to be dead do not count, and are deleted on all owners."""
+        any. That takes answers from a majority of every set of owners, this peer counted; with fewer, the chunk is
+        checked again later.
+
+        References whose attempts are known to be dead do not count, and are passed to `drop`. The others are copied to
+        this peer (`_take_over`).
+        """
         sets = {chunk: live_sets(self._cluster.epoch, chunk) for chunk in chunks}
         heard: dict[bytes, set[str]] = {chunk: {self._cluster.me} for chunk in chunks}
         named: set[bytes] = set()

@@ -57,6 +57,7 @@ class _Wait:
 
     @property
     def ends_s(self) -> float:
+        """When the next pass is due, on the clock of `env.now()`."""
         return self.since_s + self.age_s
 
 
@@ -75,6 +76,7 @@ class Purge(Worker):
         self, env: Env, rows: RowStore, cluster: Cluster, acceptor: Acceptor, on_purged: Callable[[int], None], *,
         age_s: float = AGE_S, early_s: float = EARLY_S, unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
+        """Begin the waits for the first passes. `unsafe` names safeguards that a simulation switches off."""
         super().__init__(env)
         self._rows = rows
         self._cluster = cluster
@@ -103,8 +105,8 @@ class Purge(Worker):
         return len(self._pass)
 
     def start(self) -> None:
-        """Have a full pass begin now, or after the present pass. It purges the tombstones from before the last full
-        pass began, or before this peer started, even if they are younger than `age_s`."""
+        """Make a full pass due now; a pass in progress ends first. The new pass purges the tombstones written before
+        the last full pass began (before this peer started, if there was none), even those younger than `age_s`."""
         self._next.since_s = self.env.now() - self._next.age_s
         self.wake()
 
@@ -114,7 +116,8 @@ class Purge(Worker):
         return min(self._next.ends_s, self._next_early.ends_s) if early else self._next.ends_s
 
     async def step(self) -> bool:
-        """Purge some partitions of the present pass, or begin the next pass if it is due. Does nothing while the ring
+        """Begin a pass if none is running and one is due, and try to purge its next partitions. Floors that an owner
+        may lack are sent again (PURGE-1). Return whether the pass has partitions left. Does nothing while the ring
         changes."""
         epoch = self._cluster.epoch
         if epoch.previous is not None:
@@ -144,8 +147,9 @@ class Purge(Worker):
         return bool(self._pass)
 
     def _begin(self, epoch: Epoch) -> None:
-        """Begin the pass that is due, full or for crowded partitions only, and the wait for the next of its kind. It
-        covers the partitions whose first owner is this peer."""
+        """Begin the pass that is due, and the wait for the next of its kind. A full pass covers the partitions whose
+        first owner is this peer. An early pass covers those of them that may be crowded; the first one after a start,
+        all."""
         self._early = self.env.now() < self._next.ends_s
         wait = self._next_early if self._early else self._next
         self._floor = wait.ballot
@@ -197,10 +201,12 @@ class Purge(Worker):
         return floor if old else NONE
 
     async def _agree(self, owners: Sequence[str], partitions: list[int], floor: bytes) -> int:
-        """Have all owners agree on a floor for these partitions (FLOOR-1, FLOOR-2) and purge them (FLOOR-3). Returns in
-        how many partitions they agreed; 0 if an owner fails or refuses. Where rows differ or an owner has a higher
-        floor, the highest existing floor is sent to all instead (PURGE-1). No floor is sent if the ring has changed
-        meanwhile."""
+        """Have all owners agree on a floor for these partitions (FLOOR-1, FLOOR-2), then tell them to purge (FLOOR-3).
+        Returns in how many partitions they agreed, even if the purge fails; 0 if an owner fails or refuses before that.
+
+        Where rows differ or an owner has a higher floor, the highest existing floor is sent to all instead (PURGE-1).
+        No floor is sent if the ring has changed meanwhile.
+        """
         tag = self._cluster.tag
         promised = await self._ask(owners, (PURGE_PROMISE, tag, partitions, floor))
         if promised is None:
@@ -261,6 +267,7 @@ class Purge(Worker):
         floors = self._acceptor.floors
 
         def durable(error: AtollError | None) -> None:
+            """Answer with the partitions' floors, or with the status of the failed commit."""
             if error is not None:
                 return reply((status_of(error),))
             return reply((OK, [floors.floor_of(partition) for partition in partitions]))
