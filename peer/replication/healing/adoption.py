@@ -97,11 +97,13 @@ class Adoption(Worker):
             self._segments.pop(0)
 
     async def _adopt(self, name: bytes, extent: Extent) -> None:
-        """Make a row for one chunk, and wait until it is durable. A chunk that has a row already is only counted,
-        unless that row is damaged or marks the bytes as lost. Raises the error of a failed commit."""
+        """Make a row for one chunk, and wait until it is durable. A chunk that has a row, or is getting one, is only
+        counted. But a row that is damaged or marks the bytes as lost is replaced. Raises the error of a failed
+        commit."""
         named = self.env.future()
 
         def committed(result: bool | AtollError) -> None:
+            """Tell the chunk files if the record got a row, and let `_adopt` go on with the result."""
             if result is True:
                 self._disk.adopt(extent)
             named.set_result(result)

@@ -55,8 +55,8 @@ class _Task:
 class AntiEntropy(Worker):
     """One peer's comparisons with the other owners.
 
-    `alive(member)` says whether the member may be alive; dead ones are not asked. `former(partition)` returns the
-    members that owned the partition before and do not own it now.
+    `alive(member)` says whether the member may be alive; dead ones are asked only for `compare_soon`.
+    `former(partition)` returns the members that owned the partition before and do not own it now.
     """
 
     name = "anti-entropy"
@@ -90,8 +90,8 @@ class AntiEntropy(Worker):
     # --- what happened
 
     def returned(self, member: str) -> None:
-        """End this member's back-off and compare with it first, because it is reachable again or was restarted. Only
-        gained partitions and those of `compare_soon` come before."""
+        """End a member's back-off and queue a full comparison with it first, because it is reachable again or was
+        restarted. Only gained partitions and those of `compare_soon` come before. Does nothing for this peer itself."""
         if member == self._me:
             return
         self._asked_not_before_s.pop(member, None)
@@ -116,21 +116,23 @@ class AntiEntropy(Worker):
         self.env.call_later(BEAT_S, self._beat)
 
     def compare_soon(self, member: str, dataset: int, partition: int) -> None:
-        """Compare this partition with `member` next, because a read found that this peer lacks something in it. If
-        SOON_MOST partitions are waiting, the call is ignored, and the next pass finds the difference."""
+        """Have this partition compared with `member` before all queued tasks, because a read found that this peer lacks
+        something in it. If SOON_MOST partitions are waiting, the call is ignored, and the next pass finds the
+        difference."""
         if len(self._soon) < SOON_MOST and member != self._me:
             self._soon.setdefault((member, dataset, partition), self.env.now())
             self.wake()
 
     def try_again(self) -> None:
-        """End all back-offs, because comparisons that failed may succeed now."""
+        """End all back-offs, because comparisons that failed may succeed now. Does not wake the worker."""
         self._failures.clear()
         self._asked_not_before_s.clear()
 
     @property
     def behind(self) -> bool:
         """Whether this peer may lack writes from a time when it was away, because it has not compared with most other
-        members since. A peer that stayed in contact with a majority is not behind, however many members come back."""
+        members since. A peer that stayed in contact with a majority is not behind, however many members come back.
+        Before its first pass, a peer is behind if it owns a partition and is not the only member."""
         epoch = self._epoch()
         others = {member.id for member in epoch.members} - {self._me} if epoch is not None else set()
         if not self.detail["passes"]:
@@ -152,12 +154,12 @@ class AntiEntropy(Worker):
     # --- Worker
 
     def start(self) -> None:
-        """Begin a pass now. Members whose last pass has not ended are left out."""
+        """Make a pass due now, and wake the worker. Members whose last pass has not ended are left out."""
         self._began_s = float("-inf")
         self.wake()
 
     def queue(self) -> int:
-        """How many comparisons are waiting, each of one partition with one member."""
+        """How many comparisons are waiting, each of one dataset in one partition with one member."""
         return sum(len(task.partitions) for task in self._tasks) + len(self._soon)
 
     def oldest_s(self) -> float | None:
@@ -170,7 +172,8 @@ class AntiEntropy(Worker):
         return self.env.now() if self._tasks else self._began_s + PASS_EVERY_S
 
     async def step(self) -> bool:
-        """Compare some partitions with one member, and begin a pass if one is due."""
+        """Compare some partitions with one member, and fetch what this peer lacks. Plans the fetches of a new epoch
+        first, and begins a pass if one is due. Returns False if there is no task whose member can be asked now."""
         epoch = self._epoch()
         if epoch is None:
             return False
@@ -198,7 +201,8 @@ class AntiEntropy(Worker):
 
     async def _compare(self, task: _Task, epoch: Epoch) -> None:
         """Fetch what this peer lacks in the task's partitions. An AtollError goes to `last_error`. Postpone the task if
-        it fails, or if no member could send chunks that this peer needs after a change of the ring."""
+        it fails, or if chunks that this peer needs after a change of the ring could not be fetched. Note the member as
+        compared if no task with it as a present owner is left."""
         try:
             pulled = await self._copies.pull(task.dataset, task.member, task.partitions)
         except AtollError as error:
@@ -279,9 +283,9 @@ class AntiEntropy(Worker):
         """How many comparisons of chunks with former owners are left, each of one partition; 1 while that is unknown.
         At 0 this peer needs nothing more from former owners.
 
-        `gone` are dead members, whose comparisons do not count. If there are any, other owners must supply what they held.
-        So comparisons of newly gained partitions with their other owners count, too. And the result is 1 until everything
-        was compared once with all living members, because a restarted peer no longer knows which partitions it has gained.
+        `gone` are dead members, whose comparisons do not count. If there are any, other owners must supply what they
+        held, so comparisons of newly gained partitions count, too. The number is then unknown until everything was
+        compared once with all living members, because a restarted peer no longer knows which partitions it has gained.
         """
         epoch = self._epoch()
         if epoch is not self._seen or (gone and self.compared_s is None):

@@ -41,6 +41,7 @@ class ChunkDataset:
         self, env: Env, chunks: Chunks, attempts: AttemptStates, check_reference: Callable[[bytes, bytes], None],
         throttle: Throttle,
     ) -> None:  # fmt: skip
+        """Set the chunk store's `on_reference` and `on_change`, so that the digests follow its rows."""
         store = chunks.store
         self._env = env
         self._chunks = chunks
@@ -84,8 +85,8 @@ class ChunkDataset:
         return [(key, self._store.back_of(key)) for key in keys]
 
     async def apply(self, found: Sequence[Any], pulled: Pulled) -> list[bytes]:
-        """Store the references that a head names, and fetch their chunks where they are missing here. Chunks that no
-        member can send now are counted in `pulled.missing`. References that no head names go to `check_reference`.
+        """Store the references that a head names, and fetch their chunks where they are missing here. Chunks that
+        cannot be fetched now are counted in `pulled.missing`. References that no head names go to `check_reference`.
         Always returns [], as nothing has to be settled. Raises Full or ReadOnly if this peer's disk refuses a write,
         and Unavailable if the head of a reference cannot be read now."""
         there = [(key, back) for key, back in found if back is not None]
@@ -141,7 +142,7 @@ class ChunkDataset:
         succeeded.
 
         If no member holds the chunk, the garbage collector checks the reference: the others may have dropped it while
-        this peer was away. Raises Unavailable, Full.
+        this peer was away. Raises Unavailable, Full or ReadOnly.
         """
         key = self._store.key_of(name) + attempt
         try:
@@ -155,7 +156,8 @@ class ChunkDataset:
         self, key: bytes, back: bytes, pulled: Pulled, also: Sequence[str] = ()
     ) -> None:
         """Store this reference durably, and fetch its chunk if that is missing here. `also` are members besides the
-        owners that may have the bytes. Raises Corrupt (no member holds the chunk), Unavailable, Full."""
+        owners that may have the bytes. Adds to `pulled`. Raises Corrupt (no member holds the chunk), Unavailable, Full
+        or ReadOnly."""
         name, attempt = key[2:NAME_END], key[NAME_END:]
         while name in self._coming:  # another worker is fetching it
             await asyncio.wait([self._coming[name]])
@@ -175,7 +177,8 @@ class ChunkDataset:
     async def _fetch_bytes(
         self, name: bytes, attempt: bytes, back: bytes, pulled: Pulled, also: Sequence[str]
     ) -> None:  # fmt: skip
-        """Read the chunk from another peer and store it here with this reference."""
+        """Read the chunk from another peer, wait for the throttle, and store it here durably with this reference.
+        Raises as `fetch_reference`."""
         buffer, length = await self._chunks.pull(name, also)
         try:
             await self._throttle.spend(length)

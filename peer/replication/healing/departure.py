@@ -36,6 +36,7 @@ class Departure:
     """
 
     def __init__(self, replica: Replica, on_removed: Callable[[Removed], None]) -> None:
+        """Note this peer's part in the epoch in force, if there is one. Only `ring_changed` detects a removal."""
         self._replica = replica
         self._on_removed = on_removed
         self._generation = 0  # of the last ring that included this peer
@@ -52,8 +53,8 @@ class Departure:
             self._note(epoch)
 
     def _note(self, epoch: Epoch) -> None:
-        """Remember for `_reason` the epoch's generation and whether this peer is meant to stay, if the epoch includes
-        it. If this peer is still joining, it does not count as staying, as the change may be aborted."""
+        """If the epoch includes this peer, remember for `_reason` its generation and whether the peer is meant to stay.
+        A peer that is leaving is not. Nor is one that is still joining, as that change may be aborted."""
         me = epoch.member(self._replica.me)
         if any(member.id == self._replica.me for member in epoch.everybody):
             self._generation = epoch.generation

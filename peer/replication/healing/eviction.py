@@ -49,6 +49,7 @@ class Eviction(Worker):
         self, replica: Replica, seen: Callable[[str], bool], after_s: float = EVICT_AFTER_S,
         unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
+        """`unsafe` names safeguards that a simulation switches off."""
         super().__init__(replica.env)
         self._replica = replica
         self._seen = seen
@@ -90,7 +91,7 @@ class Eviction(Worker):
     # --- Worker
 
     def queue(self) -> int:
-        """How many members are dead."""
+        """How many members were dead at the last step."""
         return len(self._prospects)
 
     def oldest_s(self) -> float | None:
@@ -100,8 +101,8 @@ class Eviction(Worker):
 
     async def step(self) -> bool:
         """Update which members are dead, and start a removal that is due, if it is this peer's turn and none is running
-        or put off. The removal runs in a task of its own, because this step must be repeated regularly (EVICT-1).
-        Always returns False."""
+        or put off. The removal runs in a task of its own, because this step must be repeated regularly (EVICT-1). Does
+        nothing unless this peer is a member. Always returns False."""
         epoch = self._replica.epochs.current
         if epoch is None or not self._replica.is_member:
             return False
@@ -139,7 +140,8 @@ class Eviction(Worker):
         return f"{_name(epoch, held_back[0].member)} is dead {self._words(held_back[0])}"
 
     def _mine(self, epoch: Epoch) -> Prospect | None:
-        """The member whose removal is due, if it is this peer's turn to propose it (EVICT-5, EVICT-6); else None."""
+        """The longest dead of the members whose removal is due, if it is this peer's turn to propose that (EVICT-5,
+        EVICT-6); else None."""
         one = next((one for one in self._prospects if one.due), None)
         if one is None:
             return None
@@ -148,7 +150,8 @@ class Eviction(Worker):
 
     async def _remove(self, epoch: Epoch, member: str) -> None:
         """Remove a member from the ring, unless it answers a call (REMOVE-1) or `epoch` is no longer in force
-        (REMOVE-2). If it answers or the change fails, set `last_error`, and let `step` start no removal for AGAIN_S."""
+        (REMOVE-2). A change of the ring that waits for the member is aborted first (EVICT-4). If the member answers or
+        the removal fails, set `last_error`, and let `step` start no removal for AGAIN_S."""
         name = _name(epoch, member)
         if not self._unchecked and await self._answers(member):
             self._sightings.answered(member)

@@ -49,6 +49,7 @@ class Handoff(Worker):
     per_second = 2000.0
 
     def __init__(self, replica: Replica, chunks: Chunks, dataset: ChunkDataset) -> None:
+        """Set `Hints.on_kept`, so that new hints wake this worker. `dataset` fetches the missed chunks."""
         super().__init__(replica.env)
         self._replica = replica
         self._chunks = chunks
@@ -66,7 +67,8 @@ class Handoff(Worker):
         self._hints.on_kept = self.wake
 
     def returned(self, member: str) -> None:
-        """Ask this member for hints first, because it is reachable again or was restarted."""
+        """End a member's back-off and have it asked for hints at once, because it is reachable again or was restarted.
+        Does nothing for this peer itself."""
         if member != self._replica.me:
             self._due_s[member] = 0.0
             self._failures.pop(member, None)
@@ -101,12 +103,14 @@ class Handoff(Worker):
         return self._hints.owing()
 
     def due_s(self) -> float:
-        """When the next member is to be asked for hints."""
+        """When the next member is due to be asked for hints, even a dead one, on the clock of `env.now()`; 0 if none is
+        scheduled."""
         return min(self._due_s.values(), default=0.0)
 
     async def step(self) -> bool:
         """Count or redirect a page of the hints kept here. If no further page follows, ask one member that is due for
-        hints about this peer, and fetch what they name. A failure of that request or fetch goes to `last_error`."""
+        hints about this peer, and fetch what they name. A failure of that request or fetch goes to `last_error`, and
+        begins a back-off for that member."""
         epoch = self._replica.epochs.current
         if epoch is None:
             return False
@@ -228,6 +232,7 @@ class Handoff(Worker):
         done: list[Item] = []
 
         async def fetch(one: Item) -> None:
+            """Fetch what one hint names, unless STEP_BYTES is exceeded, and note the hint if it is done."""
             if pulled.bytes <= STEP_BYTES and await self._reference(keeper, *one, pulled):
                 done.append(one)
 
@@ -235,9 +240,12 @@ class Handoff(Worker):
         return done
 
     async def _reference(self, keeper: str, item: bytes, value: bytes, pulled: Pulled) -> bool:
-        """Fetch the reference and the chunk that one hint names, if a head names the attempt. Return whether the hint
-        is done: this peer has both, the attempt is dead, or no peer holds the chunk. False if this peer does not own
-        the chunk. `keeper`, which has the hint, may be asked for the bytes, too. Raises Full."""
+        """Fetch the reference and the chunk that one hint names, if a head names the attempt. `keeper`, which has the
+        hint, may be asked for the bytes, too.
+
+        Return whether the hint is done: this peer has both, the attempt is dead, or no peer holds the chunk. False if
+        this peer does not own the chunk. Raises Full; any other AtollError goes to `last_error`.
+        """
         reference = item[1:]
         if self._replica.me not in self._chunks.owners_of(reference[2:34]):
             return False  # the keeper redirects it when it has this epoch
@@ -309,7 +317,8 @@ class Handoff(Worker):
         await self._ask(keeper, (HINT_KEEP, self._replica.tag, target, [(item, value)]))
 
     async def _ask(self, member: str, message: tuple[Any, ...]) -> Any:
-        """Send one member a message and return its reply, which is OK. Raises Unavailable."""
+        """Send one member a message and return its reply, which is OK. Raises Unavailable if the member refuses or
+        fails."""
         try:
             return await ask(self.env, self._replica.send, member, message, ASK_S)
         except Unavailable as error:

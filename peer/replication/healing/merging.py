@@ -45,6 +45,7 @@ class Merging:
     """Merges partitions into one peer's registers."""
 
     def __init__(self, replica: Replica, unsafe: frozenset[str] = frozenset()) -> None:
+        """`unsafe` names safeguards that a simulation switches off."""
         self._replica = replica
         self._env = replica.env
         self._me = replica.me
@@ -122,7 +123,8 @@ class Merging:
         return first if len(found) == sources and all(other == first for other in found) else None
 
     async def _leaves(self, tag: int, sources: Sequence[str], partition: int) -> list[int]:
-        """The digest leaves in which a source differs from this peer."""
+        """The numbers of the partition's digest leaves in which at least one source differs from this peer. Raises
+        CopyFailed."""
         others = [source for source in sources if source != self._me]
         theirs = await asyncio.gather(
             *(self._copies.leaves(REGISTERS, other, tag, partition) for other in others)
@@ -161,9 +163,9 @@ class Merging:
     async def _take(
         self, tag: int, partition: int, sources: Sequence[str], agreed: dict[bytes, bytes], pulled: Pulled
     ) -> list[bytes]:  # fmt: skip
-        """Fetch and store chosen rows; `agreed` maps their keys to their ballots. Return the keys whose rows have
-        changed since they were listed (MERGE-2). Raises Unavailable if the source fails, the disk cannot store the
-        rows, or the ring changes meanwhile."""
+        """Fetch chosen rows from one of the other sources, and store them; `agreed` maps their keys to their ballots.
+        Return the keys whose rows have changed since they were listed (MERGE-2). Raises Unavailable if the source
+        fails, the disk cannot store the rows, or the ring changes meanwhile."""
         others = [source for source in sources if source != self._me]
         source = others[partition % len(others)]
         changed: list[bytes] = []

@@ -44,9 +44,9 @@ class Recovery(Worker):
         return self.env.now() - self._since_s if self._left else None
 
     async def step(self) -> bool:
-        """Pull some partitions from one member. When all registers are merged, let the replica vote. Return False if
-        there is nothing to recover. The error of a failed pull is raised, and that pull moves to the end of the
-        queue."""
+        """Pull some partitions from one member. When all registers are merged, let the replica vote. In a new epoch all
+        pulls begin anew. Return False if there is nothing to recover. The error of a failed pull is raised, and that
+        pull moves to the end of the queue."""
         replica = self._replica
         if replica.epochs.current is None or not (replica.recovering or self._left):
             return False

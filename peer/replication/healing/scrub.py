@@ -76,6 +76,7 @@ class Scrub(Worker):
         self, replica: Replica, storage: Storage, store: ChunkStore, dataset: ChunkDataset,
         unreferenced: Callable[[bytes], None], *, every_s: float = EVERY_S, bytes_per_s: float = BYTES_PER_S,
     ) -> None:  # fmt: skip
+        """Load the stored position. Without one, the first pass is due at once, or after `every_s` on an empty disk."""
         env, rows = replica.env, storage.rows
         super().__init__(env)
         self._replica = replica
@@ -108,6 +109,7 @@ class Scrub(Worker):
 
     @property
     def _between_passes(self) -> bool:
+        """Whether no pass is in progress."""
         return self._phase == 0 and not self._cursor
 
     def rest_s(self) -> float:
@@ -141,8 +143,9 @@ class Scrub(Worker):
         self.wake()
 
     async def step(self) -> bool:
-        """Try to repair some registers known to be damaged. Then, if the limit of bytes a second allows it, check the
-        next page of rows, or the segments. Begin a pass if one is due."""
+        """Try to repair some registers known to be damaged. Then go on with the pass, or begin one if it is due, as far
+        as the limit of bytes a second allows: check the next page of rows, or all segments, and store the position.
+        Return whether the next step may follow at once."""
         if self._bad_registers and self.env.now() >= self._settle_not_before_s:
             await self._repair_registers()
         if self.env.now() < self._not_before_s:
@@ -233,6 +236,7 @@ class Scrub(Worker):
         ended = self.env.future()
 
         def done(result: Any) -> None:
+            """Give the buffer back, and let `_with_buffer` return the result."""
             self._pool.give(buffer)  # also if the waiting task was cancelled
             ended.set_result(result)
 
@@ -257,8 +261,8 @@ class Scrub(Worker):
     # --- registers
 
     async def _check_registers(self, page: Sequence[tuple[bytes, bytes]]) -> int:
-        """Check the rows and inline bytes of these registers, note the damaged ones, and repair up to SETTLED_A_STEP.
-        Return how many bytes were read."""
+        """Check the rows and inline bytes of these registers, note the damaged ones, and try to repair up to
+        SETTLED_A_STEP. Return how many bytes were read."""
         size = 0
         damaged: list[bytes] = []
         for key, row in page:
@@ -274,7 +278,8 @@ class Scrub(Worker):
         return size
 
     async def _repair_registers(self) -> None:
-        """Have some of the damaged registers accepted anew. Those that fail are tried again after AGAIN_S."""
+        """Have up to SETTLED_A_STEP of the damaged registers accepted anew, unless they are intact by now. Those that
+        stay damaged are noted again, and `step` retries them after AGAIN_S."""
         for key in list(islice(self._bad_registers, SETTLED_A_STEP)):
             del self._bad_registers[key]
             if self._is_good(key):
@@ -335,8 +340,9 @@ class Scrub(Worker):
     async def _repair_reference(self, key: bytes) -> None:
         """Replace a damaged reference by another owner's intact copy.
 
-        Drop it if its key names the wrong partition, or if there are other owners and all answer that they have no
-        intact copy. If a failed request or commit prevents the repair, set `last_error` and leave it to anti-entropy.
+        Drop it if its key names the wrong partition, or if there are other owners and none lists an intact copy
+        (`Orphans.on_references`, which limits the list). If a failed request or commit prevents the repair, set
+        `last_error` and leave it to anti-entropy.
         """
         chunk, attempt = key[:NAME_END], key[NAME_END:]
         epoch = self._replica.epoch
@@ -370,8 +376,8 @@ class Scrub(Worker):
     # --- segments
 
     async def _delete_strays(self) -> None:
-        """Delete records that no row names, from each segment of an earlier start in which they take more than
-        SLACK_BYTES. A segment that cannot be read is skipped, and sets `last_error`."""
+        """Have records that no row names punched (`_reclaim`), in each adopted segment of an earlier start in which
+        they take more than SLACK_BYTES. A segment that cannot be read is skipped, and sets `last_error`."""
         wasting = self.env.future()
         self._disk.waste(wasting.set_result)
         waste = await wasting
@@ -385,7 +391,8 @@ class Scrub(Worker):
                 self.detail["strays"] += result
 
     def _reclaim(self, segment: int, buffer: Buffer, done: Done) -> None:
-        """Free the records of a segment that no row names. `done` gets their number, or the error."""
+        """Queue the records of a segment that no row names to be punched, as far as SEG-10 allows. `done` gets the
+        number of queued records, or the error."""
         self._disk.reclaim(segment, buffer, self._is_named, done)
 
     def _is_named(self, name: bytes, extent: Extent) -> bool:
