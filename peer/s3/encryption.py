@@ -19,7 +19,7 @@ ALGORITHM = "AES256"
 
 
 async def get(call: S3Call) -> web.StreamResponse:
-    """GetBucketEncryption."""
+    """GetBucketEncryption. Raises S3Error (404) if the bucket is not encrypted."""
     if not (await _bucket(call)).key_number:
         raise S3Error("ServerSideEncryptionConfigurationNotFoundError", BucketName=call.bucket)
     usual = element("ApplyServerSideEncryptionByDefault", element("SSEAlgorithm", ALGORITHM))

@@ -199,7 +199,7 @@ def sentence(error: AtollError) -> str:
 
 
 def error_response(error: AtollError, request_id: str, method: str = "") -> web.Response:
-    """The answer with an error. For HEAD it has no body."""
+    """Return the S3 answer for an error (`translated`). For HEAD it has no body. A 500 or 503 has Retry-After."""
     told = translated(error)
     headers = error_headers(error) | {"Content-Type": XML_TYPE, REQUEST_ID: request_id}
     if told.retry:

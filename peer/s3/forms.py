@@ -191,6 +191,7 @@ class _File:
     """The file of a form. Raises S3Error at its end if it is smaller than the policy demands."""
 
     def __init__(self, part: FormPart, least: int) -> None:
+        """`least`: the smallest size that the policy allows, in bytes."""
         self._part = part
         self._due = least
 
@@ -203,6 +204,7 @@ class _File:
         return piece
 
     def holds_buffer(self, yes: bool) -> None:
+        """Tell the request's body whether the upload is filling a buffer from now on."""
         self._part.holds_buffer(yes)
 
     def done(self) -> None:
@@ -249,6 +251,7 @@ def check_policy(fields: Mapping[str, str], now_s: float) -> Sizes:
 
 
 def _is_size(told: Any) -> TypeGuard[int]:
+    """Whether a JSON value is an integer from 0 on; a boolean is not."""
     return type(told) is int and told >= 0
 
 
@@ -265,8 +268,10 @@ def _policy(text: str) -> tuple[float, list[Any]]:
 
 
 def _malformed() -> S3Error:
+    """The error (InvalidPolicyDocument) for a form's policy that is malformed."""
     return S3Error("InvalidPolicyDocument")
 
 
 def _refused(why: str) -> S3Error:
+    """The error (AccessDenied) for a form that its policy does not allow."""
     return S3Error("AccessDenied", f"Invalid according to Policy: {why}")

@@ -56,8 +56,9 @@ async def delete(call: S3Call) -> web.StreamResponse:
 
 
 def expiration(call: S3Call, head: Head) -> dict[str, str]:
-    """The header that says when `head` expires as the current version, and by which rule; {} if it does not, or if the
-    bucket's rights have no copy of the rules (`Objects.set_lifecycle`). It does not hold for an old version."""
+    """The header that says when `head` expires, and by which rule. It assumes that `head` is the current version of the
+    request's key. Returns {} if no rule expires it, or if the bucket's rights have no copy of the rules
+    (`Objects.set_lifecycle`)."""
     rules = "" if call.where is None else call.where.rights.get(SETTING, "")
     expiry = _rules(rules).expiry(call.key, head) if rules else None
     if expiry is None:
@@ -153,7 +154,7 @@ def _date(node: Node) -> str | None:
 
 def _numbers(node: Node, names: dict[str, str]) -> dict[str, int]:
     """Return the whole numbers in the children of `node`. `names` maps a child's name to its key in the result; missing
-    children are left out. Raises Invalid for any other text."""
+    children are left out. Raises Invalid if a child's text is not 1 to 18 digits."""
     found = {}
     for name, ours in names.items():
         text = node.get(name)

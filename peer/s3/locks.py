@@ -57,8 +57,8 @@ async def get_configuration(call: S3Call) -> web.StreamResponse:
 
 
 async def put_configuration(call: S3Call) -> web.StreamResponse:
-    """PutObjectLockConfiguration: enable object lock, which cannot be undone, and replace the default retention. A
-    request without a Rule removes the default."""
+    """PutObjectLockConfiguration: enable object lock, which cannot be undone, and replace the default retention. The
+    bucket's versioning must be enabled. A request without a Rule removes the default."""
     asked = await call.read_xml("ObjectLockConfiguration")
     asked.only("ObjectLockEnabled", "Rule")
     if asked.get("ObjectLockEnabled") != "Enabled":
@@ -99,7 +99,7 @@ def is_wanted(call: S3Call) -> bool:
 
 
 async def get_retention(call: S3Call) -> web.StreamResponse:
-    """GetObjectRetention."""
+    """GetObjectRetention, also of a retention that has ended. Raises S3Error (404) if the version has none."""
     lock = await _found(call)
     if not lock.mode:
         raise S3Error("NoSuchObjectLockConfiguration")
@@ -107,7 +107,8 @@ async def get_retention(call: S3Call) -> web.StreamResponse:
 
 
 async def put_retention(call: S3Call) -> web.StreamResponse:
-    """PutObjectRetention. An empty Retention asks to remove the retention. A legal hold stays."""
+    """PutObjectRetention. An empty Retention asks to remove the retention. A running retention can only be kept or
+    extended in the same mode, unless the request bypasses governance (`may_bypass`). A legal hold stays."""
     asked = await call.read_xml("Retention")
     asked.only("Mode", "RetainUntilDate")
     mode, until = asked.get("Mode"), asked.get("RetainUntilDate")
@@ -116,6 +117,7 @@ async def put_retention(call: S3Call) -> web.StreamResponse:
     wanted = UNLOCKED if mode is None or until is None else Lock(_mode(mode), _until_us(call, until))
 
     def change(lock: Lock) -> Lock:
+        """Return the requested retention, with the legal hold of the present `lock`."""
         return wanted._replace(held=lock.held)
 
     await call.context.objects.lock(

@@ -83,6 +83,7 @@ class Checksum(NamedTuple):
         return None if kept is None else Checksum(ALGORITHMS[kept[0]], kept[1])
 
     def elements(self) -> list[Xml]:
+        """The XML elements ChecksumAlgorithm and ChecksumType."""
         return [element("ChecksumAlgorithm", self.algorithm.label), element("ChecksumType", self.kind)]
 
 
@@ -117,7 +118,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
 
 
 async def put_part(call: S3Call) -> web.StreamResponse:
-    """UploadPart."""
+    """UploadPart: store the body as a part, replacing an earlier one of that number."""
     number = part_number(call)
     body = body_of(call)
     try:
@@ -328,13 +329,15 @@ def _wanted(part: Node) -> RequestedPart:
 
 
 def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
-    """Return a function that computes the object's checksum from those of its parts (`_sums_of_object`). That function
-    raises S3Error if the request's headers give another size, another checksum, or a checksum of another algorithm.
-    `_seal` itself raises S3Error for a malformed size or an unknown algorithm."""
+    """Return the function that checks an upload's parts against the request's headers and computes the object's
+    checksum. `checksum`: the kind that the upload names, if any. Raises S3Error if the headers have a malformed size or
+    an unknown algorithm."""
     size = call.number(SIZE, -1, 0, 2**63 - 1)
     given = {one.name: call.headers[one.header] for one in named_by(call.headers)}
 
     def seal(parts: Sequence[Part]) -> Sealed:
+        """Compute the object's checksum (`_sums_of_object`). Raises S3Error if the request's headers give another size,
+        another checksum, or a checksum of another algorithm."""
         total = sum(part.size for part in parts)
         if size not in (-1, total):
             raise S3Error(
@@ -372,6 +375,7 @@ def _sums_of_object(parts: Sequence[Part], checksum: Checksum | None) -> dict[st
 
 
 async def abort(call: S3Call) -> web.StreamResponse:
-    """AbortMultipartUpload."""
+    """AbortMultipartUpload. Raises NotFound if the upload is unknown or finished, Conflict while it is being
+    completed."""
     await call.context.objects.multipart.abort(call.bucket, call.key, call.query["uploadId"])
     return web.Response(status=NO_CONTENT)

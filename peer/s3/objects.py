@@ -229,7 +229,8 @@ async def _part(call: S3Call, head: Head) -> tuple[Span, dict[str, str]]:
 
 
 async def delete(call: S3Call) -> web.StreamResponse:
-    """DeleteObject."""
+    """DeleteObject. With `versionId`, remove that version for good. Without it, a bucket that keeps versions gets a
+    delete marker, and a missing key is no error."""
     deleted = await call.context.objects.delete(
         call.bucket,
         call.key,

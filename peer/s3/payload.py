@@ -155,6 +155,7 @@ class Chunks:
 
 
 def _malformed(why: str) -> S3Error:
+    """The error (IncompleteBody) for a body that is not valid aws-chunked."""
     return S3Error("IncompleteBody", f"The request body is not in the format aws-chunked: {why}.")
 
 
@@ -266,12 +267,14 @@ class _BufferDigests:
             await asyncio.get_running_loop().run_in_executor(_threads, self._hash, view)
 
     def _hash(self, view: memoryview) -> None:
+        """Feed `view` to all hashers, and add its length to `count`. Runs in a thread."""
         for hasher in self._hashers:
             hasher.update(view)
         self.count += len(view)
 
 
 def _wrong_signature() -> S3Error:
+    """The error for a wrong signature of a chunk or of the trailer."""
     return S3Error("SignatureDoesNotMatch")
 
 
@@ -281,11 +284,14 @@ def _wrong_signature() -> S3Error:
 class Source(Protocol):
     """Where the bytes of a body come from. `done` is always called at the end."""
 
-    async def read(self, *, few: bool = False) -> bytes: ...
+    async def read(self, *, few: bool = False) -> bytes:
+        """Return the next bytes, b"" at the end. `few` asks for a small number, and may be ignored."""
 
-    def holds_buffer(self, yes: bool) -> None: ...
+    def holds_buffer(self, yes: bool) -> None:
+        """Note whether the upload is filling a buffer from now on."""
 
-    def done(self) -> None: ...
+    def done(self) -> None:
+        """Note that the body is complete or given up."""
 
 
 class S3Body:

@@ -43,8 +43,8 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 
 async def put(call: S3Call) -> web.StreamResponse:
-    """PutBucketPolicy. Names of principals are resolved to ids now (`_id_of`). Under BlockPublicPolicy a public policy
-    is refused."""
+    """PutBucketPolicy: replace the whole policy. Names of principals are resolved to ids now (`_id_of`). Under
+    BlockPublicPolicy a public policy is refused."""
     text = await call.read_text(MAX_BYTES)
     principals = json.dumps({name: await _id_of(call, name) for name in sorted(names_in(text))})
     policy = read_policy(text, call.bucket, principals)

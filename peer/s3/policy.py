@@ -91,6 +91,7 @@ class Pattern:
     the other text."""
 
     def __init__(self, text: str, flags: int = re.DOTALL) -> None:
+        """Compile the pattern `text`. `flags`: those of `re`, such as IGNORECASE."""
         self.text = text
         parts = text.split("*")
         self._parts = [re.compile("(?s:.)".join(map(re.escape, part.split("?"))), flags) for part in parts]
@@ -134,6 +135,7 @@ def _truth(text: str) -> bool:
 
 @lru_cache(1000)
 def _pattern(text: str) -> Pattern:
+    """The case-sensitive Pattern for `text`, cached."""
     return Pattern(text)
 
 
@@ -276,6 +278,7 @@ class Policy:
     """A bucket's policy."""
 
     def __init__(self, statements: tuple[Statement, ...]) -> None:
+        """Store the statements, and derive `is_public` and `asks_for_tags` from them."""
         self.statements = statements
         self.is_public = any(one.is_public for one in statements)
         """Whether it allows something to everybody."""
@@ -304,6 +307,7 @@ def names_in(text: str) -> set[str]:
 
 
 def malformed(why: str) -> S3Error:
+    """The error (MalformedPolicy) with the message `why`."""
     return S3Error("MalformedPolicy", why)
 
 
@@ -357,7 +361,8 @@ def _statements(document: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def _statement(one: dict[str, Any], bucket: str, principals: Mapping[str, str]) -> Statement:
-    """Read one statement. Raises S3Error."""
+    """Parse one statement of the policy of `bucket`. `principals` maps names to ids. Raises S3Error if it is malformed,
+    names a resource in another bucket, or uses a feature that Atoll lacks."""
     effect = one.get("Effect")
     if effect not in (ALLOW, DENY):
         raise malformed("Invalid effect: it is Allow or Deny")

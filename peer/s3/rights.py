@@ -261,6 +261,7 @@ def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None, ver
     request = call.request
 
     def fact(key: str) -> str | None:
+        """The request's value for the condition key `key`; None if it has none."""
         if key.startswith(OBJECT_TAG):
             return None if head is None else (head.tags or {}).get(key[len(OBJECT_TAG) :])
         if key.startswith(REQUEST_TAG):

@@ -232,4 +232,5 @@ def operation_of(call: S3Call) -> Operation:
 
 
 def not_implemented(what: str) -> S3Error:
+    """The error (501) for a query parameter or method that Atoll does not implement in this request."""
     return S3Error("NotImplemented", f"Atoll does not implement {what[:80]} here.")

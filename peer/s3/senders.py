@@ -30,7 +30,8 @@ async def known_sender(call: Call[S3Context], check: Callable[[SecretOf], T]) ->
     asked = False
 
     def secret_of(access_key: str) -> str | None:
-        """The secret of an access key; None if it cannot be used. Raises _NotCached if its owners must be asked first."""
+        """The secret of an access key; None if the key cannot be used. Raises _NotCached if its record must first be
+        fetched from the peers that store it."""
         nonlocal holder
         if not asked:
             holder = credentials.known(access_key)

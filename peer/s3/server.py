@@ -35,6 +35,7 @@ class S3Server(Server[S3Context]):
     id_headers = (*Server.id_headers, istr(REQUEST_ID))
 
     def __init__(self, context: S3Context) -> None:
+        """Prepare the server. Its request ids begin with the start of this peer's id and `-s3`."""
         super().__init__(context, f"{context.replica.me[:8]}-s3")
 
     async def answer(self, call: Call[S3Context]) -> web.StreamResponse:
@@ -71,12 +72,14 @@ class S3Server(Server[S3Context]):
             return await _if_allowed(call, operation)
 
     def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
+        """Return the answer that reports an error in S3's form (`error_response`)."""
         return error_response(error, request_id, method)
 
 
 async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
-    """Check the sender's rights and the headers, and call the handler. Raises what these raise, except that the
-    handler's NotFound or 404 becomes AccessDenied if the sender must not learn that the key is missing (ACCESS-1)."""
+    """Check the sender's rights, the headers and the expected bucket owner, and call the handler. Raises what these
+    raise, except that the handler's NotFound or 404 becomes AccessDenied if the sender must not learn that the key is
+    missing (ACCESS-1)."""
     await check_access(call, operation)
     headers = call.headers
     check_headers(headers, operation.takes)

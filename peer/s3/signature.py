@@ -302,6 +302,7 @@ def _claim(authorization: str) -> _Claim:
 
 
 def _incomplete(missing: str) -> S3Error:
+    """The error for an Authorization header that lacks the component `missing`."""
     return S3Error(
         "AuthorizationHeaderMalformed",
         "The authorization header is malformed; the authorization header requires three components: Credential,"
@@ -442,8 +443,8 @@ def _by_old_url(
     signed: _SignedRequest, given: Mapping[str, str], secret_of: SecretOf, now: float, host_bucket: str
 ) -> Signed:
     """Check the signature and the expiry of a URL that was presigned with version 2, which is boto3's default. `given`:
-    its query parameters; only SUBRESOURCES and some that stand for headers are signed. MAX_EXPIRES_S does not apply.
-    Raises S3Error."""
+    its query parameters. Of these, the signature covers only Expires, SUBRESOURCES and some that stand for headers.
+    MAX_EXPIRES_S does not apply. Raises S3Error."""
     access_key, expires = given.get("AWSAccessKeyId"), given.get("Expires")
     if not access_key or not expires:
         raise S3Error(
@@ -616,6 +617,7 @@ def _seconds(date: str) -> float:
 
 
 def _iso(seconds: float) -> str:
+    """Seconds since 1970 as 2026-11-21T01:02:03Z."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 

@@ -34,7 +34,7 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 
 async def put(call: S3Call) -> web.StreamResponse:
-    """PutObjectTagging."""
+    """PutObjectTagging: replace all tags of the object, or of the version that the request names."""
     tags = tags_in(await call.read_xml("Tagging"), MOST_OF_OBJECT)
     head = await call.context.objects.retag(call.bucket, call.key, tags, version_of(call))
     return web.Response(headers=await version_header(call, head.version))
@@ -55,7 +55,7 @@ async def get_of_bucket(call: S3Call) -> web.StreamResponse:
 
 
 async def put_of_bucket(call: S3Call) -> web.StreamResponse:
-    """PutBucketTagging."""
+    """PutBucketTagging: replace all tags of the bucket."""
     tags = tags_in(await call.read_xml("Tagging"), MOST_OF_BUCKET)
     await call.context.objects.settings.set(call.bucket, SETTING, json.dumps(tags or {}).encode())
     return web.Response(status=NO_CONTENT)

@@ -22,6 +22,7 @@ def _missing(code: str) -> Handler:
     """Return a handler that answers with this error code."""
 
     async def handler(call: S3Call) -> web.StreamResponse:
+        """Raise S3Error with `code`, or NotFound if the bucket does not exist."""
         await _need_bucket(call)
         raise S3Error(code, BucketName=call.bucket)
 
@@ -32,6 +33,7 @@ def _empty(name: str, *content: Xml) -> Handler:
     """Return a handler that answers with a document in which nothing is set."""
 
     async def handler(call: S3Call) -> web.StreamResponse:
+        """Answer with the document whose root is `name`. Raises NotFound if the bucket does not exist."""
         await _need_bucket(call)
         return xml_answer(name, *content)
 
@@ -43,6 +45,8 @@ def _kind(result: str) -> Handler:
     NoSuchConfiguration if the request names an id, and otherwise an empty list whose root is named `result`."""
 
     async def handler(call: S3Call) -> web.StreamResponse:
+        """Answer with an empty list. Raises S3Error if the request names an id, NotFound if the bucket does not
+        exist."""
         await _need_bucket(call)
         if "id" in call.query:
             raise S3Error("NoSuchConfiguration", BucketName=call.bucket)

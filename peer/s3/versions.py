@@ -16,13 +16,14 @@ _STATUS = {ENABLED: "Enabled", SUSPENDED: "Suspended"}
 
 
 async def get_versioning(call: S3Call) -> web.StreamResponse:
-    """GetBucketVersioning."""
+    """GetBucketVersioning. The answer has no Status if versioning was never set."""
     bucket = await call.context.objects.buckets.find(call.bucket, fresh=True)
     return xml_answer("VersioningConfiguration", element("Status", _STATUS.get(bucket.versioning)))
 
 
 async def put_versioning(call: S3Call) -> web.StreamResponse:
-    """PutBucketVersioning."""
+    """PutBucketVersioning: enable or suspend versioning. Raises S3Error (NotImplemented) for MFA Delete, and Conflict
+    for suspending it in a bucket with object lock."""
     wanted = await call.read_xml("VersioningConfiguration")
     wanted.only("Status", "MfaDelete")
     if (wanted.get("MfaDelete") or "Disabled") != "Disabled":

@@ -41,6 +41,7 @@ _ESCAPED = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#13;"
 
 
 def _escape(match: re.Match[str]) -> str:
+    """The XML escape of the matched character; U+FFFD if XML cannot contain it."""
     return _ESCAPED.get(match[0], "\ufffd")
 
 
@@ -111,6 +112,7 @@ def read(body: bytes, root: str) -> Node:
 
 
 def malformed(why: str) -> Invalid:
+    """The error (MalformedXML) for a request's XML. `why` ends its message."""
     return Invalid(f"the XML of the request is not what S3 expects: {why}", code="MalformedXML")
 
 
