@@ -44,6 +44,7 @@ class Authority:
     """The certificate authority of the cluster with this key (32 bytes) and this id."""
 
     def __init__(self, cluster_key: bytes, cluster_id: str) -> None:
+        """Derive the authority's private key from the cluster's key and id, and make its self-signed certificate."""
         derived = HKDF(hashes.SHA256(), SCALAR_BYTES, salt=cluster_id.encode(), info=LABEL).derive(
             cluster_key
         )

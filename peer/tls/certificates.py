@@ -95,6 +95,7 @@ class Issued:
         every_s: float,
         clock: Callable[[], float] = time.time,
     ) -> None:
+        """`authority`: the authority's certificate, as PEM. `clock` returns seconds since 1970."""
         self.authority: bytes | None = authority
         self._issue = issue
         self._every_s = every_s
@@ -161,7 +162,7 @@ class Certificates:
 
     async def watch(self) -> NoReturn:
         """Call `reload` in a thread every LOOK_S, and at once on SIGHUP, whose handler this installs. Runs until
-        cancelled."""
+        cancelled; SIGHUP is ignored from then on."""
         loop = asyncio.get_running_loop()
         loop.add_signal_handler(signal.SIGHUP, self._again.set)
         try:
@@ -182,10 +183,11 @@ class Certificates:
         """Load the certificate and use it, if the source's stamp has changed or the user `asked` for it (SIGHUP). Any
         thread may call this, but only one at a time.
 
-        If the certificate is unusable, the former one stays in use. Its dates make it unusable only while the former
-        one is valid. The reason is logged and stored in `problem` at the second failure with the same stamp, or at once
-        if `asked`. An unusable certificate is tried again at each call. It may become usable without a new stamp: when
-        a file's mode is changed, or when a certificate's validity begins.
+        If the certificate is unusable, the former one stays in use. A certificate that has expired or is not valid yet
+        counts as unusable only while the former one is valid. The reason is logged and stored in `problem` at the
+        second failure with the same stamp, or at once if `asked`. An unusable certificate is tried again at each call.
+        It may become usable without a new stamp: when a file's mode is changed, or when a certificate's validity
+        begins.
         """
         stamp = self._source.stamp()
         if stamp == self._stamp and not asked and not self.problem:
@@ -298,7 +300,8 @@ def _state(path: Path) -> Hashable:
 
 
 def _read(path: Path) -> bytes:
-    """Read a certificate or key file. Raises Unusable."""
+    """Read a certificate or key file, without byte-order mark and with LF as line end. Raises Unusable, also if it is
+    not a regular file or is larger than MOST_BYTES."""
     try:
         # Without O_NONBLOCK, opening a pipe that nothing writes to would block this thread, and the end of the process,
         # for ever.
