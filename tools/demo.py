@@ -122,6 +122,8 @@ class Guide:
 
 
 class _Tour:
+    """The steps of the tour. They run on `cluster`, which the tour starts but does not stop, and `guide` prints them."""
+
     def __init__(self, cluster: DevCluster, guide: Guide) -> None:
         self._cluster = cluster
         self._guide = guide

@@ -141,6 +141,7 @@ def terminable() -> Iterator[None]:
     """
 
     def interrupt(number: int, frame: Any) -> None:
+        """Signal handler: raise KeyboardInterrupt, as Ctrl-C does."""
         raise KeyboardInterrupt
 
     if threading.current_thread() is not threading.main_thread():

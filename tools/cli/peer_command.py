@@ -52,9 +52,10 @@ _SECTIONS = {
 
 
 def _options(*rows: tuple[str, dict[str, Any]]) -> Callable[[F], F]:
-    """A decorator that adds these options to a command, in this order."""
+    """A decorator that adds options to a command, in this order. Each row is an option's name and its click attributes."""
 
     def add(command: F) -> F:
+        """Add the options to `command`, last first, so that --help lists them in the given order."""
         for name, attributes in reversed(rows):
             command = click.option(name, **attributes)(command)
         return command

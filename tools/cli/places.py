@@ -23,6 +23,7 @@ class Below:
     prefix: str
 
     def __str__(self) -> str:
+        """The place as BUCKET/PREFIX."""
         return f"{self.bucket}/{self.prefix}"
 
     def overlaps(self, other: Below) -> bool:
@@ -45,11 +46,12 @@ def below(name: str) -> Below:
 
 def resolve(client: Client, source: str, target: str) -> tuple[Path | Below, Path | Below]:
     """Return `source` and `target`, each as a local path or a place in a bucket. At most one is local. Asks the cluster
-    whether the buckets exist.
+    whether the buckets exist; an error such as Denied is raised.
 
     An explicit path (`/x`, `./x`, `../x`, `~/x`) is not checked. Any other name must be an existing folder or lie in an
     existing bucket; otherwise this raises UsageError for a local file, and NotFound for the rest. Also raises
-    UsageError if a name is empty, the pair is ambiguous, both are local, or both are the same."""
+    UsageError if a name is empty, the pair is ambiguous, both are local, or both are the same.
+    """
     found = {name: _readings(client, name) for name in (source, target)}
     readings = [
         (one, other)
@@ -79,7 +81,8 @@ def resolve(client: Client, source: str, target: str) -> tuple[Path | Below, Pat
 
 def _readings(client: Client, name: str) -> list[Path | Below]:
     """What a name can mean: an existing local folder, a place in an existing bucket, both or neither. A name that can
-    only be a path is returned whether or not it exists. Raises UsageError for an empty name."""
+    only be a path is returned whether or not it exists. Raises UsageError for an empty name, AtollError if the cluster
+    does not tell whether the bucket exists."""
     if not name:
         raise click.UsageError("an empty name; write BUCKET[/PREFIX], or `.` for this folder")
     if is_path(name):

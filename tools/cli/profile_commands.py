@@ -62,7 +62,7 @@ def list_() -> None:
 @connects
 def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_fingerprint: str | None) -> None:
     """Create or replace a profile. Give --endpoint URL, and the keys with --credentials-file or similar options. A
-    profile that is replaced loses its former keys and its session.
+    profile that is replaced loses its former endpoints, keys, CA file and session.
 
     For https with certificates that this machine does not trust, give --ca-file, or --ca-fingerprint, which a peer with
     --tls auto logs when it starts.
@@ -84,7 +84,7 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
 def _authority(name: str, url: str, file: str | None, fingerprint: str | None) -> str | None:
     """The absolute path of the CA certificates for the profile `name`; None without `file` and `fingerprint`. With
     `fingerprint`, fetch the authority from `url`, verify it, and store it beside the profiles. Raises UsageError if
-    both are given, Invalid if the file cannot be read or has no certificate."""
+    both are given, Invalid if the file cannot be read or has no certificate, and the errors of `fetch_authority`."""
     from peer.client.trust import fetch_authority, trust
 
     if fingerprint is not None:

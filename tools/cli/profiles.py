@@ -132,8 +132,9 @@ def check_name(name: str) -> str:
 
 @contextmanager
 def _editing() -> Iterator[tuple[Path, str]]:
-    """Lock the profile file against other writers until the block ends, and yield its path and text. Creates its folder
-    if needed. Raises Invalid if the folder cannot be written or the file cannot be read."""
+    """Lock the profile file against other writers until the block ends, and yield its path and text. The text is "" if
+    there is no file. Creates its folder if needed. Raises Invalid if the folder cannot be written or the file cannot be
+    read."""
     path = config_path()
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -178,7 +179,7 @@ def _with_default(text: str, name: str | None) -> str:
 
 
 def _replace(path: Path, text: str, wanted: dict[str, Any]) -> None:
-    """Write `text` to the file if it parses to the expected content. Raises Invalid otherwise."""
+    """Replace the file atomically with `text`, if that parses as TOML to `wanted`. Raises Invalid otherwise."""
     try:
         meant = tomllib.loads(text)
     except tomllib.TOMLDecodeError:

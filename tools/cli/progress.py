@@ -25,7 +25,7 @@ SAY_EVERY_S = 10.0
 
 
 def has_terminal() -> bool:
-    """Whether bars can be shown."""
+    """Whether progress bars can be shown: stderr is a terminal, and TERM is not `dumb`."""
     return sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
 
 
@@ -41,6 +41,7 @@ class _Screen:
         self._bars: Progress | None = None
 
     def __enter__(self) -> Self:
+        """Create and show the bars, if the terminal can show them."""
         if has_terminal():
             self._bars = self._make_bars()
             self._bars.start()
@@ -49,10 +50,12 @@ class _Screen:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Remove the bars from the terminal, if there are any."""
         if self._bars is not None:
             self._bars.stop()
 
     def _make_bars(self) -> Progress:
+        """Create the progress display, without starting it. Each subclass implements this."""
         raise NotImplementedError
 
     @property
@@ -77,7 +80,7 @@ class _Screen:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Hide the bars while a question is asked."""
+        """Hide the bars during the block, so that it can ask a question. If the block raises, they stay hidden."""
         if self._bars is not None:
             self._bars.stop()
         yield
@@ -99,6 +102,7 @@ class Transfers(_Screen):
     """The progress of a command that transfers data. Totals may grow while it runs."""
 
     def __init__(self, verb: str) -> None:
+        """Start with all counts at 0. `verb`: what is done to objects, in the past tense, as in "stored"."""
         super().__init__(verb)
         self._total: TaskID | None = None
         self._files = 0
@@ -122,7 +126,8 @@ class Transfers(_Screen):
         self._count()
 
     def begin(self, name: str, size: int | None) -> Item:
-        """Start the progress of a file. `size` None: its length is not known."""
+        """Return the Item that tracks one file. If there are bars, the file gets its own unless it is smaller than
+        SHOWN_BYTES. `size`: its bytes, None if not known."""
         task = None
         if self._bars is not None and (size is None or size >= SHOWN_BYTES):
             task = self._bars.add_task(clean(name)[-40:], total=size)
@@ -149,7 +154,7 @@ class Transfers(_Screen):
             self._tell()
 
     def end(self, task: TaskID | None, *, worked: bool) -> None:
-        """End the progress of a file. It counts as transferred if it `worked`."""
+        """Remove the file's own bar `task`, if it has one. Count the file as transferred if it `worked`."""
         with self._lock:
             self.done += worked
         if self._bars is not None and task is not None:
@@ -175,7 +180,7 @@ class Transfers(_Screen):
             self._tell()
 
     def _tell(self) -> None:
-        """Print a line about the progress."""
+        """Print a line with the objects and bytes transferred, the rate and, if it can be estimated, the time left."""
         rate = self.moved / self.took_s
         same = f", {self.same:,} unchanged" if self.same else ""
         size = size_text(self.moved)
@@ -194,6 +199,7 @@ class Item:
     """The progress of one file."""
 
     def __init__(self, transfers: Transfers, task: TaskID | None) -> None:
+        """`transfers`: the command's progress. `task`: the file's own bar, None if it has none."""
         self._transfers = transfers
         self._task = task
         self._moved = 0
@@ -204,7 +210,7 @@ class Item:
         self._transfers.advance(self._task, count)
 
     def end(self, *, worked: bool) -> None:
-        """The file has ended. If it failed, its bytes are subtracted again."""
+        """Remove the file's bar, and count the file as transferred if it `worked`. Otherwise subtract its bytes again."""
         if not worked and self._moved:
             self._transfers.advance(None, -self._moved)
         self._transfers.end(self._task, worked=worked)
@@ -227,7 +233,7 @@ class Steps(_Screen):
         return bars
 
     def advance(self, count: int) -> None:
-        """Count objects that are done."""
+        """Count `count` more objects as done. Update the bar, or without one print a line if that is due."""
         with self._lock:
             self.done += count
         rate = self.done / self.took_s

@@ -110,7 +110,8 @@ def put(
     if_match: str | None,
     if_none_match: str | None,
 ) -> int:
-    """Store files; `-` is stdin. Several files, or a KEY that ends in `/`, keep their names below KEY/.
+    """Store files; `-` is stdin. Files keep their names below KEY/ with -r, or if KEY ends in `/` or is left out.
+    Otherwise a single file is stored as KEY. By default, existing objects are replaced.
 
     The stored data is compared with what was read. The metadata entry `mtime` stores when a file was modified, unless
     --meta sets that entry or leaves no room for it. Exit code 7 if only a part could be stored.
@@ -138,6 +139,7 @@ def put(
             manner = replace(manner, parts=MANY_PARTS)
 
         def work(upload: Upload) -> Stored:
+            """Store one file or stream in the bucket; runs in a worker thread."""
             return store(client, bucket, upload, manner, transfers)
 
         uploads = plan.uploads(lambda refused: tally.fail("not stored", refused))
@@ -160,7 +162,8 @@ def _has_no_bucket(error: Exception | None) -> bool:
 
 @contextmanager
 def _hint_if_interrupted(plan: _Plan) -> Iterator[None]:
-    """If the command is interrupted and `plan` has a file that is sent in parts, say that it need not start again."""
+    """If the command is interrupted and `plan` has a file that is sent in parts, say that running it again continues
+    the upload. The KeyboardInterrupt is raised again."""
     try:
         yield
     except KeyboardInterrupt:

@@ -96,6 +96,7 @@ class _Written:
     """Writes objects into the folder, and adds them to the list."""
 
     def __init__(self, tree: LocalTree, listing: TextIO) -> None:
+        """`tree`: the folder OUT. `listing`: the open file LIST, which gets a line of JSON for each object."""
         self._tree = tree
         self._listing = listing
         self.objects = self.bytes = self.lost = self._unnamed = 0
@@ -182,9 +183,10 @@ class _Written:
 def recover_epoch(data: Path, lost: tuple[str, ...], accept_data_loss: bool) -> int:
     """Go on without a majority: create a new generation of the ring without the lost peers.
 
-    Use this only if so many peers are lost for good that the others cannot decide anything. Run it once, on one survivor.
-    Then start that peer and all other survivors; they merge their data before they answer. Data that only lost peers had is
-    gone. A lost peer that returns joins under a new id; before you start it, save its objects with `atoll recover export`.
+    Use this only if so many peers are lost for good that the others cannot decide anything; otherwise it is refused.
+    Run it once, on one survivor. Then start that peer and all other survivors; they merge their data before they
+    answer. Data that only lost peers had is gone. A lost peer that returns joins under a new id; before you start it,
+    save its objects with `atoll recover export`.
     """
     override = plan(data, lost)
     _show(override, accept_data_loss)

@@ -68,6 +68,7 @@ def _remove_keys(
     `tally`; an error from iterating `keys` is raised. If `tally` gives up, the rest is skipped and `client` is closed."""
 
     def remove(page: Sequence[str | tuple[str, str]]) -> Sequence[Deleted]:
+        """Delete one batch of keys or versions, and return the result of each."""
         return client.delete_many(bucket, page)
 
     with closing(run_parallel(pages(keys), remove, workers=jobs, stop=client.close)) as outcomes:

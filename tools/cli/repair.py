@@ -107,6 +107,7 @@ def repair_throttle(worker: str, per_second: float, node: str | None) -> int:
 
 
 def _command(verb: str, worker: str, node: str | None, per_second: float | None = None) -> int:
-    """Send `verb` to a worker on the peer `node` (None: all peers), print the answer and return the exit code."""
+    """Send `verb` to a worker on the peer `node` (None: all peers), print the answer and return the exit code.
+    `per_second`: the limit for "throttle"."""
     with connect() as client:
         return _show(client.command_workers(verb, worker, node=node, per_second=per_second))

@@ -34,7 +34,8 @@ plan_option = click.option("--plan", is_flag=True, help="Only show what would mo
 def drain(name: str, plan: bool) -> None:
     """Begin to move all data off a peer. It stays a member, and serves its data until that has moved.
 
-    `atoll node list` shows "drained" when the peer is no longer needed. Then it can be stopped or removed.
+    `atoll node list` shows "drained" when the peer is no longer needed. Then it can be stopped or removed. Draining is
+    refused during another change of the ring, or if fewer active peers than replicas would be left.
     """
     _change(lambda client, only: client.change_node(name, "drain", plan=only), f"Drain {name}?", plan)
 
@@ -60,7 +61,7 @@ def undrain(name: str, plan: bool) -> None:
 @lists
 @connects
 def remove(name: str, typed: str | None, plan: bool) -> None:
-    """Remove a peer from the ring for good.
+    """Remove a peer from the ring for good. You must type its name again or give --confirm, even with --yes.
 
     A living peer first moves its data to others, and is removed when that is done. A dead peer is removed at once, and
     its data is copied from other replicas. That is refused if the data has lost a majority of its replicas.
@@ -100,7 +101,7 @@ def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> N
 @lists
 @connects
 def set_replicas(replicas: int, plan: bool) -> None:
-    """Change how many copies of everything are kept."""
+    """Change how many copies of everything are kept. An increase beyond the number of living active peers is refused."""
     ask: Ask = lambda client, only: client.set_replicas(replicas, plan=only)  # noqa: E731
     _change(ask, f"Keep {replicas} copies of everything?", plan)
 
@@ -114,7 +115,8 @@ def upgrade(plan: bool) -> None:
     """Let the peers use a newer storage format. It is needed for features such as old versions, uploads in parts, tags,
     accounts, encryption and object lock.
 
-    Run this when all peers run the new version. After that, no peer can go back to the earlier version.
+    It is refused until all peers, even dead ones, are known to read the new format. After the upgrade, no peer can go
+    back to the earlier version.
     """
     ask: Ask = lambda client, only: client.upgrade_ring(plan=only)  # noqa: E731
     _change(ask, "Upgrade the ring? No peer can go back to an earlier version then.", plan)
@@ -169,8 +171,8 @@ def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | Non
 
 
 def _type(name: str, typed: str | None) -> None:
-    """Raise UnsafeRefusal unless the user types the name again. `typed`: the value of --confirm; None: prompt for
-    it."""
+    """Raise UnsafeRefusal unless the user repeats the peer's name; --yes is not enough. `typed`: the value of
+    --confirm; None: prompt for the name, or refuse if nobody can be asked."""
     if typed is None:
         if not can_ask():
             raise UnsafeRefusal(f"cannot ask here, so nothing was done; give --confirm {name}")

@@ -61,8 +61,8 @@ def connect(settings: Settings | None = None) -> Client:
 
 
 def client_of(profile: Profile, settings: Settings) -> Client:
-    """A client for the profile that `resolve(settings)` has returned. Use it instead of `connect` after `resolve`, as a
-    secret key on stdin can be read only once."""
+    """A client for the profile that `resolve(settings)` has returned. It prints its notices on stderr. Use it instead
+    of `connect` after `resolve`, as a secret key on stdin can be read only once."""
     patience_s = PATIENCE_S if settings.patience is None else settings.patience
     client = Client.from_profile(profile, pin=settings.endpoint is not None, patience_s=patience_s)
     client.on_trouble(note)
@@ -158,13 +158,17 @@ def _members(profile: Profile, *, brief: bool = False) -> dict[str, str]:
 
 
 def _host(url: str) -> str:
+    """The host name or IP address of an endpoint, without scheme and port."""
     return str(urlsplit(normal_url(url)).hostname)
 
 
 def given_keys(settings: Settings) -> tuple[str, str] | None:
     """The access key and the secret key from --credentials-file, or else from --access-key with --secret-key-file or
-    ATOLL_SECRET_KEY. A credentials file that is not named on the command line is ignored if one of the other two options
-    is. None if none of the three options is set. Raises Invalid if only one key is found, or a file cannot be read."""
+    ATOLL_SECRET_KEY. None if none of the three options is set.
+
+    A flag --access-key or --secret-key-file overrides a credentials file that only the environment or the config file
+    names. Raises Invalid if only one key is found, or a file cannot be read.
+    """
     flagged = settings.flagged
     overridden = "credentials_file" not in flagged and not flagged.isdisjoint(
         ("access_key", "secret_key_file")
@@ -220,14 +224,14 @@ def _text(keys: Any, name: str) -> str:
 
 
 def _warn_if_readable() -> None:
-    """Print a warning if other users of this machine can read the file with the keys."""
+    """Print a warning if the profile file, which holds the keys, grants any permission to group or others."""
     with suppress(OSError):
         if config_path().stat().st_mode & 0o077:
             note(f"warning: others can read the keys in {config_path()}; run: chmod 600 {config_path()}")
 
 
 def note(text: str) -> None:
-    """Print a message on stderr."""
+    """Print a message on stderr, with control characters other than line breaks made visible."""
     click.echo(clean_lines(text), err=True)
 
 

@@ -114,7 +114,7 @@ def _meant(client: Client, bucket: str, key: str, version: str | None) -> dict[s
 @lists
 @connects
 def list_links() -> None:
-    """List your links and what they open, the newest first."""
+    """List your links and what they open, the newest first. Expired links are still listed for 30 days."""
     with connect() as client:
         found = client.shares()
     columns = [
@@ -136,7 +136,7 @@ def list_links() -> None:
 @click.argument("links", metavar="LINK...", nargs=-1, required=True)
 @connects
 def revoke(links: tuple[str, ...]) -> None:
-    """Revoke links, named by address or id. After at most 5 seconds, no peer opens them.
+    """Revoke your own links, named by address or id. After at most 5 seconds, no peer opens them.
 
     The command stops at the first error, so the links after that one stay valid.
     """

@@ -49,6 +49,7 @@ class SimGroup(LazyGroup):
         return _replication().get_command(ctx, cmd_name)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the list of all simulators for the help, without importing the lazy ones."""
         rows = []
         for name in self.list_commands(ctx):
             command = None if name in self.lazy else self.get_command(ctx, name)
@@ -67,7 +68,7 @@ def _replication() -> click.Group:
 @click.group(cls=SimGroup, lazy=_SIMULATORS, invoke_without_command=True)
 @click.pass_context
 def sim(ctx: click.Context, /, **options: Any) -> None:
-    """Run the code under virtual time. The same seed gives the same run.
+    """Simulate parts of Atoll under virtual time. The same seed gives the same run.
 
     Without a command, `registers` is run.
     """

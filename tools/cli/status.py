@@ -73,6 +73,7 @@ def _show(client: Client, plain: bool) -> None:
 
 
 def _show_table(info: ClusterInfo) -> None:
+    """Print the cluster's summary, then a table of its peers."""
     for line in cluster_text.summary(info.raw):
         write(clean(line))
     write("")

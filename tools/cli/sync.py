@@ -42,8 +42,8 @@ class Manner:
     exclude: tuple[str, ...]
 
     def leaves_out(self, path: str) -> bool:
-        """Whether a pattern matches the path, its last name, or the path or name of a folder above it. The path of a
-        folder ends in `/`."""
+        """Whether an --exclude pattern matches the path, its last name, or the path or name of a folder above it. The
+        path of a folder ends in `/`."""
         return any(_matches(path, one) for pattern in self.exclude for one in _variants(pattern))
 
 
@@ -120,7 +120,8 @@ def sync(
       atoll sync backup/photos archive       # copy it within the cluster
       atoll sync --delete -n ./photos backup/photos
 
-    What only TARGET has is removed only with --delete. Files of the same size and modification time are assumed to be
+    A file of TARGET that differs is replaced, even if it is newer. What only TARGET has is removed only with --delete,
+    and not after a failed transfer. Without --checksum, files of the same size and modification time are assumed to be
     the same. Run an interrupted sync again to continue it. Empty local folders are not stored. Nothing is ever written
     outside the folder: keys that cannot be files below it are listed, and the exit code is 7.
     """
@@ -155,6 +156,7 @@ class _Step:
 
     @property
     def name(self) -> str:
+        """The entry's path below the tree, which is the same on both sides."""
         entry = self.new or self.old
         return entry.name if entry is not None else ""
 
@@ -189,8 +191,9 @@ class _Sync:
         self._unmapped = 0
 
     def run(self) -> int:
-        """Run the command and return its exit code. Nothing is deleted if a transfer has failed with an error other
-        than Unmappable. If the source is empty, deleting needs a confirmation; UnsafeRefusal is raised without one."""
+        """Compare, transfer and delete, or in a dry run only print the steps. Returns the exit code. Nothing is deleted
+        if a transfer has failed with an error other than Unmappable. If the source is empty, deleting needs a
+        confirmation; UnsafeRefusal is raised without one."""
         self._compare()
         if self._manner.dry_run:
             return self._tell()
@@ -324,11 +327,13 @@ class _Sync:
         rest stays. Raises UnsafeRefusal if a new comparison finds the source empty, and deleting is not confirmed."""
 
         def surplus() -> Iterator[Sequence[_Step]]:
+            """Yield the deletions in batches. If the source is empty, ask first, unless that was confirmed already."""
             for page in pages(step for step in self._steps() if step.new is None):
                 self._confirm_if_empty(f"all {self._way.noun}s")
                 yield page
 
         def remove(page: Sequence[_Step]) -> Sequence[Exception | None]:
+            """Delete one batch from the target. Returns the error of each entry, None if there was none."""
             return self._way.remove([step.old for step in page if step.old is not None])
 
         with closing(run_parallel(surplus(), remove, workers=self._jobs, stop=self._stop)) as outcomes:

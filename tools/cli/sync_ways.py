@@ -39,11 +39,13 @@ class Way(Protocol):
     noun: str
     """What an entry of the target is called: "file" or "object"."""
 
-    def __enter__(self) -> Self: ...
+    def __enter__(self) -> Self:
+        """Begin a run. Raises OSError if the source is a local folder that cannot be read."""
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None: ...
+    ) -> None:
+        """Close what the run has opened. The client stays open."""
 
     def source(self) -> Iterator[Entry | Unmappable]:
         """The entries of the source, ordered by `Entry.place`. What cannot be read, or cannot exist at the target, is
@@ -85,7 +87,7 @@ def objects_below(client: Client, place: Below) -> Iterator[Entry]:
 
 
 def files_below(folder: Path, links: str) -> Iterator[Entry | Unmappable]:
-    """The files below a folder, and what cannot be stored."""
+    """The files below a folder, and an Unmappable for each thing that cannot be stored. `links`: as for `walk`."""
     for file in walk(folder, links):
         if isinstance(file, Unmappable):
             yield file
@@ -99,6 +101,7 @@ class Up:
     action, verb = "store", "stored"
 
     def __init__(self, client: Client, folder: Path, place: Below, links: str) -> None:
+        """`folder` is the source, `place` the target. `links`: the value of --links."""
         self.origin, self.destination, self.noun = str(folder), str(place), "object"
         self._client = client
         self._folder = folder
@@ -106,6 +109,7 @@ class Up:
         self._links = links
 
     def __enter__(self) -> Self:
+        """Check that the source folder can be read. Raises OSError otherwise."""
         with os.scandir(self._folder):  # raises OSError early if the folder cannot be read
             return self
 
@@ -137,7 +141,8 @@ class Up:
 
     def adopt(self, new: Entry, old: Entry) -> None:
         """Copy the object `old` onto itself with the time of the file `new` in its metadata. The next run then need not
-        compare the contents. In a bucket that keeps versions, this adds one. Failures are ignored."""
+        compare the contents. In a bucket that keeps versions, this adds one. The copy has neither the object's ACL nor
+        its lock. Failures are ignored."""
         assert isinstance(old.origin, ObjectInfo)
         here = self._place.bucket, old.origin.key
         kept = {name: value for name, value in old.origin.metadata.items() if name != MTIME}
@@ -163,6 +168,7 @@ class Down:
     action, verb = "fetch", "fetched"
 
     def __init__(self, client: Client, place: Below, folder: Path, links: str) -> None:
+        """`place` is the source, `folder` the target. `links`: the value of --links, for listing the folder."""
         self.origin, self.destination, self.noun = str(place), str(folder), "file"
         self._client = client
         self._place = place
@@ -171,9 +177,11 @@ class Down:
         self._tree = LocalTree(folder)
 
     def __enter__(self) -> Self:
+        """Return self. The target folder is created only when something is written into it."""
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Close the target folder's descriptor, if it was opened."""
         self._tree.__exit__()
 
     def source(self) -> Iterator[Entry | Unmappable]:
@@ -255,12 +263,14 @@ class Across:
     action, verb = "copy", "copied"
 
     def __init__(self, client: Client, source: Below, target: Below) -> None:
+        """Prepare to copy from `source` to `target`. The caller checks that they do not overlap."""
         self.origin, self.destination, self.noun = str(source), str(target), "object"
         self._client = client
         self._source = source
         self._target = target
 
     def __enter__(self) -> Self:
+        """Return self; there is nothing to open."""
         return self
 
     def __exit__(self, *_: object) -> None:

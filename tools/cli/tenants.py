@@ -20,7 +20,8 @@ def tenant() -> None:
     """Tenants own buckets. The users of a tenant share its buckets; other users do not see them. These commands are for
     operators.
 
-    By default, each new user gets a new tenant. To let several users share buckets, create a tenant and add them to it:
+    By default, each new user who is not an operator gets a new tenant. To let several users share buckets, create a
+    tenant and add them to it:
 
     \b
       atoll tenant create team --quota 500GB
@@ -78,7 +79,7 @@ def show(name: str) -> None:
 @lists
 @connects
 def set_(name: str, enabled: bool | None, max_bytes: int | None, max_objects: int | None) -> None:
-    """Change a tenant."""
+    """Change a tenant's limits, or enable or disable it."""
     if enabled is None and max_bytes is None and max_objects is None:
         raise click.UsageError("give what to change: --quota, --quota-objects, --enable or --disable")
     state = {None: None, True: "active", False: "disabled"}[enabled]
@@ -91,7 +92,7 @@ def set_(name: str, enabled: bool | None, max_bytes: int | None, max_objects: in
 @confirms
 @connects
 def delete(names: tuple[str, ...]) -> None:
-    """Delete tenants that have neither users nor buckets."""
+    """Delete tenants that have neither users nor buckets. The operators' tenant cannot be deleted."""
     with connect() as client:
         for name in names:
             confirm(f"Delete tenant {clean(client.tenant(name).name)}?")
@@ -100,6 +101,7 @@ def delete(names: tuple[str, ...]) -> None:
 
 
 def _show(info: TenantInfo) -> None:
+    """Print one tenant in the chosen output format."""
     lines = [
         ("tenant", info.name),
         ("state", info.state),

@@ -87,10 +87,12 @@ def _ending(end: Callable[[], object]) -> Iterator[None]:
     terminal = sys.__stdout__.fileno() if sys.__stdout__ is not None else 1
 
     def ended(*_: object) -> None:
+        """Have the event loop call `end`, and set the alarm that ends the process after LEAVE_S."""
         signal.alarm(LEAVE_S)
         loop.call_soon_threadsafe(end)
 
     async def look() -> None:
+        """Check every LOOK_S whether stdout is still a terminal; call `ended` once it is not."""
         while os.isatty(terminal):  # noqa: ASYNC110 (an ignored SIGHUP gives no signal)
             await asyncio.sleep(LOOK_S)
         ended()

@@ -20,7 +20,7 @@ from tools.cli.session import confirm, connect, note, split_target
 @confirms
 @connects
 def uploads(target: str, abort: bool) -> int:
-    """List large uploads that were interrupted or are still in progress.
+    """List large uploads that were interrupted or are still in progress. --abort aborts both kinds.
 
     `atoll put` of the same file to the same key, with the same type, headers and tags, continues an interrupted one.
     Until then, its parts use space that `atoll du` does not count.

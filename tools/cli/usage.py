@@ -18,6 +18,7 @@ def usage(everybody: bool) -> None:
     """Show how much you, your tenant and its buckets store, and the limits.
 
     This includes old versions and the parts of unfinished uploads. To count the objects below a prefix, use `atoll du`.
+    With an access key that is limited to some buckets, only those buckets are shown.
     """
     with connect() as client:
         found = client.usage(everybody=everybody)

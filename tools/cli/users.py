@@ -52,7 +52,10 @@ def create(
     name: str, email: str | None, phone: str | None, role: str, tenant: str | None, password_file: str | None,
     no_password: bool, max_bytes: int | None, max_objects: int | None,
 ) -> None:  # fmt: skip
-    """Create a user. The password is asked for, or read from --password-file or ATOLL_PASSWORD."""
+    """Create a user. The password is asked for, or read from --password-file or ATOLL_PASSWORD.
+
+    Without --tenant, an operator joins the operators' tenant, and any other user gets a new tenant.
+    """
     if no_password and password_file is not None:
         raise click.UsageError("--no-password and --password-file exclude each other")
     password = None if no_password else _password(password_file, f"Password of {name}")
@@ -121,7 +124,8 @@ def set_(
 ) -> None:  # fmt: skip
     """Change a user.
 
-    A user of the operators' tenant who loses the role of operator moves to a new tenant, unless you give --tenant.
+    A user of the operators' tenant who loses the role of operator moves to a new tenant, unless you give --tenant. A
+    tenant that was created for the user is deleted if the user leaves it empty.
     """
     asked: dict[str, Any] = {
         "email": email, "phone": phone, "role": role, "tenant": tenant, "max_bytes": max_bytes, "max_objects": max_objects,
@@ -179,7 +183,10 @@ def disable(names: tuple[str, ...]) -> None:
 @click.argument("names", metavar="USER...", nargs=-1, required=True, shell_complete=users)
 @connects
 def enable(names: tuple[str, ...]) -> None:
-    """Enable disabled users again. Their access keys and share links work again; their former sessions do not."""
+    """Enable disabled users again. Their access keys and share links work again; their former sessions do not.
+
+    This also activates a new user who has not confirmed the e-mail address yet.
+    """
     _set_state(names, "active")
 
 
@@ -188,7 +195,7 @@ def enable(names: tuple[str, ...]) -> None:
 @confirms
 @connects
 def delete(names: tuple[str, ...]) -> None:
-    """Delete users with their access keys and links. Buckets belong to the tenant, so they stay.
+    """Delete users with their sessions, access keys and share links. Buckets belong to the tenant, so they stay.
 
     A tenant that was created for the user is deleted, too, if it has neither buckets nor other users.
     """
@@ -221,6 +228,7 @@ def _password(file: str | None, prompt: str) -> str:
 
 
 def _show(info: UserInfo) -> None:
+    """Print one user in the chosen output format."""
     lines = [
         ("user", info.name),
         ("role", info.role),

@@ -52,7 +52,7 @@ def versions(target: str, recursive: bool) -> None:
 
 
 def _line(one: VersionInfo, with_key: bool) -> str:
-    """One line of a listing of versions."""
+    """The table line for a version or delete marker: time, size, id, state and, if `with_key`, the key."""
     state = "deleted" if one.marker else "current" if one.latest else ""
     size = "" if one.marker else size_text(one.size)
     line = f"{time_text(one.modified):20}  {size:>10}  {one.version:32}  {state:7}"
@@ -83,7 +83,7 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
     """Restore a deleted object or an old version. The current version is kept as an old one, with one exception.
 
     While versioning is suspended, the restored object replaces the version "null" for good. On a terminal you are asked
-    first; otherwise there is a warning.
+    first; elsewhere or with --yes there is a warning. Neither happens if you may not read the bucket's settings.
 
     \b
       atoll restore photos/a.jpg                  # it was deleted
@@ -162,11 +162,13 @@ def _last(versions: Iterable[VersionInfo]) -> str | None:
 
 
 def _restore_tree(client: Client, target: str, jobs: int) -> int:
-    """Restore each deleted object below the target that still has a version. Returns the exit code."""
+    """Restore each deleted object below the target that still has a version. Returns the exit code. First asks or warns
+    if that would replace null versions (`_guard_nulls`)."""
     place = below(target)
     _guard_nulls(client, place)
 
     def bring_back(job: tuple[str, str]) -> Stored:
+        """Restore one deleted object; `job` is its key and the version to restore."""
         return _bring_back(client, place.bucket, *job)
 
     deleted = _deleted(client.versions(place.bucket, place.prefix))
