@@ -16,7 +16,7 @@ REPLICAS = 3
 
 
 def member(index: int) -> Member:
-    """Machine number `index`. It is the same in every run, so that tables of owners can be cached."""
+    """The ring member for machine number `index`. It is the same in every run, so that tables of owners can be cached."""
     member_id = blake2b(b"peer %d" % index, digest_size=8).hexdigest()
     port = 7400 + 10 * index
     return Member(member_id, f"p{index}", "127.0.0.1", port + 2, port, port + 1, f"zone-{index}", 10**12)

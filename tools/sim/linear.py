@@ -64,6 +64,7 @@ class Op:
     output: str | None = None  # what a get answered
 
     def __str__(self) -> str:
+        """One line with times, client, operation and answer. An unknown outcome has "..." as its end."""
         text = f"{self.kind} {self.key}"
         if self.expect is not None:
             text += f" (if {self.expect})"
@@ -167,6 +168,7 @@ class _Search:
     operations of known and of unknown outcome. FAILED operations and UNKNOWN reads are left out."""
 
     def __init__(self, ops: Sequence[Op], max_steps: int) -> None:
+        """Sort the operations of one key by start, and index which of them write or need each value."""
         known = [op for op in ops if op.outcome not in (UNKNOWN, FAILED)]
         self.known = sorted(known, key=lambda op: (op.start, op.end))
         self.pure = [op.kind in (GET, SEEN) or op.outcome != OK for op in self.known]

@@ -70,6 +70,7 @@ class Timer(float):
     """None: it is not in the loop's heap any more."""
 
     def cancel(self) -> None:
+        """Drop the callback, unless it has begun. The timer stays in the heap until the loop removes it."""
         if self.todo is not None:
             self.todo = None
             if self.loop is not None:
@@ -80,6 +81,7 @@ class VirtualLoop(EventLoop):
     """Starts at virtual second 0. `run` raises Deadlock, Stuck or Crashed instead of hanging or hiding an error."""
 
     def __init__(self, limit_s: float = 3600.0, max_turns: int = 20_000_000) -> None:
+        """A run raises Stuck beyond `limit_s` virtual seconds or `max_turns` turns of the loop."""
         self.now = 0.0
         self.turns = 0
         self.limit_s = limit_s
@@ -101,11 +103,13 @@ class VirtualLoop(EventLoop):
     """Answers False without Python code, because every future asks."""
 
     def create_future(self) -> asyncio.Future[Any]:
+        """A new asyncio future on this loop."""
         return asyncio.Future(loop=self)
 
     def create_task(  # type: ignore[override]
         self, coro: Coroutine[Any, Any, T], *, name: str | None = None, context: Context | None = None
     ) -> asyncio.Task[T]:
+        """Start `coro` as an asyncio task on this loop."""
         return asyncio.Task(coro, loop=self, name=name, context=context)
 
     # Only timers can be cancelled.
@@ -121,6 +125,7 @@ class VirtualLoop(EventLoop):
     def call_later(  # type: ignore[override]
         self, delay: float, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> Timer:
+        """Schedule the callback in `delay` virtual seconds, and return its timer."""
         timer = Timer(self.now + delay)
         timer.todo = copy_context() if context is None else context, callback, args
         timer.loop = self
@@ -130,6 +135,7 @@ class VirtualLoop(EventLoop):
     def call_at(  # type: ignore[override]
         self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> Timer:
+        """Schedule the callback at the virtual time `when`, and return its timer."""
         timer = Timer(when)
         self.add(timer, callback, *args, context=context)
         return timer
@@ -137,13 +143,14 @@ class VirtualLoop(EventLoop):
     def add(
         self, timer: Timer, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> None:
-        """Make the timer call `callback` when it is due."""
+        """Schedule a timer that the caller has made, so that it calls `callback` when it is due."""
         timer.todo = copy_context() if context is None else context, callback, args
         timer.loop = self
         heappush(self._timers, timer)
 
     def run_forever(self) -> None:
-        """Run turns until `stop` is called. Raises Deadlock or Stuck."""
+        """Run turns until `stop` is called or an error goes unhandled; that error is only stored in `failure`. Raises
+        Deadlock or Stuck."""
         before = sys.get_asyncgen_hooks()
         sys.set_asyncgen_hooks(finalizer=self._close_generator)
         asyncio._set_running_loop(self)  # exported for event loops
@@ -189,7 +196,8 @@ class VirtualLoop(EventLoop):
 
     def _run_turns(self) -> None:
         """Run turns until `stop`. A turn runs the callbacks that are ready when it begins, then the timers that are
-        due. Raises Deadlock or Stuck."""
+        due. If nothing is ready, the clock advances first. A callback's exception goes to `call_exception_handler`.
+        Raises Deadlock or Stuck."""
         ready = self._ready
         while True:
             timers = self._forget_cancelled()
@@ -253,15 +261,18 @@ class VirtualLoop(EventLoop):
         raise RuntimeError("a thread in the simulator: whatever needs one stands behind an interface")
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """asyncio calls this for errors that no code awaits. The first one ends the run."""
+        """asyncio calls this for errors that no code awaits. The first one is stored in `failure`, and ends the run."""
         if self.failure is None:
             self.failure = context
         self.stop()
 
     def run(self, main: Coroutine[Any, Any, T]) -> T:
         """Run `main` to its end on virtual time, cancel the remaining tasks, close the loop. Raises the error of
-        `main`, or Deadlock, Stuck or Crashed. Errors that no code awaits while the remaining tasks are cancelled are only
-        stored in `failure`. Python's garbage collector is off during the run if `limit_s` is at most SHORT_S."""
+        `main`, or Deadlock, Stuck or Crashed.
+
+        Errors that no code awaits while the remaining tasks are cancelled are only stored in `failure`. Python's
+        garbage collector is off during the run if `limit_s` is at most SHORT_S.
+        """
         task = self.create_task(main, name="main")
         collecting = gc.isenabled()
         if self.limit_s <= SHORT_S:

@@ -55,6 +55,7 @@ class _Call:
     __slots__ = ("done", "env", "pair", "timer")
 
     def __init__(self, pair: tuple[str, str], env: SimEnv, done: Done) -> None:
+        """`pair` is (sender, target). `env` is the sender's process, in which `done` gets the result."""
         self.pair = pair
         self.env = env
         self.done = done
@@ -65,6 +66,7 @@ class SimNetwork:
     """Carries every message. Knows which process runs for each member, and which links are cut."""
 
     def __init__(self, loop: VirtualLoop, rng: random.Random, story: Story) -> None:
+        """The network begins without processes, cuts or loss. `story` counts its faults and digests its messages."""
         self._later = loop.call_later
         self.rng = rng
         self.story = story
@@ -183,6 +185,7 @@ class SimNetwork:
         answered = False
 
         def reply(answer: tuple[Any, ...] | AtollError) -> None:
+            """Send the answer back; a dead process can send only an AtollError. A second answer fails an assertion."""
             nonlocal answered
             assert not answered, f"a second reply to {_unpack(data)!r}"
             answered = True
@@ -221,9 +224,10 @@ class SimLink:
         self._network, self._member, self._env = network, member, env
 
     def call(self, member_id: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
+        """Send a request from this process to a member (`SimNetwork.call`)."""
         self._network.call(self._member, self._env, member_id, message, deadline_s, done)
 
     def may_be_alive(self, member_id: str) -> bool:
-        """Whether this peer neither suspects the member nor believes it dead. The belief may be wrong."""
+        """False if this peer believes the member dead (`doubted`, `given_up`). The belief may be wrong either way."""
         pair = self._member, member_id
         return pair not in self._network.doubted and pair not in self._network.given_up

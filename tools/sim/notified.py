@@ -25,6 +25,7 @@ class Receiver(Targets):
     """The only target of a run. It is not stored in the cluster, as its secret would be random."""
 
     def __init__(self, rng: random.Random) -> None:
+        """Make the target that RULE names. `rng` draws its delays and refusals."""
         self._rng = rng
         self._target = Target(RULE.target, "http://hooks.example/", b"", False, None, 0)
         self._places: dict[str, str] = {}

@@ -39,7 +39,8 @@ class ObjectControl:
 
 
 async def slow_put(world: ObjectWorld) -> None:
-    """An upload takes longer than the grace period and several passes of garbage collection."""
+    """An upload takes longer than the grace period and several passes of garbage collection. In some seeds it does not
+    stall, because it is a multipart upload or its body ends early."""
     world.stall_s = 2 * world.options.grace_s + 3 * world.options.pass_every_s
     await world.operate("c1", world.cluster.peers[0], linear.PUT, "k0", chunks=5)
 
@@ -144,6 +145,7 @@ async def _remove_halfway(
     await _pause_when(world, peer, done, more)
 
     async def complete() -> None:
+        """Resume the peer, and wait until its removal of the version has ended."""
         assert peer.env is not None
         peer.env.resume()
         await removal

@@ -235,6 +235,7 @@ class Ending:
 
     @staticmethod
     def _epoch_of(peer: SimPeer) -> Epoch:
+        """The epoch in force on a peer, which must be running."""
         assert peer.replica is not None
         return peer.replica.epoch
 
@@ -259,7 +260,7 @@ def _head_in(key: bytes, payload: bytes) -> Head:
 
 
 def weighed(rows: Mapping[bytes, bytes]) -> dict[int, Totals]:
-    """The usage of stored rows: partition -> label -> [bytes, items]."""
+    """The usage of stored rows: partition -> label -> [bytes, items]. Raises Corrupt for a damaged row."""
     found: dict[int, Totals] = {}
     for key, row in rows.items():
         weight = weigh(key, decode_row(key, row).value)

@@ -55,6 +55,7 @@ class Store:
     def __init__(
         self, peer: SimPeer, options: StoreOptions, expiry: Expiry, receiver: Receiver | None
     ) -> None:
+        """Build all parts on the peer's replica, and set the peer's `hints` and `on_epoch`. `begin` starts the workers."""
         assert peer.env is not None and peer.replica is not None and peer.rows is not None
         env, replica, rows = peer.env, peer.replica, peer.rows
         self.peer = peer
@@ -104,8 +105,8 @@ class Store:
         self.healing.ring_changed(self.peer.replica.epoch)
 
     def _removed(self, why: Removed) -> None:
-        """Stop the peer, which the ring no longer contains. Records a failure if it is still in `cluster.peers` and has
-        the only good copy of a chunk that a head names."""
+        """Mark the peer as removed from the ring, and as evicted if `why` says so, and stop it. Records a failure if it
+        is still in `cluster.peers` and has the only good copy of a chunk that a head names."""
         if (
             alone := Survival(self.peer.cluster).last_copies(self.peer)
         ) and self.peer in self.peer.cluster.peers:
@@ -145,6 +146,7 @@ def watch(attempts: Attempts) -> None:
 
     @contextmanager
     def noted(above: bytes = NONE) -> Iterator[bytes]:
+        """Issue an attempt as `Attempts.one` does, and append it to the list in ISSUED, if one is set."""
         with one(above) as attempt:
             if (issued := ISSUED.get()) is not None:
                 issued.append(attempt)

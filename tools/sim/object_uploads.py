@@ -46,9 +46,11 @@ class SimUploads:
         self, key: bytes, data: bytes, content_type: str, conditions: Conditions | None, issued: list[bytes] | None = None
     ) -> Head:  # fmt: skip
         """Upload an object in parts through random peers, and return its head. Raises the errors of a put, and
-        Unavailable for the share GIVEN_UP that is abandoned on purpose. Once a completion may have succeeded, every
-        error becomes UnknownOutcome. Then the object may exist, or appear later, under one of the attempts that were
-        added to `issued`."""
+        Unavailable for the share GIVEN_UP that is abandoned on purpose.
+
+        Once a completion may have succeeded, every error becomes UnknownOutcome. Then the object may exist, or appear
+        later, under one of the attempts that were added to `issued`.
+        """
         upload = await self._ask(
             lambda objects: objects.multipart.begin(self._bucket, key, content_type=content_type)
         )
@@ -70,6 +72,7 @@ class SimUploads:
         wanted = [RequestedPart(part.number, part.etag) for part in sorted(parts)]
 
         async def complete(objects: Objects) -> Head:
+            """Complete the upload on one peer, and collect its attempts in `issued`."""
             ISSUED.set(issued)
             return await objects.multipart.complete(self._bucket, key, upload, wanted, conditions=conditions)
 

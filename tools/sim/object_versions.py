@@ -156,6 +156,7 @@ class VersionClients:
         """Create the bucket, retrying until that succeeds. Versioning is enabled now, unless the run switches it."""
 
         async def create(store: Store) -> None:
+            """Create the bucket, and enable versioning unless the run switches it."""
             await store.objects.buckets.create(VERSIONED, shards=2)
             if not self._switched:
                 await store.objects.buckets.set_versioning(VERSIONED, ENABLED)
@@ -178,6 +179,7 @@ class VersionClients:
         answer = _Answer[T](client, key, self._world.loop.time())
 
         async def noted(store: Store) -> T:
+            """Run `work`, and collect its attempts in `answer.issued`."""
             ISSUED.set(answer.issued)
             return await work(store)
 
@@ -198,8 +200,8 @@ class VersionClients:
         self._world.story.note(answer.client, f"{key} {op}")
 
     def _perhaps(self, answer: _Answer[Any], write: Write, key: str = "") -> None:
-        """If the outcome is unknown, record that the operation may have written this version, under any attempt that it
-        issued."""
+        """If the outcome is unknown, record that the operation may have made `write`, under any attempt that it issued.
+        `key` is as for `_record`."""
         for attempt in answer.issued if answer.outcome == linear.UNKNOWN else ():
             version = write.version._replace(id=version_at(place_of(attempt)))
             self._guessed.add(version.id)
@@ -254,6 +256,7 @@ class VersionClients:
         target, source = self._rng.choice(self._keys), list[Version]()
 
         async def copy(store: Store) -> Head:
+            """Find the version, note it in `source`, and copy it to `target`."""
             found = await store.objects.find(VERSIONED, key.encode(), version=name)
             source.append(judged(found.head))
             return await store.objects.copies.copy(found, VERSIONED, target.encode())
@@ -270,6 +273,7 @@ class VersionClients:
         target, source = self._rng.choice([other for other in self._keys if other != key]), list[Version]()
 
         async def move(store: Store) -> Moved:
+            """Find the current object, note it in `source`, and move it to `target`."""
             found = await store.objects.find(VERSIONED, key.encode())
             source.append(judged(found.head))
             return await store.objects.copies.move(found, VERSIONED, target.encode())
@@ -332,6 +336,7 @@ class VersionClients:
         """Read a version completely; without a name the current one."""
 
         async def read(store: Store) -> Head:
+            """Find the version, check its bytes (`read_whole`), and return its head."""
             found = await store.objects.find(VERSIONED, key.encode(), version=name)
             await self._world.read_whole(store, found)
             return found.head
@@ -347,10 +352,11 @@ class VersionClients:
         await self.read(client, peer, key, self._name(key))
 
     async def list_all(self, client: str, peer: SimPeer, key: str) -> None:
-        """List the versions of one key, page by page."""
+        """List the versions of one key, page by page. If that succeeds, keep the listing for `judge`."""
         limit = self._rng.choice((2, 5, 1000))
 
         async def read(store: Store) -> list[Listed]:
+            """Fetch all pages with `key` as the prefix, and return the entries of exactly this key."""
             page = await store.objects.versions(VERSIONED, prefix=key.encode(), limit=limit)
             found = page.entries
             while page.next is not None:
@@ -444,8 +450,8 @@ class VersionClients:
 
 
 def _answers(history: list[Op], listings: list[_Listing]) -> Iterator[Op]:
-    """The listings as reads: for each listing one of the current version, and one of each version that it shows or that
-    may have existed at that time."""
+    """The listings as reads: each listing becomes a read of the current version, and a read of each version that it
+    shows or that may have existed at that time."""
     written = {op.act.version.id: op.start for op in history if isinstance(op.act, Write)}
     removed = {op.act.name: op.end for op in reversed(history) if isinstance(op.act, Remove)}
     for listing in listings:
@@ -470,4 +476,5 @@ def judged(head: Head) -> Version:
 
 
 def _text_of(tags: Mapping[str, str] | None) -> str:
+    """The tags as "name=value", sorted and joined by spaces; "" if there are none."""
     return " ".join(f"{name}={value}" for name, value in sorted((tags or {}).items()))

@@ -80,6 +80,7 @@ class ObjectWorld:
     """The parts of one run, wired together."""
 
     def __init__(self, seed: int, options: ObjectOptions, story: bool = False) -> None:
+        """Build the run without starting it. The seed decides what `options` leave open. `story` keeps events as lines."""
         self.seed = seed
         if not options.day_s and options.schedule is None and _drawn(f"expiry {seed}") < options.expiring:
             options = replace(options, day_s=DAY_S)
@@ -131,8 +132,8 @@ class ObjectWorld:
             peer.env.post(lambda: store.healing.heard(other.id, state, other.starts))
 
     def _on_removed(self, peer: SimPeer) -> None:
-        """If the peer was removed automatically while it was away, start its machine again, under a new id and with its
-        chunks."""
+        """If the peer was evicted, that is, removed although it was not leaving, start its machine again, under a new
+        id and with its chunks."""
         if peer.evicted:
             again = self.cluster.readmit(peer)
             self.story.fault("evicted peer returns", again.name, f"is {peer.name} as another peer")
@@ -216,7 +217,7 @@ class ObjectWorld:
 
     async def _work_under_faults(self) -> None:
         """Run clients and faults for at least `faulty_s`, and until `operations` requests have ended, failed ones
-        included. Then stop the clients. Faults under way go on."""
+        included. Then begin no more faults, and wait until the clients have stopped. Faults under way go on."""
         clients = [self.loop.create_task(self._client(f"c{n}")) for n in range(self.options.clients)]
         nemesis = self.loop.create_task(self.nemesis.run())
         until_s = self.loop.time() + self.options.faulty_s
@@ -245,6 +246,7 @@ class ObjectWorld:
                 await asyncio.sleep(0.1)
 
     async def _set_rules(self, peer: SimPeer, bucket: str, rules: Lifecycle) -> None:
+        """Set the bucket's lifecycle rules through this peer."""
         await self.stores[peer.name].objects.settings.set(bucket, SETTING, rules.encode())
 
     async def _notify(self, peer: SimPeer, bucket: str) -> None:
@@ -320,6 +322,7 @@ class ObjectWorld:
         start_s, output = self.loop.time(), None
 
         async def work(store: Store) -> str | None:
+            """Do the get, delete or put. Only a get that finds an object returns something: the name of its value."""
             if kind == linear.GET:
                 return await self._get(store, key)
             if kind == linear.DELETE:
@@ -349,6 +352,7 @@ class ObjectWorld:
         None). Errors that must not happen are added to `problems`; `where` names the key or bucket there."""
 
         async def request() -> T:
+            """Run `work` on the peer's store. Raises NotServing if the peer does not serve, Gone after a crash or 60 s."""
             store = self.stores.get(peer.name)
             if store is None:
                 raise NotServing(f"{peer.name} is down")
@@ -395,7 +399,7 @@ class ObjectWorld:
         return self.values[value]
 
     def body(self, value: str) -> Body:
-        """The bytes of a value as a request body."""
+        """The bytes of a value as a request body, which pauses for `stall_s` shortly before its end."""
         return Body(self.values[value], self.rng, self.stall_s)
 
     async def _put(self, store: Store, kind: str, key: str, value: str) -> None:
@@ -410,7 +414,8 @@ class ObjectWorld:
         )
 
     async def _get(self, store: Store, key: str) -> str | None:
-        """Read the object completely. Returns the name of its value; None if there is no object."""
+        """Read the object completely, and check its bytes (`read_whole`). Returns the name of its value; None if there
+        is no object."""
         try:
             found = await store.objects.find(BUCKET, key.encode())
         except NotFound:

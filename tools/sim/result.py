@@ -22,4 +22,5 @@ class Result:
 
     @property
     def ok(self) -> bool:
+        """Whether the run found no problem."""
         return not self.problems

@@ -28,6 +28,7 @@ class RingFaults:
     one drain, removal or replacement runs at a time."""
 
     def __init__(self, nemesis: Striking) -> None:
+        """The cluster's present size decides how far it may grow, and whether it is large enough to change."""
         self._n = nemesis
         self._cluster = nemesis.cluster
         self._most = len(nemesis.cluster.peers) + MACHINES_MORE
@@ -80,8 +81,8 @@ class RingFaults:
         self._busy = False
 
     async def is_removed(self) -> None:
-        """Crash a random peer and remove it from the ring, if the cluster can afford that. In some cases its machine
-        then runs for a short time under the old id, or joins again under a new one."""
+        """Crash a random peer and remove it from the ring, if the cluster can afford that. Its machine may then run for
+        a short time under the old id. In runs with chunks it may also join again under a new one."""
         peer = self._n.peer()
         if not self._n.may_lose() or not self._may_spare(peer) or self._busy or not self._n.survives(peer):
             return
@@ -125,8 +126,9 @@ class RingFaults:
             peer.start()
 
     async def is_held_for_dead(self) -> None:
-        """All other peers wrongly believe a random peer dead, for long enough to remove it. But it answers their calls.
-        Does nothing unless the ring can spare that peer."""
+        """All other peers wrongly believe a random peer dead, although it answers their calls. This lasts for
+        `evict_after_s` plus AWAY_S: long enough to remove it, if eviction is on. Does nothing unless the ring can spare
+        that peer."""
         peer = self._n.peer()
         if not self._may_spare(peer):
             return
@@ -164,7 +166,8 @@ class RingFaults:
     async def _let_go(self, peer: SimPeer, word: str, replace: bool = False) -> None:
         """Crash the peer, request its removal until the ring no longer contains it, and drop its machine from the
         cluster. With `replace`, or after a failed request, a new machine takes its place. Any change that is not final
-        after PATIENCE_S is aborted. `word` is the event for the story."""
+        after PATIENCE_S is aborted. Meanwhile `wrong_disk` names the peer, so that no other machine is lost. `word` is
+        the event for the story."""
         self._n.wrong_disk = peer.name
         if peer.running:
             peer.crash()

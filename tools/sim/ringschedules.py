@@ -298,7 +298,7 @@ async def dies_over_a_join(world: World) -> None:
 async def back_from_a_cut(world: World) -> None:
     """Two of five members are cut off for longer than it takes to remove a dead one. After the cut, one of the two goes
     on believing for 4 s that a member of the majority is dead. If it counts the cut as time for which that member was
-    dead, it removes a living member."""
+    dead, it removes a living member. That adds a problem."""
     cluster, network = world.cluster, world.cluster.network
     for _ in range(2):
         cluster.add().start()

@@ -149,5 +149,6 @@ def _start(world: World, work: Any) -> asyncio.Task[Any]:
 
 
 async def _until_serving(peer: SimPeer) -> None:
+    """Wait, without a deadline, until the peer serves."""
     while not peer.serving:  # noqa: ASYNC110 - virtual time
         await asyncio.sleep(0.02)

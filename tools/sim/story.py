@@ -18,6 +18,7 @@ class Story:
     `details`)."""
 
     def __init__(self, clock: Callable[[], float], keep: bool = False, details: bool = False) -> None:
+        """`clock` returns the time that lines and digest record. `details` implies `keep`."""
         self.clock = clock
         self.keep = keep or details
         self.details = details  # every message too

@@ -14,6 +14,7 @@ class Striking:
     """Base of everything that strikes a simulated cluster. `scale` multiplies how long faults last."""
 
     def __init__(self, cluster: Cluster, rng: random.Random, scale: float) -> None:
+        """The cluster's present size decides for the whole run whether it can spare a machine."""
         self.cluster = cluster
         self.rng = rng
         self.scale = scale

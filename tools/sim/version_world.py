@@ -96,6 +96,7 @@ class VersionWorld:
     """One key, and all clients and coordinators that use it."""
 
     def __init__(self, seed: int, options: VersionOptions, story: bool = False) -> None:
+        """Begin with an empty key. The seed decides whether the run has null versions. `story` keeps events as lines."""
         self.seed = seed
         self.options = options
         self.rng = random.Random(seed)
@@ -146,8 +147,8 @@ class VersionWorld:
         return Call(client, Coordinator(self.key, client, self.coordinators, ahead))
 
     def _write_first(self) -> State:
-        """Write up to three versions one after the other, and perhaps purge tombstones, before the concurrent
-        operations. Returns the resulting state."""
+        """Write up to three versions or delete markers one after the other, and perhaps purge tombstones, before the
+        concurrent operations. Returns the resulting state."""
         state: State = ()
         for _ in range(self.rng.randrange(4)):
             first = self.call("first", self.rng.choice(CLOCKS))
@@ -228,7 +229,7 @@ class VersionWorld:
         self.story.event(call.client, f"answers {act}")
 
     def _row(self) -> int:
-        """The row of a random one of the latest three versions; NULL if none is known."""
+        """The row of a random one of the last three versions in `known`; NULL if there is none."""
         return self.rng.choice(self.known[-3:]).row if self.known else NULL
 
     def write_any(self, call: Call) -> Steps[None]:
@@ -237,14 +238,14 @@ class VersionWorld:
 
     def write(self, call: Call, marker: bool = False, null: bool = False) -> Steps[None]:
         """Write a version, or with `marker` a delete marker; with `null` it is a null version, and replaces the former
-        one."""
+        one. The version is added to `known` and the call is answered before the last steps (`Coordinator.tidy`)."""
         mine = yield from call.coordinator.write(marker=marker, null=null)
         self.known.append(mine)
         self._answer(call, Write(judged(mine)))
         yield from call.coordinator.tidy(mine)
 
     def remove(self, call: Call, row: int | None = None) -> Steps[None]:
-        """Remove a version; without `row` a random one of the latest."""
+        """Remove the version with this row, by default a random recent one (`_row`), and record the answer in `call`."""
         row = self._row() if row is None else row
         call.act = Remove(name_of(row))
         yield from call.coordinator.remove(row)
@@ -316,8 +317,9 @@ class VersionWorld:
         return problems
 
     def _ops(self, call: Call) -> Iterator[Op]:
-        """The checker's operations for a call. A listing becomes one read of the current version and one of each
-        version that is known or listed. Any other call gives at most one operation."""
+        """The checker's operations for a call. A listing becomes one read of the current version and one read of each
+        version that is known or listed. Any other call gives at most one operation. An unanswered write counts once it
+        has chosen its version."""
         if call.listed is not None:
             first = judged(call.listed[0]) if call.listed and not call.listed[0].marker else None
             yield Op(Read(None, first), call.start, call.end, call.client)
