@@ -20,11 +20,14 @@ def about(sources: Sources) -> dict[str, Any]:
     requests and healing, its condition, and its view of the other members. Raises Unavailable before this peer is in a
     ring.
 
-    Peers of older versions do not send all keys. These may be missing: `traffic`, `durations`, `pending` (a bitmap of
-    the partitions that still move here), `believes`, `heard_s` and `called_at` (for each member not believed alive, as
-    far as known: its state in gossip, seconds since it was heard, and the host and peer port where this peer calls it),
-    `forgetful` (members that lost their databases and asked to be admitted anew), `journal` (the mark of its last
-    entry), `wall_us`, `encryption`, `failing` (`peer.failures`), `network` (`interface`) and `notifications`.
+    Peers of older versions may lack these keys: `traffic`, `durations`, `pending`, `believes`, `heard_s`, `called_at`,
+    `forgetful`, `journal`, `wall_us`, `encryption`, `failing` (`peer.failures`), `network` (`interface`) and
+    `notifications`.
+
+    `pending` is a bitmap of the partitions that still move here. `forgetful` has the members that lost their databases
+    and asked to be admitted anew. `journal` is the mark of the last entry. Three maps describe the members not believed
+    alive, as far as known: `believes` has their states in gossip, `heard_s` the seconds since they were heard, and
+    `called_at` the host and peer port where this peer calls them.
     """
     files, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
     chunks, healing = sources.chunks, sources.healing
@@ -76,7 +79,8 @@ def full_disk(why: str | None, roomy: bool) -> str:
 
 def not_alive(sources: Sources) -> dict[str, MemberView | None]:
     """Member id -> what gossip knows about it (None if nothing), for the members whose state is not "alive", suspects
-    included. Former members count while the ring is being changed. Empty before gossip has started."""
+    included. Former members count while the ring is being changed. Empty before gossip has started. This peer is never
+    included."""
     membership, replica = sources.running.membership, sources.replica
     if membership is None:
         return {}

@@ -125,7 +125,8 @@ def _title(cluster: Cluster, work: str) -> tuple[str, str]:
 
 
 def _subtitle(cluster: Cluster) -> str:
-    """The sentence below the title."""
+    """The sentence below the title. It names the peers that are down, if there are some and every partition still has a
+    majority. Otherwise it is the first reason, else the first warning, else the state of redundancy."""
     down = _down(cluster)
     if down and not cluster["partitions"]["unavailable"]:
         left = len(cluster["nodes"]) - len(down)
@@ -186,7 +187,7 @@ def _lost(cluster: Cluster) -> dict[str, str]:
 
 
 def _another(cluster: Cluster) -> dict[str, str]:
-    """The answer about failures: whether the cluster tolerates one more."""
+    """The answer to "May another peer fail?". It is "Only to read" if full or read-only peers use up the tolerance."""
     question, tolerates = "May another peer fail?", cluster["tolerates"]
     if tolerates > 0 and (stuck := _stuck(cluster)):
         tolerates = min(tolerates, _spare(cluster))
@@ -202,7 +203,7 @@ def _another(cluster: Cluster) -> dict[str, str]:
 
 
 def _whole(cluster: Cluster) -> dict[str, str]:
-    """The answer about repairs: when all copies will be there."""
+    """The answer to "When is it whole again?": "Now", the estimated time, or "Not yet" with what the cluster waits for."""
     question, redundancy, down = "When is it whole again?", cluster["redundancy"], _down(cluster)
     if redundancy["whole"] and not cluster["reasons"]:
         return _answer(question, "Now", "nothing waits for repair", FINE)

@@ -37,6 +37,7 @@ class ClusterView:
         info: Callable[[], dict[str, Any]],
         version: str,
     ) -> None:
+        """Also sets the replica's handler for the message INFO. `version` is that of this peer's software."""
         self._replica = replica
         self._members = members
         self._own_info = info
@@ -217,7 +218,7 @@ class ClusterView:
         return {"id": self._replica.me, "name": name, "version": self._version}
 
     async def ring(self) -> dict[str, Any]:
-        """The answer of /v1/cluster/ring."""
+        """Poll the living peers (`refresh`), and return the answer of /v1/cluster/ring."""
         await self._infos.refresh()
         return self.ring_of(self.snapshot())
 
@@ -251,7 +252,8 @@ class ClusterView:
         return {"members": [{"id": member.id, "name": member.name} for member in members], "views": views}
 
     def epochs(self) -> list[dict[str, Any]]:
-        """For /v1/cluster/epochs: summaries of the last epochs that this peer has used, oldest first."""
+        """For /v1/cluster/epochs: summaries of the last epochs that this peer has used, oldest first. Raises Corrupt if
+        one is damaged."""
         return self._replica.epochs.history()
 
     # --- nodes
@@ -282,7 +284,8 @@ class ClusterView:
         return node
 
     def _nodes(self, snapshot: Snapshot) -> list[dict[str, Any]]:
-        """All members for /v1/cluster/nodes, sorted as by `in_order`."""
+        """All members for /v1/cluster/nodes, sorted as by `in_order`. Each has its fraction of all partition replicas
+        (`share`) and of all weights (`owned_fair`)."""
         epoch = snapshot.epoch
         placed = sum(epoch.table.partitions_of(member.id) for member in epoch.members) or 1
         weights = sum(member.weight for member in epoch.members)
@@ -297,7 +300,8 @@ class ClusterView:
         ]
 
     def _node(self, snapshot: Snapshot, member: Member, moving: bool) -> dict[str, Any]:
-        """One member for /v1/cluster/nodes. `moving`: whether data is still being moved."""
+        """One member for /v1/cluster/nodes. `moving`: whether data is still being moved anywhere in the cluster; if so,
+        no member is shown as "drained"."""
         me = member.id == self._replica.me
         view = snapshot.views.get(member.id)
         epoch = snapshot.epoch

@@ -49,7 +49,7 @@ class Endpoints:
 
     @property
     def origins(self) -> list[str]:
-        """The API addresses of all members, in the form of an Origin header."""
+        """The API addresses of all members, in the form of an Origin header. Cached, and raises, as `all`."""
         return [endpoint.url for endpoint in self.all]
 
 

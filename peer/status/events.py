@@ -66,6 +66,7 @@ class Subscription:
     """
 
     def __init__(self, types: Collection[str]) -> None:
+        """`types`: the types of events that the client follows."""
         self.types = frozenset(types)
         self._states: dict[str, bytes] = {}
         self._happened: deque[bytes] = deque()
@@ -95,8 +96,9 @@ class Subscription:
         self._ready.set()
 
     async def next(self) -> bytes | None:
-        """Wait for events, then remove and return all that are queued; a comment if none came within HEARTBEAT_S; None
-        at the end of the stream."""
+        """Wait for events, then remove and return all that are queued, encoded: `lost` if some were dropped, the
+        happenings, then the states. Returns a comment if none came within HEARTBEAT_S, and None at the end of the
+        stream."""
         try:
             async with asyncio.timeout(HEARTBEAT_S):
                 await self._ready.wait()
@@ -132,10 +134,14 @@ class Events:
     # --- clients
 
     def subscribe(self, types: Collection[str], *, mails: bool = False) -> Subscription:
-        """Return a subscription to these types, with the recent log entries and the last states queued. The first
-        client instead starts the task that polls the cluster, and gets them from its first poll. Each client must call
-        `leave` at its end. `mails`: also send log entries that hold mails (`journal.MAIL`). Raises Unavailable if
-        CLIENTS_MOST clients follow already, or if the peer is stopping."""
+        """Return a subscription to these types. Each client must call `leave` at its end. `mails`: if `log` is among
+        the types, also send the entries that hold mails (`journal.MAIL`).
+
+        The recent log entries and the last states are queued at once. The first client instead starts the task that
+        polls the cluster, and gets them from its first poll.
+
+        Raises Unavailable if CLIENTS_MOST clients follow already, or if the peer is stopping.
+        """
         if self._over:
             raise Unavailable("this peer is stopping; follow the events of another one")
         if len(self._clients) >= CLIENTS_MOST:
@@ -158,7 +164,8 @@ class Events:
         return one
 
     def hello(self) -> bytes:
-        """The first event of every stream: the peer whose view it shows, and the types of events that there are."""
+        """The first event of every stream: the peer whose view it shows, and the types of events that there are. Raises
+        Unavailable before this peer has a ring."""
         told = {"peer": self._cluster.peer(), "time": self._cluster.time(), "types": list(TYPES)}
         return encoded(HELLO, told)
 
@@ -184,7 +191,7 @@ class Events:
     # --- happenings
 
     def member(self, view: MemberView) -> None:
-        """Send the news that gossip has about a member."""
+        """Queue a `membership` event with the member's state in gossip, for the clients that follow this type."""
         self._send_happening(
             "membership",
             {
@@ -198,7 +205,7 @@ class Events:
         )
 
     def epoch(self, epoch: Epoch) -> None:
-        """Send the epoch that has come into force on this peer."""
+        """Queue an `epoch` event for the clients that follow this type. `epoch` has just come into force on this peer."""
         names = [member.name for member in epoch.members]
         self._send_happening(
             "epoch",
@@ -278,7 +285,8 @@ def encoded(kind: str, what: Any) -> bytes:
 
 
 def _worth_an_event(overview: Mapping[str, Any]) -> dict[str, Any]:
-    """The parts of the overview whose change is worth an event."""
+    """The parts of the overview whose change is worth an event: all but `time`, `peer`, and the nodes' details such as
+    bytes used."""
     passing = ("time", "peer", "nodes")
     kept = {key: value for key, value in overview.items() if key not in passing}
     return kept | {

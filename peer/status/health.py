@@ -32,6 +32,7 @@ class Partitions:
     """Groups partitions by their owners, once for each epoch: the verdict then looks at each group once."""
 
     def __init__(self, owners_of: Callable[[int], Owners]) -> None:
+        """`owners_of(partition)` returns the owners in the epoch in force."""
         self._owners_of = owners_of
         self._epoch: Epoch | None = None
         self._counted: list[tuple[Owners, int]] = []

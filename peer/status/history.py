@@ -118,6 +118,7 @@ class History:
     does."""
 
     def __init__(self, replica: Replica, cluster: ClusterView) -> None:
+        """Also sets the replica's handler for the message HISTORY. No samples are taken before `watch` runs."""
         self._replica = replica
         self._cluster = cluster
         self._hour = Hour()
@@ -256,4 +257,5 @@ def _times(info: Info) -> bool:
 
 
 def _ms(seconds: float | None) -> float | None:
+    """Seconds as milliseconds, rounded to two decimals; None stays None."""
     return None if seconds is None else round(seconds * 1000, 2)

@@ -41,7 +41,8 @@ class Infos:
         self.offsets: dict[str, float] = {}
 
     def of(self, member: str) -> dict[str, Any]:
-        """The last answer of a member; {} if it never answered. For this peer itself, a new report."""
+        """The last answer of a member; {} if it never answered. For this peer itself, a new report; that raises
+        Unavailable before it has a ring."""
         return self._own() if member == self._replica.me else self._told.get(member, {})
 
     async def asked(self, member: str) -> dict[str, Any] | None:
@@ -57,10 +58,13 @@ class Infos:
         return self._told[member]
 
     async def refresh(self, anew: bool = False) -> None:
-        """Ask all living members, unless a poll of them all began within the last EVERY_S seconds; with `anew` always.
-        Each has DEADLINE_S to answer. Suspects are asked, too: if one does not answer, it is in `silent`, and its old
-        answer is not taken for its present state. A poll under way is awaited, and is enough unless `anew`. Raises
-        Unavailable before this peer has a ring."""
+        """Poll the other living members, suspects included, and keep their answers. Each has DEADLINE_S to answer. One
+        that does not is put into `silent`, so that its old answer is not taken for its present state. Raises
+        Unavailable before this peer has a ring.
+
+        A poll under way is awaited first. Unless `anew`, that poll is enough, and so is one that asked all these
+        members within the last EVERY_S seconds. If no other member is living, nothing changes.
+        """
         replica = self._replica
         while self._asking is not None:
             await asyncio.shield(self._asking)
@@ -99,6 +103,7 @@ class Infos:
         sent_s, sent_us = env.now(), env.wall_us()
 
         def got(reply: Any) -> None:
+            """Set or remove the member's entry in `offsets`, then pass the reply or error to `done`."""
             self.offsets.pop(member, None)
             if not isinstance(reply, AtollError) and reply[0] == OK and "wall_us" in reply[1]:
                 offset = offset_s(reply[1]["wall_us"], sent_us, env.now() - sent_s)

@@ -121,7 +121,7 @@ class ClusterJournal:
 
     async def listed(self, limit: int) -> dict[str, Any]:
         """{"events": the newest `limit` entries of all peers together, oldest first; "failed": the members that are not
-        living or gave no usable answer}.
+        living or gave no usable answer}. Entries that hold mails (MAIL) are included.
 
         Each living peer is first asked for a part of `limit`. Only those that may have more of the newest entries are
         asked again, so with 300 peers a thousand entries are not sent 300 times. A peer that fails only the second time
@@ -153,11 +153,12 @@ class ClusterJournal:
         self.recent.clear()
 
     async def news(self, infos: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
-        """The entries written since the last call, oldest first. They are also appended to `recent`.
+        """The entries of all peers that no earlier call has fetched, oldest first, mails included. They are also
+        appended to `recent`.
 
         `infos` has what each peer reports about itself; only peers whose report shows new entries are asked. One call
-        returns at most FIRST entries of a peer, and KEPT in all; the first call FIRST in all. Older ones are skipped
-        for good.
+        returns at most FIRST entries of a peer, and KEPT in all; only FIRST in all while `recent` is empty. Older ones
+        are skipped for good.
         """
         marks = {one: _mark(info["journal"]) for one, info in infos.items() if "journal" in info}
         behind = {
@@ -208,7 +209,8 @@ class ClusterJournal:
         return merged[max(0, len(merged) - limit) :]
 
     def _shown(self, member: str, entry: Entry) -> dict[str, Any]:
-        """An entry in the JSON of the API."""
+        """An entry of this member's journal in the JSON of the API. A member that has left the ring is named by the
+        start of its id."""
         return {
             "id": f"{member}-{entry.boot}-{entry.number}",
             "time": iso_time(entry.time_us),
@@ -232,6 +234,7 @@ class ClusterJournal:
 
 
 def _mark(told: Iterable[int]) -> Mark:
+    """The mark (boot, number) from the list `journal` in a peer's report."""
     boot, number = told
     return boot, number
 

@@ -39,11 +39,13 @@ class Lookup:
         replica.serve(messages.Holds, self._on_holds, votes=False)
 
     async def find(self, bucket: str, key: bytes | None, chunks_from: int | None = None) -> dict[str, Any]:
-        """The members that own a key's head; without a key, the owners of the bucket's shard 0. While the ring is being
-        changed, these are the new owners.
+        """The answer of /v1/cluster/ring/lookup: the members that own a key's head; without a key, the owners of the
+        bucket's shard 0. While the ring is being changed, these are the new owners.
 
-        With a key and `chunks_from`, also which of them hold the newest head, and `object`: at most CHUNKS_MOST chunks
-        from that number on, or None if there is no such object. That reads the object's head, which may repair it.
+        With a key and `chunks_from`, the answer also says which owners hold the newest head (`holds`), and `object` has
+        at most CHUNKS_MOST chunks from that number on. Both are None if there is no such object. The object's head is
+        read for this, which may repair it.
+
         Raises Invalid for a missing or malformed bucket name, NotFound for an unknown one, and the errors of a read.
         """
         if not bucket:

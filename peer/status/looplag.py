@@ -59,13 +59,14 @@ class LoopLag:
         self._loop_thread = 0
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Begin to watch. Call this on the loop's thread."""
+        """Start the beat and the watching thread. Call this on the loop's thread."""
         self._loop_thread = threading.get_ident()
         self._beat_s = self._looked_s = self._now()
         threading.Thread(target=self._watch, name="loop-lag", daemon=True).start()
         self._beat(loop)
 
     def stop(self) -> None:
+        """Cancel the beat, and tell the watching thread to end. Does not wait for the thread."""
         self._ending.set()
         if self._timer is not None:
             self._timer.cancel()

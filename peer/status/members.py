@@ -116,8 +116,8 @@ class Snapshot:
 
     @cached_property
     def answering(self) -> tuple[Member, ...]:
-        """The living members that answered the last poll, and this peer. After a refresh, their `info` is current. A
-        member that has become living since that poll began is neither here nor in `silent`."""
+        """The living members that answered the last poll, and this peer if it is in the ring. After a refresh, their
+        `info` is current. A member that has become living since that poll began is neither here nor in `silent`."""
         return tuple(member for member in self.living if member.id == self.me or member.id in self._answered)
 
     @cached_property
@@ -127,7 +127,8 @@ class Snapshot:
 
     @cached_property
     def forgetful(self) -> tuple[Member, ...]:
-        """Dead members that have lost their databases and wait until a majority admits them again."""
+        """Dead members that, as a living member reports, have lost their databases and wait until a majority admits
+        them again."""
         told = {member for living in self.living for member in self.info(living.id).get("forgetful", ())}
         return tuple(member for member in self.epoch.members if member.id in told & self.dead)
 

@@ -35,10 +35,13 @@ class Rates:
     def event(
         self, nodes: Iterable[Mapping[str, Any]], infos: Mapping[str, Mapping[str, Any]]
     ) -> dict[str, Any]:
-        """The event `requests` without its time. `nodes` is the list in the overview. `infos` has the reports of the
-        peers that answered just now. Rates of peers that are not in `infos` are null, and so are the bytes of a peer
-        whose version does not count them. Rates cover the time since the previous call, whose counters this call
-        replaces. `backlog` is the number of items that wait for the repair workers of the peers in `infos`."""
+        """The event `requests` without its time: the rates of each peer since the previous call, their sums, and
+        `backlog`. The counters are kept for the next call.
+
+        `nodes` is the list in the overview. `infos` has the reports of the peers that answered just now. The rates of
+        other peers are null, and so are the bytes of a peer whose version does not count them. `backlog` is the number
+        of items that wait for the repair workers of the peers in `infos`.
+        """
         shown = [self._of(node, infos.get(node["id"])) for node in nodes]
         for gone in self._counted.keys() - {node["id"] for node in shown}:
             del self._counted[gone]

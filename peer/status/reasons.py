@@ -53,7 +53,8 @@ def reasons_of(reports: Iterable[Report]) -> list[Sentence]:
 
 
 def warnings_of(reports: Iterable[Report]) -> list[Sentence]:
-    """The faults of these peers that cost no copy, and the notification targets that have refused events for long."""
+    """Warnings for peers with a slow disk, a blocked event loop, failing software, a TLS certificate that needs
+    attention or a missing master key, and for notification targets that have refused events for long."""
     reports = list(reports)
     found = []
     for name, info, flags in reports:
@@ -159,4 +160,5 @@ def counted(number: int, noun: str) -> str:
 
 
 def _sentence(code: str, node: str, message: str) -> Sentence:
+    """One reason or warning: its health `code`, the name of the peer concerned, and its text."""
     return {"code": code, "node": node, "message": message}
