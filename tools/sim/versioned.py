@@ -49,8 +49,8 @@ State = tuple[Version, ...]
 
 
 def find(state: State, name: str | None) -> Version | None:
-    """The version with this id; for "null", the null version. Without a name, the current version unless that is a
-    delete marker. None if there is none."""
+    """The version with this id, even a delete marker; for "null", the null version. Without a name, the current version
+    unless that is a delete marker. None if there is none."""
     if name is None:
         return state[-1] if state and not state[-1].marker else None
     return next((version for version in state if version.is_named(name)), None)
@@ -182,8 +182,8 @@ class Verdict:
 
 def check(history: Iterable[Op], initial: State = (), max_steps: int = MAX_STEPS) -> Verdict:
     """Check whether the history of one key is linearizable, with version ids ordered as ORDER-1 requires. `initial`:
-    its versions beforehand, oldest first. An unanswered write takes effect once or never. Raises Undecided after
-    searching `max_steps` configurations."""
+    its versions beforehand, oldest first. An unanswered change takes effect once or never; an unanswered read is
+    ignored. Raises Undecided after searching `max_steps` configurations."""
     ops = sorted(
         (op for op in history if op.end < NEVER or not isinstance(op.act, READS)),
         key=lambda op: (op.end == NEVER, op.start, op.end),

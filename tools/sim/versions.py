@@ -98,6 +98,7 @@ class Register:
     """A register of the consensus protocol, with three owners."""
 
     def __init__(self, name: str, promised: int = 0) -> None:
+        """All owners begin without a value, and with the ballot `promised` as their promise."""
         self.name = name
         self.promised = [promised for _ in OWNERS]
         self.held = [NOTHING for _ in OWNERS]
@@ -146,6 +147,7 @@ class Key:
     """The registers of one key, and the messages on their way to its owners."""
 
     def __init__(self, rng: random.Random, story: Story, unsafe: frozenset[str]) -> None:
+        """A key without versions. `unsafe` names the rules of the protocol that are switched off."""
         self.rng = rng
         self.story = story
         self.unsafe = unsafe
@@ -214,9 +216,9 @@ class Coordinator:
     # --- one register
 
     def change(self, register: Register, judge: Judge, above: int = 0) -> Steps[tuple[Answer, Reading]]:
-        """Prepare, judge, accept, with a ballot higher than `above`; repeat if other coordinators interfere. Returns
-        (the judge's answer, the reading it judged). By then the Put is chosen, or, for any other answer, the value
-        read. Raises Lost if a purge may have hidden the outcome of a Put."""
+        """Prepare, judge, accept, with a ballot higher than `above`; repeat until a majority accepts. Returns (the
+        judge's answer, the reading it judged). By then the Put is chosen, or, for any other answer, the value read.
+        Raises Lost if a purge may have hidden the outcome of a Put."""
         key, me = self.key, next(self.key.changes)
         sent: tuple[Answer, Reading] | None = None
         first = last = 0  # the ballots under which a Put was sent
@@ -288,6 +290,7 @@ class Coordinator:
         """
 
         def judge_age(row: Reading) -> Answer:
+            """The answer of `judge`, but the row's age in place of a Put if the row is too young."""
             answer = judge(row)
             if isinstance(answer, Put) and row.age >= head.under and self.heeds("age"):
                 self.key.story.safeguards["row too young"] += 1
@@ -318,6 +321,8 @@ class Coordinator:
         above = 0
 
         def judge(head: Reading) -> Answer:
+            """Put `mine` into the head, or name what must come first: "settle" it, "renew" the place, or "keep" its
+            version."""
             there = head.value
             if isinstance(there, Unsettled):
                 return "settle"
@@ -477,8 +482,7 @@ class Coordinator:
     # --- reading
 
     def current(self) -> Steps[Version | None]:
-        """The current version; None if there is none, or if it is a delete marker that has not left the head yet.
-        Settles an unsettled head first."""
+        """The current version; None if there is none, or if it is a delete marker. Settles an unsettled head first."""
         head = yield from self.settled()
         return None if head is None or head.marker else head
 
@@ -519,7 +523,8 @@ class Coordinator:
         return all(one is None or one.place != version.place for one in (head.value, *rows))
 
     def head_first(self, head: Steps[T], history: Steps[U]) -> Steps[tuple[T, U]]:
-        """Read the head, then history. In the reverse order a version could move from one to the other unseen."""
+        """Run the steps `head`, then `history`, and return both results. In the reverse order a version could move
+        between head and history unseen."""
         if not self.heeds("order"):
             rows = yield from history
             return (yield from head), rows

@@ -80,6 +80,7 @@ class Workload:
     """The clients of one run, and all answers they got."""
 
     def __init__(self, cluster: Cluster, rng: random.Random, habits: Habits) -> None:
+        """Start with empty records. No client runs until `client` is called."""
         self.cluster = cluster
         self.rng = rng
         self.habits = habits
@@ -106,6 +107,7 @@ class Workload:
         payload = gate_payload(OPEN, generation)
 
         def judge(current: Current) -> Assign | type[Keep]:
+            """Write the new generation into the gate, unless it has it already."""
             return Keep if current.payload == payload else Assign(payload)
 
         for shard in range(SPACE.shards):
@@ -138,7 +140,7 @@ class Workload:
                 )
 
     async def client(self, name: str) -> None:
-        """One client: it runs one operation after the other until `stopping` is set."""
+        """One client: until `stopping` is set, pause, then run a random operation or listing through a random peer."""
         while not self.stopping:
             await asyncio.sleep(self.rng.expovariate(1 / self.habits.think_s))
             peer = self._pick_peer()
@@ -171,10 +173,12 @@ class Workload:
         patience_s: float = 8.0,
         generation: int | None = None,
     ) -> Op:
-        """Run one operation on one key through one peer. It is recorded in the history and returned. An AtollError
-        becomes its outcome, which is UNKNOWN without an answer within `patience_s`. `expect` is the value that an
-        if-match requires, by default the last one that any client saw. `generation` is the one of the gates, by default
-        the present one."""
+        """Run one operation on one key through one peer, record it in the history, and return it. An AtollError becomes
+        its outcome. Without an answer within `patience_s`, the outcome is UNKNOWN.
+
+        `expect` is the value that an if-match requires, by default the last one that any client read or wrote.
+        `generation` is that of the gates, by default the present one.
+        """
         loop, replica = self.cluster.loop, peer.replica
         gate = self.generation if generation is None else generation
         self._values += 1

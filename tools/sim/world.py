@@ -131,9 +131,12 @@ class World:
         return sum(1 for count in self.story.faults.values() if count)
 
     async def _read_everything(self) -> None:
-        """Wait up to HEAL_S until the peers serve and the ring is final, then read every key and one page through each
-        member, for the history. If anti-entropy runs, wait until the replicas converge. Failures are added to
-        `problems`; nothing is read if HEAL_S runs out. `doubtful` peers that were refused are left out."""
+        """Read every key and one page of the listing through each member, for the history. Then, if anti-entropy runs,
+        wait until the replicas converge. Failures are added to `problems`.
+
+        First waits up to HEAL_S until the peers serve and the ring is final; nothing is read if that time runs out.
+        `doubtful` peers that were refused are left out.
+        """
         until = self.loop.time() + HEAL_S
         while True:
             expected = [peer for peer in self.cluster.peers if not (peer.doubtful and peer.refused)]
