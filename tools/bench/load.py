@@ -50,6 +50,7 @@ class Client:
     endpoints in turn; usually there is only one."""
 
     def __init__(self, run: Load, source: Source, endpoints: Sequence[Endpoint]) -> None:
+        """`run`: the round to which this client belongs. Nothing is sent before `start`."""
         self._run = run
         self._source = source
         self._endpoints = endpoints
@@ -62,6 +63,7 @@ class Client:
         self.done = False
 
     def start(self) -> None:
+        """Begin to connect and send requests, without waiting for them."""
         self._answered_at = time.perf_counter()
         self._send()
 
@@ -111,8 +113,8 @@ class Client:
         self._send()
 
     def _answered(self, status: int, length: int, body: bytes) -> None:
-        """Count the answer and send the next request, to the next endpoint. A wrong answer counts as an error, and
-        `_again` then pauses or ends the client."""
+        """Record the answer's latency, bytes and keys, and go on with the next endpoint (`_send`). A wrong answer
+        counts only as an error; `_again` then pauses or ends the client."""
         self._answered_at = time.perf_counter()
         took = self._answered_at - self._asked_at
         self._waiting = None
@@ -159,6 +161,7 @@ class Load:
     """One round: runs all clients until the time is up or their sources are empty."""
 
     def __init__(self, deadline_s: float) -> None:
+        """`deadline_s`: how long a request may wait for its answer before it counts as an error."""
         self.open = True
         self.patience_s = math.inf
         """How long a client goes on without any answer."""

@@ -36,8 +36,8 @@ class Report:
     beside: list[Beside] = field(default_factory=list)
 
     def document(self) -> dict[str, Any]:
-        """The report as JSON. Names of times end in their unit; MB are 10^6 bytes; null means not measured or, for
-        `at_least` and `aim`, not set."""
+        """The report as a dict for JSON. Names of times end in their unit; MB are 10^6 bytes; null means not measured
+        or, for `at_least` and `aim`, not set."""
         document: dict[str, Any] = {
             "cluster": self.cluster,
             "plan": self.plan,
@@ -63,6 +63,7 @@ class Report:
         return document
 
     def _by_name(self) -> dict[str, Result]:
+        """The results, keyed by the name of their workload."""
         return {result.name: result for result in self.results}
 
     def show(self, console: Console) -> None:
@@ -183,6 +184,7 @@ def _beside_table(compared: Sequence[Beside]) -> Table:
 
 
 def _floor_table(floors: Sequence[Floor]) -> Table:
+    """The table of what the machine does without Atoll, per second and per CPU-second."""
     table = _table(
         "Floor: the same machine, the same run, without Atoll",
         "measurement",

@@ -55,7 +55,8 @@ class Options:
 
 async def run(options: Options, access: Access | None, progress: Progress) -> Report:
     """Measure a temporary cluster if `options.start` is set, otherwise the cluster of `access`. With neither, no
-    workload runs. What was stored is deleted if possible; `options.keep` leaves the bucket in an existing cluster.
+    workload runs. With `options.floor`, first measure the machine without Atoll. What was stored is deleted if
+    possible; `options.keep` leaves the bucket in an existing cluster.
 
     Raises BenchError, or tools.devlayout.DevError if the temporary cluster cannot start.
     """
@@ -76,7 +77,8 @@ async def run(options: Options, access: Access | None, progress: Progress) -> Re
 
 
 async def _measure(options: Options, access: Access, progress: Progress, *, leave: bool) -> Report:
-    """Run `options.workloads` in a new bucket. The bucket is deleted at the end unless `leave` is set.
+    """Run `options.workloads` in a new bucket. With `options.beside`, compare each on the HTTP API, the S3 port and a
+    bare server. Unless `leave` is set, try to delete the bucket at the end.
 
     If one of several workloads fails, its error becomes a note in the report, except with `options.beside`. Other
     failures raise BenchError.
@@ -140,7 +142,8 @@ def _cluster(target: Target) -> dict[str, object]:
 async def own_cluster(
     directory: Path, peers: int, progress: Progress, *, tls: bool = False
 ) -> AsyncIterator[Access]:
-    """Run a temporary cluster of real peers in `directory`. Raises DevError."""
+    """Run a temporary cluster of real peers in `directory`, and yield how to reach it. Its files stay after it has
+    stopped. Raises DevError."""
     from tools.devcluster import DevCluster
     from tools.devlayout import Layout, free_port
 
@@ -178,7 +181,7 @@ async def _floor(options: Options, directory: Path, progress: Progress) -> list[
 
 
 def _disk_notes(scratch: Path) -> list[str]:
-    """A warning if `scratch` is a tmpfs, where fsync costs nothing."""
+    """The report's notes on the disk: a warning if `scratch` is on a tmpfs, where fsync costs nothing; else none."""
     best, kind = "", ""
     for line in Path("/proc/mounts").read_text().splitlines():
         _, mount, name, *_ = line.split()

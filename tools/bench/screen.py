@@ -46,6 +46,7 @@ class Screen:
     """`atoll top` on its own pseudo-terminal. The constructor starts `atoll` with `arguments`; `end` kills it."""
 
     def __init__(self, arguments: Sequence[str], columns: int, rows: int) -> None:
+        """Start `atoll` with `arguments` in a child process, on a terminal of `columns` by `rows` characters."""
         self.began_s = time.monotonic()
         self.pid, self._terminal = pty.fork()
         if self.pid == 0:  # the child
@@ -60,8 +61,8 @@ class Screen:
         self._seen = b""
 
     def until(self, words: bytes) -> float:
-        """Wait until `words` are in the command's output. Returns the seconds since the command started. Raises
-        ClickException if the command ends first, or has run for DEADLINE_S."""
+        """Wait until `words` are in the command's recent output, without its escape sequences. Returns the seconds
+        since the command started. Raises ClickException if the command ends first, or has run for DEADLINE_S."""
         while words not in ESCAPES.sub(b"", self._seen):
             if time.monotonic() - self.began_s > DEADLINE_S or not self.read(0.5):
                 raise click.ClickException(f"top did not show {words.decode()!r}: {self._seen[-500:]!r}")
@@ -83,6 +84,7 @@ class Screen:
             pass
 
     def press(self, keys: str) -> None:
+        """Type these keys on the command's terminal."""
         os.write(self._terminal, keys.encode())
 
     def cpu_s(self) -> float:

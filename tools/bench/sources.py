@@ -127,7 +127,7 @@ class _Source:
         self.heads = heads
 
     def judge(self, status: int, length: int, body: bytes) -> str:
-        """What is wrong with an answer; "" if it is as expected."""
+        """Return "" if the answer's status is one of `want`, else "status N". Length and body are not checked."""
         return "" if status in self.want else f"status {status}"
 
     def weigh(self, length: int) -> tuple[int, int]:
@@ -139,6 +139,7 @@ class Put(_Source):
     """Stores bodies of one size under the given names, until there are no more names."""
 
     def __init__(self, heads: Heads, bodies: Bodies, names: Iterable[str], size: int) -> None:
+        """Sources that are given the same iterator as `names` divide its names among them."""
         super().__init__(heads)
         self._bodies = bodies
         self._names = iter(names)
@@ -170,6 +171,7 @@ class Get(_Source):
     def __init__(
         self, heads: Heads, bodies: Bodies, names: Sequence[str], size: int, *, verify: bool
     ) -> None:
+        """`names` must not be empty. `size`: the length in bytes that each object must have."""
         super().__init__(heads)
         self.keep = verify
         self._bodies = bodies
@@ -200,6 +202,7 @@ class Head(Get):
     head_only = True
 
     def __init__(self, heads: Heads, bodies: Bodies, names: Sequence[str], size: int) -> None:
+        """`size`: the length in bytes that each answer must report."""
         super().__init__(heads, bodies, names, size, verify=False)
 
     def weigh(self, length: int) -> tuple[int, int]:
@@ -214,6 +217,7 @@ class Delete(_Source):
     want = (200, 204, 404)
 
     def __init__(self, heads: Heads, keys: Iterator[str]) -> None:
+        """Sources that are given the same iterator as `keys` divide its keys among them."""
         super().__init__(heads)
         self._keys = keys
 
@@ -239,6 +243,7 @@ class List(_Source):
     keep = True
 
     def __init__(self, heads: Heads, prefix: str, limit: int, total: int, *, verify: bool) -> None:
+        """`limit`: the keys to ask for in each page. `total`: how many keys begin with `prefix`."""
         super().__init__(heads)
         self._path = f"GET {heads.base}/objects?prefix={quote(prefix, safe='')}&limit={limit}"
         self._limit = limit
@@ -288,7 +293,7 @@ class List(_Source):
         return ""
 
     def weigh(self, length: int) -> tuple[int, int]:
-        """(bytes, keys) of the page that was judged last."""
+        """(bytes, keys) of the page that was judged last. A page that was not parsed counts as `limit` keys."""
         return length, self._keys
 
 
@@ -303,6 +308,7 @@ class S3List(_Source):
     def __init__(
         self, heads: S3Heads, prefix: str, limit: int, total: int = 0, *, verify: bool = False
     ) -> None:
+        """`limit`: the keys to ask for in each page. `total`: how many keys begin with `prefix`; only for `verify`."""
         super().__init__(heads)
         self._signed = heads.signed
         self._query = f"list-type=2&max-keys={limit}&prefix={quote(prefix, safe='')}"

@@ -112,4 +112,5 @@ def _rate(amount: float, seconds: float | None) -> float | None:
 
 
 def _ms(seconds: float | None) -> float | None:
+    """Convert seconds to milliseconds; None stays None."""
     return None if seconds is None else seconds * 1000

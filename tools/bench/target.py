@@ -64,8 +64,8 @@ class Target:
 
     async def remove_bucket(self, clients: int, deadline_s: float) -> int:
         """Delete every object of the bucket, `clients` at a time, then the bucket. A missing bucket is no error. The
-        deletion of an object may take `deadline_s`, any other request ASK_S. Returns how many objects were deleted.
-        Raises BenchError."""
+        deletion of an object may take `deadline_s`, any other request ASK_S. Returns how many objects were deleted or
+        were gone already. Raises BenchError."""
         total = 0
         while True:
             status, page = await self.request("GET", f"{self.heads.base}/objects?limit=1000", at=total)

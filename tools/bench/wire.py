@@ -80,6 +80,7 @@ class Connection(asyncio.Protocol):
         self.closing = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Keep the transport, so that requests can be sent."""
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transports are no subclass of it
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -139,8 +140,11 @@ class Connection(asyncio.Protocol):
 
     def _take_head(self, data: bytes, end: int) -> None:
         """Read the head of an answer, and what has come of its body. `end`: where the head ends in `data`. Calls
-        `answered` if the answer is complete. Closes the connection if the answer is unexpected, is not HTTP, is too
-        long to keep, declares a malformed length, or has a body that exceeds or lacks a declared length."""
+        `answered` if the answer is complete.
+
+        Closes the connection if the answer was not asked for, is not HTTP, or is too long to keep. So does a
+        Content-Length that is malformed or exceeded. An answer without one goes to `_no_length`.
+        """
         if not self.busy:
             self.close("an answer to no request")
             return
@@ -255,14 +259,17 @@ async def connect(
 async def ask(
     endpoint: Endpoint, parts: Sequence[Part], deadline_s: float, *, head_only: bool = False
 ) -> tuple[int, bytes]:
-    """Send one request on a new connection. Returns the status and the body. Raises OSError."""
+    """Send one request on a new connection. Returns the status and the body. Raises OSError, which includes
+    TimeoutError after `deadline_s`."""
     outcome: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
 
     def answered(status: int, length: int, body: bytes) -> None:
+        """End the wait with the status and the body, unless it has ended."""
         if not outcome.done():
             outcome.set_result((status, body))
 
     def lost(reason: str) -> None:
+        """End the wait with ConnectionError, unless it has ended."""
         if not outcome.done():
             outcome.set_exception(ConnectionError(reason))
 

@@ -99,6 +99,7 @@ class Runner:
     """Runs workloads against one cluster. A second runner with the same bucket would use the same object names."""
 
     def __init__(self, target: Target, bodies: Bodies, plan: Plan, progress: Progress) -> None:
+        """`bodies` makes and checks the objects' content. `progress` gets a line of text for each step."""
         self.target = target
         self.bodies = bodies
         self.plan = plan
@@ -120,8 +121,9 @@ class Runner:
         return rounds
 
     async def turn(self, workload: Workload) -> Round:
-        """Run a single round, for workloads that are measured in turns. Prepares the workload first if needed. With
-        large objects, each client transfers one, however long that takes; a cold round reads all stored objects."""
+        """Run a single round, without a warm-up, for workloads that are measured in turns. Prepares the workload first
+        if needed. With large objects, each client transfers one, however long that takes; a cold round reads all stored
+        objects. Raises as `run`, but not for a round without a successful request."""
         await self._prepare(workload)
         if workload.large:
             return await self._large_round(workload, self.clients_of(workload), 1)
@@ -224,8 +226,8 @@ class Runner:
         )
 
     async def _threads(self, act: Act, names: Sequence[Sequence[str]], size: int, target: Target) -> Round:
-        """Call `act` for all names, with one client on a thread for each list, and measure it. Each success counts as
-        `size` bytes moved."""
+        """Call `act(client, name)` for all `names`, and return the measured round. Each list of names gets one client
+        on its own thread. Each success counts as `size` bytes moved."""
         bodies, deadline_s = self.bodies, self.plan.deadline_s
         ends = [spread[0] for spread in target.spread(max(len(names), 2))]
         load = LargeLoad([LargeClient(ends[i], target.heads, bodies, deadline_s) for i in range(len(names))])
