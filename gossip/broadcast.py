@@ -30,11 +30,12 @@ class Broadcasts:
         return len(self._tier_of)
 
     def __contains__(self, member: str) -> bool:
+        """Whether news about the member with this id are queued."""
         return member in self._tier_of
 
     def put(self, member: str, message: bytes) -> None:
         """Queue news about `member`, as not sent yet, in place of older news about it. If the queue is full, the oldest
-        of the messages that were sent most often is dropped, but never the one about this member."""
+        of the messages that were sent most often is dropped, but never the one about `own`."""
         self.discard(member)
         self._tiers[0][member] = message
         self._tier_of[member] = 0
@@ -48,8 +49,8 @@ class Broadcasts:
             del self._tiers[tier][member]
 
     def take(self, room: int, limit: int) -> list[bytes]:
-        """Choose messages of at most `room` bytes together: first the one about this member, then those sent least
-        often. Each counts as sent once more, and leaves the queue after `limit` times."""
+        """Choose messages of at most `room` bytes together: first the one about `own`, if it fits, then those sent
+        least often. Each counts as sent once more, and leaves the queue after `limit` times."""
         taken: list[bytes] = []
         if not self._tier_of:
             return taken
@@ -92,7 +93,7 @@ class Broadcasts:
         self._tier_of[member] = number
 
     def _drop_one(self) -> None:
-        """Remove the oldest of the messages that were sent most often, but never the one about this member."""
+        """Remove the oldest of the messages that were sent most often, but never the one about `own`."""
         for tier in reversed(self._tiers):
             for member in tier:
                 if member != self._own:

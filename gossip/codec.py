@@ -108,7 +108,8 @@ def _fields(message: Message) -> tuple[Any, ...]:
 
 
 def _claim(fields: tuple[Any, ...]) -> Claim:
-    """Decode a claim that a member is suspect, dead or has left. Raises Malformed for an invalid field."""
+    """Decode a claim that a member is suspect, dead or has left. Raises Malformed for an invalid field, IndexError for
+    a missing one."""
     state, boot, incarnation = fields[1], fields[3], fields[4]
     if type(state) is not int or state not in (SUSPECT, DEAD, LEFT):
         raise Malformed("a claim with an unknown state")
@@ -118,7 +119,8 @@ def _claim(fields: tuple[Any, ...]) -> Claim:
 
 
 def _alive(fields: tuple[Any, ...]) -> Alive:
-    """Decode an Alive, keeping the record's encoded bytes too. Raises Malformed for an invalid record."""
+    """Decode an Alive, keeping the record's encoded bytes too. Raises Malformed for an invalid record, IndexError for a
+    missing one."""
     raw = fields[1]
     if type(raw) is not bytes:
         raise Malformed("a record must be bytes")
@@ -126,12 +128,14 @@ def _alive(fields: tuple[Any, ...]) -> Alive:
 
 
 def _ping(fields: tuple[Any, ...]) -> Ping:
-    """Decode (kind, sequence number, member id) as a Ping. Raises Malformed for an invalid field."""
+    """Decode (kind, sequence number, member id) as a Ping. Raises Malformed for an invalid field, IndexError for a
+    missing one."""
     return Ping(read_number(fields[1], SEQUENCE_MAX), read_id(fields[2]))
 
 
 def _ping_request(fields: tuple[Any, ...]) -> PingRequest:
-    """Decode (kind, sequence number, member id, host, port). Raises Malformed for an invalid field."""
+    """Decode (kind, sequence number, member id, host, port). Raises Malformed for an invalid field, IndexError for a
+    missing one."""
     host = fields[3]
     if type(host) is not str or not 0 < len(host) <= HOST_BYTES:
         raise Malformed("a ping request without a valid host")
@@ -140,12 +144,13 @@ def _ping_request(fields: tuple[Any, ...]) -> PingRequest:
 
 
 def _ack(fields: tuple[Any, ...]) -> Ack:
-    """Decode (kind, sequence number, member id) as an Ack. Raises Malformed for an invalid field."""
+    """Decode (kind, sequence number, member id) as an Ack. Raises Malformed for an invalid field, IndexError for a
+    missing one."""
     return Ack(read_number(fields[1], SEQUENCE_MAX), read_id(fields[2]))
 
 
 def _nack(fields: tuple[Any, ...]) -> Nack:
-    """Decode (kind, sequence number) as a Nack. Raises Malformed for an invalid number."""
+    """Decode (kind, sequence number) as a Nack. Raises Malformed for an invalid number, IndexError for a missing one."""
     return Nack(read_number(fields[1], SEQUENCE_MAX))
 
 

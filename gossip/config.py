@@ -85,12 +85,12 @@ class Config:
         return self.suspicion_s(members)[0] / (self.reminders + 1)
 
     def confirmations_wanted(self, members: int) -> int:
-        """How many accusers besides the first shorten the time to refute; 0 if the cluster is too small to have so
-        many. With 0 the shortest time applies from the start."""
+        """How many accusers besides the first bring the time to refute down to the shortest; 0 if a cluster of
+        `members` is too small to have so many. With 0 the shortest time applies from the start."""
         return self.confirmations if members - 2 >= self.confirmations else 0
 
     def retransmits(self, members: int) -> int:
-        """How many times one member sends each message of news."""
+        """How many times one member sends each message of news, in a cluster of `members`."""
         return self.retransmit_multiplier * math.ceil(math.log10(members + 1))
 
     def push_pull_s(self, members: int) -> float:

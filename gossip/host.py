@@ -65,13 +65,13 @@ class Host(Protocol):
     leaving: bool
 
     def send(self, address: Address, *messages: bytes) -> None:
-        """Send one datagram with these messages. News fill the room that is left."""
+        """Queue one datagram with these encoded messages, for the caller to send. News fill the room that is left."""
 
     def ask(self, exchange: Exchange) -> None:
-        """Begin an exchange over TCP."""
+        """Queue an exchange over TCP, for the caller to carry out."""
 
     def accuse(self, member: Member) -> None:
-        """Accuse a member whose probe failed."""
+        """Accuse a member whose probe failed, and tell it so. An alive member becomes suspect."""
 
     def probe_by_tcp(self, member: Member, sequence: int, timeout_s: float) -> None:
         """Probe a member over TCP, unless too many exchanges are pending. If it answers, `acknowledged_by_tcp` is
@@ -86,4 +86,5 @@ class Host(Protocol):
         """This member, as an entry of an exchange: (encoded record, boot, incarnation, state)."""
 
     def acknowledged_by_tcp(self, sequence: int, member: str) -> None:
-        """A member answered `probe_by_tcp`."""
+        """Treat the reply to `probe_by_tcp` as an Ack. `member`: the id of the one that answered, perhaps not the
+        target."""

@@ -37,6 +37,7 @@ class Keyring:
     """
 
     def __init__(self, keys: Sequence[bytes], cluster_id: str, entropy: Callable[[int], bytes]) -> None:
+        """Take the keys, and draw a salt. Only a keyring with the same `cluster_id` opens what this one seals."""
         self._entropy = entropy
         self._about = _FORMAT + b"atoll gossip" + cluster_id.encode()
         self.replace(keys)

@@ -31,6 +31,7 @@ class Member:
     __slots__ = ("belief", "due", "heard_at", "index", "raw", "record", "suspicion", "timer")
 
     def __init__(self, record: Record, raw: bytes, now: float) -> None:
+        """The member begins as alive, and as heard at `now`. `raw` is the encoded record."""
         self.record = record
         self.raw = raw
         self.belief: Belief = (record.boot, record.incarnation, ALIVE)
@@ -46,6 +47,7 @@ class Member:
 
     @property
     def address(self) -> Address:
+        """The host and peer port in its record."""
         return self.record.address
 
     @property
@@ -55,6 +57,7 @@ class Member:
 
     @property
     def state_name(self) -> str:
+        """The believed state as a word, such as "suspect"."""
         return STATE_NAMES[self.belief[2]]
 
     @property
@@ -121,6 +124,7 @@ class Members:
         del self.known[member.id]
 
     def _move_to(self, member: Member, roster: Roster[Member]) -> None:
+        """Take a member out of the roster that lists it, and add it to `roster`."""
         self._take_out(member)
         roster.add(member)
 

@@ -52,6 +52,7 @@ class Prober:
     """Runs one probe of this member at a time, and up to `max_relays` probes for others."""
 
     def __init__(self, host: Host) -> None:
+        """Draw a random first sequence number. No probe begins before `start`."""
         self._host = host
         self._sequence = host.rng.getrandbits(32)
         self._probe: Probe | None = None
@@ -63,8 +64,9 @@ class Prober:
         host.timers.at(host.timers.now + host.rng.random() * host.config.probe_interval_s, self._begin)
 
     def _begin(self, _: object) -> None:
-        """Begin the next probe. If no other member is living, try again after an interval. Once this member is leaving,
-        probing ends."""
+        """Ping the next living member of the round, and set the timer for `_ask_others`. A suspect is also told that it
+        is accused. If no other member is living, try again after an interval. Once this member is leaving, probing
+        ends."""
         host, now = self._host, self._host.timers.now
         self._probe = None
         if host.leaving:
@@ -148,8 +150,8 @@ class Prober:
             probe.nacks = min(probe.nacks + 1, probe.relays_asked)
 
     def relay(self, request: PingRequest, asker: Address) -> None:
-        """Ping a member for another one, whose address is `asker`. If `max_relays` such probes are running, the request
-        is counted and gets no answer."""
+        """Ping a member for another one, whose address is `asker`. The asker gets the Ack, and a Nack if that is late.
+        If `max_relays` such probes are running, the request is counted and gets no answer."""
         host = self._host
         if len(self._relays) >= host.config.max_relays:
             host.stats.relays_refused += 1

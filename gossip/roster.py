@@ -14,9 +14,11 @@ from typing import Generic, Protocol, TypeVar
 class Rng(Protocol):
     """What the state machine needs of `random.Random`."""
 
-    def random(self) -> float: ...
+    def random(self) -> float:
+        """Return a random number in [0, 1)."""
 
-    def getrandbits(self, k: int, /) -> int: ...
+    def getrandbits(self, k: int, /) -> int:
+        """Return an integer of `k` random bits."""
 
 
 class Indexed(Protocol):

@@ -51,6 +51,8 @@ class Swim:
     """One member's state machine. `me.boot` must be higher than in any earlier run of this id."""
 
     def __init__(self, me: Record, cluster_id: str, config: Config, rng: Rng, clock: float) -> None:
+        """Begin with no other member known, and arm the timers for probes and exchanges. `clock`: the caller's present
+        time."""
         self.config = config
         self.rng = rng
         self.me = me
@@ -75,8 +77,9 @@ class Swim:
     # Events
 
     def receive(self, clock: float, packet: Packet, source: Address) -> None:
-        """Handle a datagram: note that its sender, if known, was heard, apply its records and claims, and pass its
-        messages of probes to `_answer`. Answers go to `source`."""
+        """Handle a datagram: apply its records and claims, and pass the messages that belong to probes to `_answer`.
+        Its sender, if known, is noted as heard. Answers go to `source`. If the datagram accuses this member or names an
+        earlier boot of it, this member's record may be sent there too (`_defend`)."""
         self._observe(clock)
         sender = self.members.known.get(packet.sender)
         if sender is not None:
@@ -161,8 +164,8 @@ class Swim:
             self._reincarnate(record.incarnation)
 
     def leave(self, clock: float) -> None:
-        """Announce that this member leaves on purpose, and begin no more probes or periodic exchanges. `announced`
-        becomes True when the news have been sent often enough."""
+        """Announce that this member leaves on purpose, and begin no more probes or periodic exchanges. A second call
+        does nothing. `announced` becomes True when the news have been sent often enough."""
         self._observe(clock)
         if self.leaving:
             return
@@ -279,9 +282,9 @@ class Swim:
             self._spread(member.id, self._claim(member, accuser))
 
     def _believe(self, member: Member, belief: Belief, accuser: str) -> None:
-        """Adopt a belief that overrules the present one and pass it on; list the member in `changes` if its state
-        changed. Unless it is now alive, set its timer and name `accuser` in the claim. For a suspect a new `Suspicion`
-        begins."""
+        """Adopt a belief that overrules the present one, and pass it on. The member is listed in `changes` if its state
+        changed. For a suspect a new `Suspicion` begins. For any state but alive, the member's timer is set, and the
+        claim that is passed on names `accuser`."""
         now, state = self.timers.now, belief[2]
         if self.members.believe(member, belief):
             self.changes.append(member)
@@ -304,7 +307,7 @@ class Swim:
         return encode(Claim(state, member.id, boot, incarnation, accuser))
 
     def merge(self, sender: str, entries: list[Entry]) -> None:
-        """Adopt each belief from an exchange that overrules the present one, and note that `sender` was heard.
+        """Adopt each belief from an exchange that overrules the present one, and note that `sender`, if known, was heard.
 
         There are exceptions. A belief about this member goes to `_defend`. A member that is dead there but living here
         becomes only suspect. An unknown member is not added if it is dead or has left, or if `Members.add` refuses it.
@@ -426,7 +429,8 @@ class Swim:
         self._sync.probe(member, sequence, timeout_s)
 
     def acknowledged_by_tcp(self, sequence: int, member: str) -> None:
-        """The member answered the probe over TCP: treat that as its Ack."""
+        """Treat the reply to a probe over TCP as an Ack. `member`: the id of the one that answered. The reply is
+        ignored unless that is the target of the present probe, and `sequence` its number."""
         self._prober.acknowledged(Ack(sequence, member))
 
     def _spread(self, about: str, message: bytes) -> None:

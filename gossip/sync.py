@@ -67,9 +67,11 @@ class Sync:
         self._ask_someone()
 
     def _reconnect(self, _: object) -> None:
-        """Compare memberships with a dead member, with a probability of at most d / n for d dead or left and n living
-        members. So each dead member is tried about once per interval by some living one, less often if d exceeds n. Set
-        the timer for the next time. Does neither once this member is leaving."""
+        """Perhaps compare memberships with a dead member, and set the timer for the next time. Does neither once this
+        member is leaving.
+
+        The probability is at most d / n, for d members that are dead or have left and n living ones. So each dead
+        member is tried about once per interval by some living one, less often if d exceeds n."""
         host = self._host
         if host.leaving:
             return
@@ -84,8 +86,8 @@ class Sync:
                 self.compare(member.address)
 
     def resync(self) -> None:
-        """Begin to compare memberships with a random living member now, if there is one. If that fails, up to
-        `_RESYNC_TRIES` more tries follow."""
+        """Begin to compare memberships with a random living member now, if there is one and `compare` does not skip it.
+        If the exchange fails, up to `_RESYNC_TRIES` more tries follow."""
         self._resync_tries = _RESYNC_TRIES
         self._ask_someone()
 
@@ -119,7 +121,7 @@ class Sync:
         host.ask(Exchange(self._token, address, payload, timeout_s))
 
     def request(self) -> bytes:
-        """This member's view of the membership, as a request for that of another member."""
+        """Encode this member's view of the membership, as a request for that of another member. Nothing is sent."""
         return self._state(STATE)
 
     def serve(self, payload: bytes) -> bytes:
@@ -135,9 +137,9 @@ class Sync:
         return self._state(STATE_REPLY)
 
     def answered(self, token: int, reply: bytes | None) -> None:
-        """End the exchange with this token: merge the membership in the reply, or acknowledge the probe. An unknown
-        token is ignored. No reply (None) or a bad one counts as failed (`_failed`); a bad one also raises Malformed or
-        Stranger."""
+        """End the exchange with this token: merge the membership in the reply, or pass the reply to a probe to
+        `acknowledged_by_tcp`. An unknown token is ignored. No reply (None) or a bad one counts as failed (`_failed`); a
+        bad one also raises Malformed or Stranger."""
         if token not in self._pending:
             return
         sequence = self._pending.pop(token)

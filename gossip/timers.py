@@ -71,7 +71,8 @@ class Timers:
         timer[2] = timer[3] = None
 
     def pop_due(self) -> Timer | None:
-        """Remove and return the earliest timer whose deadline has come; None if there is none."""
+        """Remove and return the earliest timer whose deadline has come by `now`, skipping cancelled ones; None if there
+        is none. The caller runs its action."""
         self._drop_cancelled()
         if not self._heap or self._heap[0][0] > self.now + _ROUNDING_S:
             return None
