@@ -32,12 +32,11 @@ class ChangeRefused(ValueError):
 
 
 def joined(base: Epoch, member: Member) -> Epoch:
-    """Add a member, which gets its share of the partitions.
+    """Add a member, which gets its share of the partitions if it is active.
 
-    Return `base` if it is in the ring already, even if it has another zone or weight there, or is not active. Otherwise
-    raises ChangeRefused if its id is known with another name or address, if another member has its name, or if `base`
-    is joint.
-    """
+    Return `base` if it is in the ring already with this name and address, whatever its zone, weight and state are
+    there. Otherwise raises ChangeRefused if its id is known with another name or address, if another member has its
+    name, or if `base` is joint."""
     known = base.member(member.id)
     if known is not None:
         if replace(known, state=ACTIVE, zone=member.zone, weight=member.weight) == member:
@@ -67,7 +66,7 @@ def replaced(base: Epoch, old_id: str, member: Member) -> Epoch:
 def returned(base: Epoch, old_id: str, member: Member) -> Epoch:
     """Put `member` in the place of `old_id`, with the weight, zone and state of `old_id`. For a peer that lost its
     database and comes back under a new id. If `old_id` is no member, or `member` is one already, this is the same as
-    `replaced`."""
+    `replaced`. Refused as `replaced`."""
     old = base.member(old_id)
     if old is None or base.member(member.id) is not None:
         return replaced(base, old_id, member)
@@ -133,9 +132,8 @@ def redone_without(base: Epoch, joint: Epoch, member_id: str) -> Epoch:
     """Repeat an aborted change without a member that died during it.
 
     `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. If the change would leave
-    too few active members for its replicas, the member is only removed, which `removed` may refuse. If the member was
-    only joining, the result is `base`.
-    """
+    too few active members for its replicas, the member is only removed, which `removed` may refuse. Return `base` if
+    the member is not in it, as when it was only joining. Otherwise refused if `base` is joint."""
     if base.member(member_id) is None:
         return base
     _final(base)
@@ -200,7 +198,7 @@ def rebalanced(base: Epoch) -> Epoch:
 
 
 def joint_of(base: Epoch, wanted: Epoch) -> Epoch:
-    """The joint epoch between two final epochs."""
+    """The joint epoch between two final epochs: `wanted`, with the table and members of `base` as the previous ones."""
     return replace(
         wanted, number=base.number + 1, kind="joint", previous=base.table, previous_members=base.members
     )
@@ -234,7 +232,8 @@ def differing(one: Table, other: Table) -> Sequence[int]:
 
 
 def too_few_for(members: Iterable[Member], replicas: int) -> str:
-    """How many active members would be left for so many replicas, as a sentence; "" if these are enough."""
+    """Return "" if `members` has at least `replicas` active ones. Otherwise return a phrase for an error, such as "2
+    peers would be left for 3 replicas"."""
     left = sum(member.state == ACTIVE for member in members)
     return f"{left} peer{'s' * (left != 1)} would be left for {replicas} replicas" if left < replicas else ""
 

@@ -29,6 +29,7 @@ class Circle:
     """
 
     def __init__(self, members: Iterable[Member]) -> None:
+        """Give each member tokens in proportion to its weight, at least one, whatever its state. Raises as `by_id`."""
         ordered = by_id(members)
         total = sum(member.weight for member in ordered)
         self._tokens: dict[str, tuple[int, ...]] = {}

@@ -45,6 +45,7 @@ class Draft:
     """
 
     def __init__(self, rows: list[list[int]], goal: Goal) -> None:
+        """Begin a step from the owners in `rows`: no replica is fresh, and no member is away."""
         self.rows = rows
         self.goal = goal
         self.fresh: list[set[int]] = [set() for _ in rows]
@@ -98,7 +99,7 @@ class Draft:
         self.surplus[member] += 1
 
     def drop(self, partition: int, member: int) -> None:
-        """Remove an owner from a partition."""
+        """Remove an owner from a partition. This does not mark it as `away`; `exchange` does."""
         self.rows[partition].remove(member)
         self.fresh[partition].discard(member)
         del self.places[member][partition]
@@ -122,10 +123,9 @@ class Draft:
     def spread(self, partition: int) -> bool:
         """Move one replica so that the zones of a partition come closer to their bounds (SHARE-2).
 
-        The replica moves out of a zone with too many, or into a zone with too few, or both. Among the possible moves,
-        it prefers the giver with the largest surplus, then the taker with the smallest. Return whether a replica was
-        moved. Call it again until it returns False.
-        """
+        The replica moves out of a zone with too many, or into a zone with too few, or both. Among the moves that
+        DRAFT-2 allows, it prefers the giver with the largest surplus, then the taker with the smallest. Return whether
+        a replica was moved. Call it again until it returns False."""
         goal, row = self.goal, self.rows[partition]
         counts = [0] * len(goal.low)
         for member in row:

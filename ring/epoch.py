@@ -70,6 +70,7 @@ class Epoch:
     """The result of `encode`, kept because it is sent to every member that asks for the epoch."""
 
     def __post_init__(self) -> None:
+        """Sort both lists of members by id. Raises ValueError if a field is invalid or contradicts another."""
         object.__setattr__(self, "members", by_id(self.members))
         object.__setattr__(self, "previous_members", by_id(self.previous_members))
         if not isinstance(self.cluster_id, str) or _CLUSTER_ID.match(self.cluster_id) is None:
@@ -209,7 +210,7 @@ def _check_named(table: Table, members: Sequence[Member]) -> None:
 
 
 def choose_voters(members: Sequence[Member]) -> tuple[str, ...]:
-    """The ids of the members that decide the next epoch, sorted: all members, but at most five.
+    """The ids of the members that decide the next epoch, sorted: all members, whatever their state, but at most five.
 
     The five are spread over zones as evenly as the sizes of the zones permit. Zones take turns, ordered by their lowest
     member id; in its turn a zone gives its lowest id that is not chosen yet. Names, addresses and capacities have no

@@ -78,7 +78,8 @@ class Sightings:
         self._dead = {member: self._dead.get(member, now_s) for member in sorted(dead)}
 
     def answered(self, member: str) -> None:
-        """A member that seemed dead has answered: count its time again from the last `update`."""
+        """Restart the count for a member that seemed dead but has answered, from the last `update`. It stays listed as
+        dead. Does nothing for a member that is not listed."""
         if self._looked_s is not None and member in self._dead:
             self._dead[member] = self._looked_s
 

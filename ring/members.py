@@ -44,6 +44,7 @@ class Member:
     state: str = ACTIVE
 
     def __post_init__(self) -> None:
+        """Raise ValueError if a field has the wrong type or is out of its bounds."""
         check_member_id(self.id)
         for label in (self.name, self.host, self.zone):
             if not isinstance(label, str) or len(label.encode()) > MAX_TEXT_BYTES:

@@ -73,6 +73,7 @@ class _Step:
     def __init__(
         self, previous: Table | None, members: tuple[Member, ...], replicas: int, partition_power: int
     ) -> None:
+        """Compute the goal, and begin the draft with the owners in `previous` that are still members."""
         self.ids = tuple(member.id for member in members)
         self.index = {member_id: at for at, member_id in enumerate(self.ids)}
         self.replicas, self.power = replicas, partition_power
@@ -87,9 +88,8 @@ class _Step:
         self.draft = Draft(rows, self.goal)
 
     def trim(self) -> None:
-        """After the number of replicas was lowered, drop the excess owners of each partition: first those in zones
-        above their bound, then those with the largest surplus. Zones at or below their minimum are spared if
-        possible."""
+        """Drop the excess owners that partitions have if the number of replicas was lowered: first those in zones above
+        their bound, then those with the largest surplus. Zones at or below their minimum are spared if possible."""
         draft, goal = self.draft, self.goal
         for partition, row in enumerate(draft.rows):
             while len(row) > self.width:
@@ -160,8 +160,8 @@ class _Step:
         return iter([index[member_id] for member_id in few])
 
     def respread(self) -> None:
-        """After zones came or went, bring the replicas of each partition back into the bounds for zones, as far as one
-        step allows (RING-5)."""
+        """Bring the replicas of each partition back into the bounds for zones, as far as one step allows (RING-5). They
+        may be outside after zones came or went."""
         for partition in range(len(self.draft.rows)):
             while self.draft.spread(partition):
                 pass

@@ -65,6 +65,7 @@ class _Zone:
     """One zone in the water-filling: how many copies it holds at a level (copies per unit of weight)."""
 
     def __init__(self, weights: Sequence[int], low: int, high: int) -> None:
+        """`weights`: those of the zone's members. `low`, `high`: the least and the most copies that it holds (SHARE-2)."""
         self.weights = sorted(weights)
         self.sums = [0, *accumulate(self.weights)]
         self.low, self.high = Fraction(low), Fraction(high)
@@ -102,6 +103,7 @@ def _common_level(filled: Sequence[_Zone], copies: int) -> Fraction:
     bends = sorted(set().union({ZERO}, *(zone_level.bends() for zone_level in filled)))
 
     def total(level: Fraction) -> Fraction:
+        """The copies that all zones together hold at a level."""
         return sum((zone_level.bounded(level) for zone_level in filled), ZERO)
 
     at = bisect_left(bends, Fraction(copies), key=total)

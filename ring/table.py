@@ -43,6 +43,7 @@ class Table:
     _counts: dict[str, int] = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
+        """Check the fields, then compute each partition's owner ids and each member's count. Raises ValueError."""
         _check_header(self.member_ids, self.partition_power, self.replicas)
         _check_rows(self.rows, 1 << self.partition_power, len(self.member_ids), self.width)
         ids = self.member_ids
