@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def __getattr__(name: str) -> Any:
-    """The click command, imported on first use."""
+    """Return the click command `bench`, imported on first use. Raises AttributeError for any other name."""
     if name == "bench":
         from tools.bench.command import bench
 

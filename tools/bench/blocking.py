@@ -27,6 +27,7 @@ class LargeClient:
     request opens a new one. `deadline_s` limits each wait of the socket, not a whole request."""
 
     def __init__(self, endpoint: Endpoint, heads: Heads, bodies: Bodies, deadline_s: float) -> None:
+        """`heads` makes the heads of requests, `bodies` their bodies. The connection is opened by the first request."""
         self._endpoint = endpoint
         self._heads = heads
         self._bodies = bodies

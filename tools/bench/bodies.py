@@ -19,6 +19,7 @@ class Bodies:
     less. So every chunk has a stamp."""
 
     def __init__(self, seed: str, chunk_bytes: int = 4 << 20) -> None:
+        """Make the shared block of random bytes from `seed`, which also begins every stamp."""
         self._seed = seed
         self.piece = min(PIECE, chunk_bytes)
         self._block = memoryview(random.Random(seed).randbytes(self.piece))
@@ -29,7 +30,7 @@ class Bodies:
         return f"{self._seed} {number} {name}".encode()[:STAMP].ljust(STAMP, b".")
 
     def small(self, name: str, size: int) -> bytes:
-        """A whole body of at most one piece."""
+        """The whole body of the object `name`. `size` must be at most `piece`."""
         assert size <= self.piece
         return (self.stamp(name, 0) + self._block[STAMP:size])[:size]
 

@@ -107,10 +107,11 @@ def bench(
 
     WORKLOADs: put-4k get-4k head put-inline put-above get-inline get-above put-128k get-128k put-64m get-64m
     get-64m-cold list put-one, or all. The puts and gets of 4k, 128k and 64m, head and list also exist for the S3 port,
-    as in s3-put-4k. Clients are spread over the living peers; with --endpoint, they use only that address. CPU seconds
-    are those of all living peers together, without the load generator. The bench deletes what it has stored, unless
-    --keep is given without --start.
-    """
+    as in s3-put-4k. The default is put-4k get-4k head put-128k get-128k put-one; --figures and --beside have their own.
+
+    Clients are spread over the living peers; with --endpoint, they use only that address. CPU seconds are those of all
+    living peers together, without the load generator. The bench deletes what it has stored, unless --keep is given
+    without --start."""
     names = (
         [workload.name for workload in WORKLOADS]
         if figures or "all" in workloads

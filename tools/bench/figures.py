@@ -39,6 +39,7 @@ def of(workload: str, figure: str) -> Callable[[Results], float | None]:
     """A function that returns the field `figure` of this workload's `Result`, or None if it was not measured."""
 
     def measure(results: Results) -> float | None:
+        """Return the figure; None if the workload has no result, or the figure was not measured."""
         result = results.get(workload)
         return None if result is None else getattr(result, figure)
 
@@ -50,6 +51,7 @@ def times_slower(faster: str, slower: str) -> Callable[[Results], float | None]:
     None unless both were measured."""
 
     def measure(results: Results) -> float | None:
+        """Divide the operations per CPU-second of `faster` by those of `slower`; None if either is missing or 0."""
         a, b = of(faster, "ops_per_cpu_s")(results), of(slower, "ops_per_cpu_s")(results)
         return a / b if a and b else None
 
@@ -103,6 +105,7 @@ def judge(figure: Figure, value: float | None) -> str:
         return "missing"
 
     def reaches(bound: float) -> bool:
+        """Whether the value is at least as good as `bound`; for some figures lower is better."""
         return value >= bound if figure.higher else value <= bound
 
     if figure.aim is not None and reaches(figure.aim):

@@ -43,8 +43,8 @@ class Floor:
 
 
 def group_commit(directory: Path, seconds: float) -> Floor:
-    """Commit rows of 4 KiB in groups of 64, with WAL and synchronous=FULL, and return the rate. Blocks for `seconds`.
-    Deletes its files. Raises sqlite3.Error or OSError."""
+    """Commit rows of 4 KiB to an SQLite database in `directory`, in groups of 64, with WAL and synchronous=FULL, and
+    return the rate. Blocks for `seconds`. Deletes its files. Raises sqlite3.Error or OSError."""
     path = directory / "floor.db"
     body = os.urandom(ROW_BYTES)
     rows = 0
@@ -71,7 +71,8 @@ def group_commit(directory: Path, seconds: float) -> Floor:
 
 def segment_append(directory: Path, seconds: float) -> Floor:
     """Write blocks of 4 MiB in sequence to a preallocated file of 1 GiB, with fdatasync after each, and return the
-    rate. Uses O_DIRECT if the file system allows it. Blocks for `seconds`. Deletes its file. Raises OSError."""
+    rate. At the file's end it begins again. Uses O_DIRECT if the file system allows it. Blocks for `seconds`. Deletes
+    its file. Raises OSError."""
     path = directory / "floor.segment"
     flags, note = os.O_CREAT | os.O_RDWR, ""
     try:
