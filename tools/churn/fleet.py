@@ -26,6 +26,7 @@ class FleetAir(Air):
     """Datagrams and exchanges of gossip, on the time of the event loop."""
 
     def __init__(self, fleet: Fleet, loss: float, rng: random.Random) -> None:
+        """`loss` is the share of packets that are lost at random."""
         super().__init__(loss, rng)
         self.fleet = fleet
 
@@ -124,6 +125,7 @@ class Fleet(Surroundings):
         self._at[machine.member.host, machine.member.peer_port] = machine
 
     def at(self, address: Address) -> Machine:
+        """The machine with this address (host, peer port), running or not. Raises KeyError if there is none."""
         return self._at[address]
 
     def founding(self) -> Epoch:
@@ -151,7 +153,7 @@ class Fleet(Surroundings):
         return serving[rng.randrange(len(serving))]
 
     def newest(self) -> Epoch:
-        """The newest epoch that any process has used."""
+        """The newest epoch that any process has used. One must have used an epoch."""
         return self.epochs[-1]
 
     def member(self, machine: Machine) -> Member | None:
@@ -196,8 +198,9 @@ class Fleet(Surroundings):
     # Events
 
     def noted(self, node: Node, member: Known) -> None:
-        """Pass gossip's news of `member` to the process of `node`, and count suspicions and deaths. A death is false if
-        the member runs and neither machine was away in the last minute."""
+        """Pass gossip's news of `member` to the process of `node`, if that still runs, and count suspicions and deaths.
+        A death counts as false if the member runs, and neither its machine nor that of `node` was away in the last
+        minute."""
         machine = self.machines[node.index]
         if machine.process is not None and machine.process.node is node:
             machine.process.heard(member)

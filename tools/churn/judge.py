@@ -18,6 +18,7 @@ class Judge:
     """Checks every epoch when it is first used, and the fleet at the end."""
 
     def __init__(self, fleet: Fleet) -> None:
+        """Set the fleet's `on_decided`, so that each new epoch is checked."""
         self.fleet = fleet
         self.false_removals: list[str] = []
         # how long each member had been away that was removed automatically
@@ -27,8 +28,8 @@ class Judge:
         fleet.on_decided = self.decided
 
     def decided(self, before: Epoch | None, epoch: Epoch) -> None:
-        """Check the removals in an epoch that is used for the first time, and add it to the story. An aborted join is
-        no removal. `before` is the newest epoch until now; None for the founding epoch, which is only remembered."""
+        """Check the removals in an epoch that is newer than all used so far, and add it to the story. An aborted join
+        is no removal. `before` is the newest epoch until now; None for the founding epoch, which is only remembered."""
         fleet = self.fleet
         if before is not None:
             there = {member.id for member in epoch.members}

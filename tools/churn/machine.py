@@ -72,10 +72,11 @@ class Surroundings:
 
 
 class Machine:
-    """A machine. Its disk, address and name outlive the processes on it; its member id lasts only while the ring keeps
-    it."""
+    """A machine. Its address and name never change. Its disk and member id outlive its processes, but are replaced when
+    it comes back after a removal from the ring."""
 
     def __init__(self, fleet: Surroundings, index: int) -> None:
+        """Make machine number `index`, with an empty disk and a clock that is off by up to 0.1 s. No process runs yet."""
         self.fleet = fleet
         self.index = index
         self.name = f"p{index}"
@@ -100,6 +101,7 @@ class Machine:
 
     @property
     def id(self) -> str:
+        """The machine's present member id."""
         return self.member.id
 
     def start(self, founding: Epoch | None = None) -> None:
@@ -121,6 +123,7 @@ class Machine:
         fleet, process = self.fleet, self.process
 
         def end() -> None:
+            """Crash the process, unless it has ended already, and then retire the machine or schedule its start."""
             if self.process is process:
                 fleet.story.event(self.name, f"stops: {why}")
                 self.crash()
@@ -147,6 +150,7 @@ class Process:
     ring."""
 
     def __init__(self, machine: Machine, founding: Epoch | None) -> None:
+        """Open the machine's rows, build the replica, and start the task `_live`. The process does not serve yet."""
         fleet = machine.fleet
         self.machine = machine
         self.fleet = fleet
@@ -186,8 +190,8 @@ class Process:
 
     async def _live(self, founding: Epoch | None) -> None:
         """Found, join or rejoin the ring, and start gossip. Once the identity is confirmed, serve and start the
-        workers. The process ends if the ring no longer contains it, or if joining fails; the machine then starts
-        another one."""
+        workers. The process ends if the ring no longer contains it, or if joining or recording its start fails; the
+        machine then starts another one."""
         machine, replica, env = self.machine, self.replica, self.env
         peers = cast(Peers, self)
         before = replica.epochs.current
@@ -304,8 +308,8 @@ class Process:
         return reply
 
     async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool | None:
-        """Whether this member runs at the address; None if it does but gives no answer within `timeout_s`
-        (`peer.rpc.peers.Peers.answers`)."""
+        """Whether this member runs at the address; None if it does but a call to it fails or gets no answer within
+        `timeout_s` (`peer.rpc.peers.Peers.answers`)."""
         there = self.fleet.at((host, port))
         if there.process is None or there.id != member_id:
             return False

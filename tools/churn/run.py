@@ -64,6 +64,7 @@ class Result:
 
     @property
     def ok(self) -> bool:
+        """Whether the run had no problem. Faults that never happened (`missing`) do not count."""
         return not self.problems
 
     def missing(self) -> list[str]:
@@ -75,6 +76,7 @@ class Run:
     """The parts of one run, connected to each other."""
 
     def __init__(self, seed: int, options: Options, story: bool = False) -> None:
+        """Build the fleet, judge, clients and faults, without starting them. With `story`, events are kept as lines."""
         self.seed = seed
         self.options = options
         limit = options.seconds + CONVERGE_S + 7200
@@ -113,7 +115,7 @@ class Run:
 
     async def _main(self) -> None:
         """Start the fleet, run clients and faults, end the faults, and check the settled fleet. If the fleet does not
-        settle after its start, the run ends there with a problem."""
+        settle, after its start or after the faults, the run ends there with a problem."""
         options, loop = self.options, self.loop
         founding = self.fleet.founding()
         for machine in self.fleet.machines:
