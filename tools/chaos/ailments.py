@@ -54,7 +54,8 @@ class SlowDisk:
 
 
 def _cgroup_of(pid: int, controller: str) -> str:
-    """The path of a process's cgroup in the hierarchy of `controller`; "" is the unified one. Raises NoAilment."""
+    """The path of a process's cgroup in the hierarchy of `controller`, or in the unified hierarchy if `controller` is
+    "". Raises NoAilment if the process or that cgroup is not found."""
     with suppress(OSError):
         for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)

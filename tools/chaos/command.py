@@ -134,7 +134,8 @@ def _figures(scratch: Path, objects: int, port: int) -> int:
 
 
 def _show(outcome: Outcome) -> None:
-    """Print the outcome in the chosen output format. As a table it has the faults, the totals and at most 20 problems."""
+    """Print the outcome in the chosen output format. As a table it has the faults, the totals, the faults that were
+    left out, and at most 20 problems."""
     if current().output != "table":
         emit_one(asdict(outcome) | {"ok": outcome.ok}, "ok" if outcome.ok else "failed", [])
         return

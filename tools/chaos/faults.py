@@ -30,6 +30,7 @@ class Fault:
 
 
 def _kill(machines: Machines, peer: int, chance: random.Random) -> None:
+    """Kill the peer with SIGKILL, and wait until it has ended."""
     machines.kill(peer)
 
 
@@ -40,10 +41,12 @@ def _start(machines: Machines, peer: int) -> None:
 
 
 def _freeze(machines: Machines, peer: int, chance: random.Random) -> None:
+    """Suspend the peer with SIGSTOP, until `_thaw`."""
     machines.freeze(peer)
 
 
 def _thaw(machines: Machines, peer: int) -> None:
+    """Resume the peer with SIGCONT."""
     machines.thaw(peer)
 
 

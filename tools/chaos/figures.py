@@ -39,7 +39,8 @@ class Line:
 def measure(directory: Path, objects: int, port: int, say: Say) -> tuple[list[Line], list[str]]:
     """Measure the outages ("drop" only with network namespaces) and the rebuilds. The rebuilds use a cluster with
     `objects` objects. Returns the figures and the problems found on the way. 20,000 objects take about eight minutes
-    and 18 GB. Raises DevError if a cluster does not start."""
+    and 18 GB. Raises DevError if a peer does not start, and AtollError if creating the bucket to fill or removing a
+    peer fails."""
     lines: list[Line] = []
     problems: list[str] = []
     with tempfile.TemporaryDirectory(dir=directory) as here:

@@ -90,19 +90,22 @@ def wrong_content(key: str, found: bytes | None) -> str:
 class Bytes(Protocol):
     """An object's content."""
 
-    def read(self) -> bytes: ...
+    def read(self) -> bytes:
+        """Return the whole content."""
 
 
 class Reads(Protocol):
     """The part of a client that a check needs."""
 
-    def get(self, bucket: str, key: str) -> Bytes: ...
+    def get(self, bucket: str, key: str) -> Bytes:
+        """Get an object. Raises NotFound if it does not exist."""
 
 
 class Worker:
     """One client. No other client writes to its keys."""
 
     def __init__(self, number: int, connect: Callable[[], Client], keys: int) -> None:
+        """`number` names the client's keys and seeds its choices. `connect` opens a client. `keys`: how many it uses."""
         self._chance = random.Random(f"chaos client {number}")
         self._connect = connect
         self.keys = {f"client-{number}/{key:05d}": State() for key in range(keys)}
@@ -113,6 +116,7 @@ class Worker:
         self._thread = threading.Thread(target=self._run, name=f"chaos client {number}", daemon=True)
 
     def start(self) -> None:
+        """Start the thread that runs random operations until `stop`."""
         self._thread.start()
 
     def stop(self) -> None:
@@ -169,6 +173,7 @@ class Load:
     """All clients of a run."""
 
     def __init__(self, machines: Machines, clients: int, keys: int) -> None:
+        """Prepare `clients` clients with `keys` keys each. Nothing runs before `start`."""
         self._machines = machines
         self.workers = [Worker(number, machines.client, keys) for number in range(clients)]
 
@@ -180,6 +185,7 @@ class Load:
             worker.start()
 
     def stop(self) -> None:
+        """Stop the clients one after the other, and wait for their last operations."""
         for worker in self.workers:
             worker.stop()
 

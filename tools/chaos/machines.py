@@ -55,6 +55,7 @@ class Machines:
 
     @property
     def peers(self) -> range:
+        """The numbers of all peers, running or not."""
         return range(self.layout.peers)
 
     def place(self, peer: int) -> Place:
@@ -67,9 +68,11 @@ class Machines:
 
     @property
     def directories(self) -> list[Path]:
+        """The data directories of all peers, running or not."""
         return [self.directory(peer) for peer in self.peers]
 
     def host(self, peer: int) -> str:
+        """The peer's IP address: that in its namespace, or the loopback address without a `network`."""
         return self.network.address(peer) if self.network is not None else HOST
 
     def url(self, peer: int) -> str:
@@ -140,6 +143,7 @@ class Machines:
         return process is not None and process.poll() is None
 
     def pid(self, peer: int) -> int:
+        """The pid of the peer's latest process. Raises KeyError before `start`, and after `kill` or `close`."""
         return self._processes[peer].pid
 
     def wait_ready(self, peer: int) -> None:
@@ -179,7 +183,7 @@ class Machines:
         self._processes[peer].send_signal(signal.SIGCONT)
 
     def close(self) -> None:
-        """Kill every process, and undo slow and read-only disks."""
+        """Undo slow and read-only disks, kill all peers, and wait until they have ended. Their files stay."""
         for slow in self.slowed.values():
             slow.end()
         for mounted in self.small.values():

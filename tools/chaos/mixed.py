@@ -46,6 +46,7 @@ class MixedLoad:
     def __init__(
         self, urls: Sequence[str], keys: tuple[str, str], clients: int, keys_each: int = KEYS
     ) -> None:
+        """`urls`: the peers' API URLs. Nothing runs before `start`."""
         self._urls = list(urls)
         self._credentials = keys
         self._states = [
@@ -74,7 +75,8 @@ class MixedLoad:
             asyncio.run(self._run())
 
     async def _run(self) -> None:
-        """Create and fill the bucket, set `_ready` (also on failure), then run the clients' loops."""
+        """Create and fill the bucket, set `_ready`, then run the clients' loops. `_ready` is set after an exception,
+        too."""
         access, secret = self._credentials
         try:
             async with AsyncClient(
@@ -151,7 +153,7 @@ class Filling:
 
     def run(self, count: int, size: int, prefix: str) -> float:
         """Create the bucket if needed, and put `count` objects of `size` bytes, named `prefix` plus a number. Returns
-        the seconds it took. Failed puts are added to `failures`."""
+        the seconds it took. Failed puts are added to `failures`. Raises AtollError if the bucket cannot be created."""
         began_s = time.monotonic()
         asyncio.run(self._run(count, size, prefix))
         return time.monotonic() - began_s
@@ -176,6 +178,6 @@ class Filling:
 
 
 def _unlike(prefix: str, number: int, size: int) -> bytes:
-    """A unique body: prefix and number, padded to `size` bytes with at most 8 MiB from `_BLOCK`."""
+    """A body that no other prefix and number have: these two, padded to `size` bytes with at most 8 MiB from `_BLOCK`."""
     own = f"{prefix}{number:012d}".encode()
     return own + _BLOCK[: max(0, size - len(own))].tobytes()

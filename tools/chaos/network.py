@@ -20,12 +20,14 @@ class Network:
     be created, and leaving removes everything."""
 
     def __init__(self, peers: int) -> None:
+        """Derive names and subnet from this process's pid. Nothing is created before the context is entered."""
         self._peers = peers
         self._tag = f"{os.getpid() % 100_000:05d}"
         self._third = os.getpid() % 250
         self._bridge = f"atb{self._tag}"
 
     def address(self, peer: int) -> str:
+        """The IP address of the peer in its namespace."""
         return f"10.219.{self._third}.{peer + 1}"
 
     @property
@@ -38,6 +40,7 @@ class Network:
         return f"02:a7:{self._third:02x}:00:00:{number:02x}"
 
     def namespace(self, peer: int) -> str:
+        """The name of the peer's network namespace."""
         return f"at{self._tag}p{peer}"
 
     def _cable(self, peer: int) -> str:
@@ -49,6 +52,7 @@ class Network:
         return ["/usr/bin/env", "ip", "netns", "exec", self.namespace(peer)]
 
     def __enter__(self) -> Network:
+        """Create the bridge and the peers' namespaces. On failure, remove what was created and raise NoNetwork."""
         try:
             self._ip("link", "add", self._bridge, "address", self._mac(254), "type", "bridge")
             self._ip("addr", "add", f"{self._host}/24", "dev", self._bridge)
@@ -61,6 +65,7 @@ class Network:
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Remove namespaces, cables and bridge."""
         self.close()
 
     def _add(self, peer: int) -> None:

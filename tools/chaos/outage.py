@@ -29,8 +29,8 @@ Say = Callable[[str], None]
 
 @dataclass(slots=True)
 class Outage:
-    """What clients noticed of one fault, in seconds. `slowest_first_s` covers operations that began within GRACE_S of the
-    fault, `slowest_later_s` those that ended after that time."""
+    """What clients noticed of one fault, in seconds. `slowest_first_s` covers operations that ran during the fault's
+    first GRACE_S, `slowest_later_s` those that ended after that time."""
 
     way: str
     operations: int = 0
@@ -103,8 +103,9 @@ def _one(machines: Machines, way: str, clients: int, meanwhile: int, say: Say) -
 
 
 def judge(way: str, operations: list[Operation], began_s: float, stop_s: float) -> Outage:
-    """The figures of a fault that began at `began_s`, from operations of a load that was stopped at `stop_s`.
-    The counts of operations and errors include those before the fault. The first five failures become `problems`."""
+    """Compute the figures of the fault `way`, which began at `began_s`, from the operations of a load that was stopped
+    at `stop_s`. Both times are monotonic. The counts of operations and errors include those before the fault. The first
+    five failures become `problems`."""
     outage = Outage(way, len(operations))
     calm = [one for one in operations if began_s - CALM_S <= one.begun_s + one.took_s < began_s]
     outage.before_s = round(len(calm) / CALM_S, 1)

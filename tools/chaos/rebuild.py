@@ -70,7 +70,8 @@ def measure(
     directory: Path, objects: int, object_bytes: int, clients: int, port: int, say: Say, *, loaded: bool
 ) -> Rebuild:
     """Fill a cluster, kill and remove one peer, and measure until all copies are restored or REBUILT_S has passed. With
-    `loaded`, `clients` clients run a mixed load meanwhile. Raises DevError if the cluster does not start."""
+    `loaded`, `clients` clients run a mixed load meanwhile. Raises DevError if the cluster does not start, and
+    AtollError if creating the bucket to fill or removing the peer fails."""
     machines = Machines(directory, PEERS, port, None, {}, CHUNK_BYTES)
     found = Rebuild(loaded)
     try:
@@ -129,7 +130,7 @@ def _lose(machines: Machines, load: MixedLoad | None, found: Rebuild, say: Say) 
 
 
 def _is_dead(machines: Machines, name: str, peer: int) -> bool:
-    """Whether `peer` reports the member `name` as dead."""
+    """Whether `peer` reports the member `name` as dead. Raises AtollError if the request fails."""
     with machines.client(peer) as client:
         return client.node(name).state == "dead"
 
@@ -168,6 +169,6 @@ def _backlog(answer: dict[str, Any]) -> int:
 
 
 def _rate(operations: list[Operation], from_s: float, to_s: float) -> float:
-    """Operations per second that succeeded between these two times."""
+    """Operations per second that succeeded between these two monotonic times, counted by when they ended."""
     ended = sum(from_s <= one.begun_s + one.took_s < to_s for one in operations if not one.failure)
     return round(ended / max(0.1, to_s - from_s), 1)

@@ -74,6 +74,7 @@ class Outcome:
 
     @property
     def ok(self) -> bool:
+        """Whether the run found no problems. Failed operations during faults, and skipped faults, are not problems."""
         return not self.problems
 
 
@@ -81,6 +82,7 @@ class Run:
     """One run in `directory`. `say` receives the progress, a line at a time."""
 
     def __init__(self, plan: Plan, directory: Path, say: Callable[[str], None]) -> None:
+        """Seed the random choices from `plan.seed`. Nothing starts before `run`."""
         self._plan = plan
         self._directory = directory
         self._say = say
@@ -202,7 +204,8 @@ class Run:
 
     def _verify(self, machines: Machines, load: Load) -> None:
         """Read every object through every peer, audit the disks, then, with `kill_each`, read everything while each
-        peer in turn is dead. Findings go into `outcome`, unexpected content into `load.wrong`."""
+        peer in turn is dead. Findings go into `outcome`, unexpected content into `load.wrong`. Raises DevError if a
+        killed peer does not start again."""
         outcome = self.outcome
         for peer in machines.peers:
             outcome.verified += self._read_all(load, [peer], f"through {machines.place(peer).name}")

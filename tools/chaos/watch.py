@@ -24,6 +24,7 @@ class Watch(Background):
     the longest time for which `status` was wrong in this way, also below that limit."""
 
     def __init__(self, machines: Machines) -> None:
+        """Prepare to watch the cluster of `machines`. The thread starts when the context is entered."""
         self._machines = machines
         self._since: dict[Lacking, float] = {}  # since when each copy has been missing in every audit
         self._healthy_since_s: float | None = None
@@ -60,8 +61,8 @@ class Watch(Background):
 
 
 def whole(machines: Machines) -> bool:
-    """Whether the one peer that answers reports that the cluster is healthy and every object has all its replicas.
-    False if the request fails."""
+    """Ask any one peer, and return whether it reports that the cluster is healthy and every object has all its
+    replicas. False if the request fails."""
     with suppress(AtollError), machines.client(patience_s=2.0) as client:
         info = client.cluster()
         return info.verdict == "healthy" and bool(info.raw.get("redundancy", {}).get("whole"))
