@@ -53,6 +53,7 @@ class Clients:
     """Increments one random counter after the other, each through a random peer."""
 
     def __init__(self, fleet: Fleet, rng: random.Random, every_s: float) -> None:
+        """`every_s`: the mean pause between two increments, in virtual seconds."""
         self.fleet = fleet
         self.rng = rng
         self.every_s = every_s
@@ -76,7 +77,7 @@ class Clients:
             await self._grow(self.keys[self.rng.randrange(len(self.keys))])
 
     async def _grow(self, key: bytes) -> None:
-        """Increment one counter through a random peer, and record the outcome."""
+        """Try once to increment a counter through a random peer. Count the outcome: acknowledged, failed or unknown."""
         process = self.fleet.any_serving(self.rng)
         try:
             await within(process, process.replica.registers.change(key, _grown))

@@ -68,7 +68,7 @@ def _refusals_untold() -> Iterator[None]:
 
 
 def summary(result: Result) -> str:
-    """What happened, in a few lines."""
+    """A few lines of figures about one simulated run. They do not list its problems."""
     hours = result.virtual_s / 3600
     seconds = max(1.0, result.member_seconds)
     waits = ", ".join(f"{away_s:.0f}" for away_s in sorted(result.removed_after_s)) or "-"
@@ -90,6 +90,7 @@ def summary(result: Result) -> str:
 
 
 def _counts(counts: dict[str, int]) -> str:
+    """The counts as text, sorted by name: "crash 1,200, freeze 3"; "none" if there are none."""
     return ", ".join(f"{name} {count:,}" for name, count in sorted(counts.items())) or "none"
 
 

@@ -68,6 +68,7 @@ class Faults:
     """Draws random faults while `running`."""
 
     def __init__(self, fleet: Fleet, rng: random.Random, pace: Pace) -> None:
+        """Note gossip's present packet loss as `base_loss`, which returns after a `storm`. Faults begin with `run`."""
         self.fleet = fleet
         self.rng = rng
         self.pace = pace
@@ -133,7 +134,7 @@ class Faults:
 
     async def freeze(self) -> None:
         """One process is stopped for 0.3 to 300 s, then continues. At `calm` this returns early, but the freeze runs
-        its full length."""
+        its full length. Does nothing if the chosen machine runs no gossip."""
         machine = self._any_machine()
         process, length_s = machine.process, self._random_s(0.3, 300.0)
         if process is None or process.node is None:
@@ -144,8 +145,8 @@ class Faults:
         await self._wait(length_s + 2.0)
 
     async def away_for_long(self) -> None:
-        """A machine is off for longer than `evict_after_s`, and comes back. Does nothing while another `away_for_long`
-        or `dies` runs, or if too few machines are up."""
+        """A machine is off for longer than `evict_after_s`, and comes back; `calm` does not shorten that. Does nothing
+        while another `away_for_long` or `dies` runs, or if too few machines are up."""
         machine = self._any_machine()
         if self._dying is not None or self._too_few():
             return
@@ -156,8 +157,8 @@ class Faults:
         self._dying = None
 
     async def dies(self) -> None:
-        """A machine is lost for good: the others must notice and remove it. Returns when they have. Does nothing while
-        another `dies` or `away_for_long` runs, or if too few machines are up."""
+        """A machine is lost for good: the others must notice and remove it. Returns only when they have, even after
+        `calm`. Does nothing while another `dies` or `away_for_long` runs, or if too few machines are up."""
         machine = self._any_machine()
         if self._dying is not None or self._too_few():
             return
@@ -172,7 +173,8 @@ class Faults:
         self._dying = None
 
     async def _down(self, machine: Machine, length_s: float, *, end_early: bool = True) -> None:
-        """Crash the machine and start it after `length_s`, or earlier at `calm` if `end_early`."""
+        """Crash the machine and, unless it is retired by then, start it again after `length_s`. With `end_early`,
+        `calm` ends the wait."""
         self.fleet.away(machine, "down")
         machine.crash()
         await (self._wait(length_s) if end_early else asyncio.sleep(length_s))
@@ -296,7 +298,7 @@ class Faults:
 
     async def _ask_once(self, change: Change) -> str:
         """Request the change once, from a random peer. Returns "decided", "refused", "told to wait" (another change is
-        under way) or "unknown"."""
+        under way) or "unknown" (no answer in time, or another error that allows a retry)."""
         process = self.fleet.any_serving(self.rng)
         try:
             await within(process, process.replica.change_ring(change))
