@@ -73,7 +73,8 @@ class Outcome(Protocol):
     lines: list[str]
 
     @property
-    def ok(self) -> bool: ...
+    def ok(self) -> bool:
+        """Whether the run had no problem."""
 
 
 R = TypeVar("R", bound=Outcome)
@@ -126,4 +127,5 @@ def run_seeds(
 
 
 def _run(run: Callable[[int, Options], R], options: Options, seed: int) -> R:
+    """Call `run(seed, options)`. The seed comes last here, so that `partial` can bind the other arguments."""
     return run(seed, options)

@@ -90,8 +90,8 @@ class Belief:
             del self._silent[pair]
 
     def _introduce(self, up: list[SimPeer], new: SimPeer) -> None:
-        """The process of `new` has started: tell it and each other peer in `up` that the other is alive, even across a
-        cut."""
+        """Announce that the process of `new` has started: `on_news` tells it and each other peer in `up` that the other
+        is alive, even across a cut. Only the others' beliefs in `given_up` are reset, not those of `new`."""
         for other in up:
             if other is not new:
                 self._cluster.network.given_up.discard((other.id, new.id))
@@ -109,6 +109,7 @@ class Belief:
             return True
 
         def direct(a: SimPeer, b: SimPeer) -> bool:
+            """Whether the link between two peers is cut in neither direction."""
             return (a.id, b.id) not in cut and (b.id, a.id) not in cut
 
         return direct(one, other) or any(direct(one, x) and direct(x, other) for x in up)

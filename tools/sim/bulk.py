@@ -29,10 +29,12 @@ class Transfer:
     """A bulk call that is running. `cancel` ends it early."""
 
     def __init__(self, done: Callable[[Any], None]) -> None:
+        """`done` gets the result of the transfer, at most once."""
         self._done: Callable[[Any], None] | None = done
 
     @property
     def ended(self) -> bool:
+        """Whether `done` has been called, with a result or after `cancel`."""
         return self._done is None
 
     def end(self, result: Any) -> None:
@@ -51,6 +53,7 @@ class SimBulk:
     calls."""
 
     def __init__(self, peer: SimPeer, pool: BufferPool) -> None:
+        """Link to the network as the peer's present process, which must run. `pool` has the buffers for `serve`."""
         assert peer.env is not None
         self._env = peer.env
         self._pool = pool

@@ -54,6 +54,7 @@ class ChunkWorld:
     counts: Counter[str] = field(default_factory=Counter)
 
     def __post_init__(self) -> None:
+        """Create the event loop and a machine with an empty disk. No process runs yet."""
         self.loop = VirtualLoop(limit_s=600)
         self.rng = random.Random(f"chunks {self.seed}")
         self.story = Story(self.loop.time)
@@ -91,8 +92,9 @@ class ChunkWorld:
             self.problems.append(f"lost after a crash: {name.hex()[:8]} at {extent}: {reason}")
 
     async def _adopt(self) -> None:
-        """Recover from the loss of all rows: adoption writes a new row for each intact record. Before that, scrub
-        reports every record as stray, and none of them may be punched yet."""
+        """Recover from the loss of all rows: write a new row for each intact record, as adoption does. Before that,
+        report every record as stray, as scrub would. The state machine should refuse to punch them; those that it
+        queues are only counted, as "punched unadopted"."""
         machine = self.chunks.machine
         segments = sorted(segment.id for segment in machine.all.values() if segment.earlier)
         found = {segment: self.chunks.scan(segment) for segment in segments}
@@ -223,7 +225,7 @@ class ChunkWorld:
         self.story.bytes(name)
 
     async def _commit(self, write: Any) -> None:
-        """Commit one write, and wait until it is durable."""
+        """Commit one write, and wait until it is durable. Raises AssertionError if the commit fails."""
         future = self.env.future()
         self.rows.commit([write], lambda error: None if future.done() else future.set_result(error))
         assert await future is None

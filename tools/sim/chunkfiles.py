@@ -27,6 +27,7 @@ Named = Callable[[Extent | Full], None]
 
 
 def file_name(segment: int) -> str:
+    """The name of a segment's file: its id, padded with zeros to eight digits."""
     return f"{segment:08d}"
 
 
@@ -209,6 +210,7 @@ class SimChunkFiles:
         `pump`."""
 
         def next_step(error: Exception | None) -> None:
+            """Begin the next step, or end the operation after the last. The previous step must not have failed."""
             assert error is None
             if steps:
                 steps.pop(0)(next_step)
@@ -227,7 +229,7 @@ class SimChunkFiles:
             self.append(payload, done)
 
     def _data_end(self, name: str) -> int:
-        """The end of the last block that contains data. Everything behind it is a hole."""
+        """The offset in bytes at which the file's last block that is not all zeros ends; 0 if there is none."""
         end = self.files.length(name)
         while end and not any(self.files.read(name, end - PAGE_BYTES, PAGE_BYTES)):
             end -= PAGE_BYTES

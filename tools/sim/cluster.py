@@ -63,6 +63,7 @@ class SimPeer:
     """One machine, and the process that runs on it now, if there is one. `name` is for stories, `id` for protocols."""
 
     def __init__(self, cluster: Cluster, index: int) -> None:
+        """Make machine number `index`, with an empty disk and a clock that is off by up to 0.1 s. No process runs yet."""
         self.cluster = cluster
         self.member = member(index)
         self.name = self.member.name
@@ -89,6 +90,7 @@ class SimPeer:
 
     @property
     def id(self) -> str:
+        """The machine's member id, which never changes."""
         return self.member.id
 
     def remembers(self, other: str) -> int:
@@ -190,6 +192,7 @@ class SimPeer:
             workers.add(self.eviction)
 
         def changed(epoch: Epoch) -> None:
+            """Wake the transition and anti-entropy, and let `departure` check whether the epoch removes this peer."""
             transition.wake()
             sweep.wake()
             departure.ring_changed(epoch)
@@ -230,6 +233,7 @@ class SimPeer:
         env = self.env
 
         def end() -> None:
+            """Crash the process, unless it has ended already. Take a removed peer out of the cluster, and report that."""
             if self.env is env and env is not None:
                 self.crash()
             if self.removed and self in self.cluster.peers:
@@ -287,15 +291,18 @@ class SimPeer:
             timer.cancel()
 
     def _watched(self, replica: Replica) -> Callable[[str, list[Any], Callable[[Any], None]], None]:
-        """The replica's message handler, wrapped to count refusals (`spell.REFUSALS`) and delayed reads as safeguards
-        in the story. If the story keeps `details`, replies also become lines."""
+        """The replica's message handler, wrapped to count refusals (`spell.REFUSALS`) and delayed answers to
+        `spell.READS` as safeguards in the story. If the story keeps `details`, replies other than errors also become
+        lines."""
         story, safeguards = self.cluster.story, self.cluster.story.safeguards
         names = self.cluster.names
 
         def handle(sender: str, message: list[Any], reply: Callable[[Any], None]) -> None:
+            """Let the replica answer a request. Count it if it is one of `spell.READS` and gets no answer at once."""
             answered = False
 
             def watch(answer: Any) -> None:
+                """Pass the answer on to `reply`; first count a refusal, and note the answer if the story keeps details."""
                 nonlocal answered
                 answered = True
                 if isinstance(answer, AtollError):
@@ -325,6 +332,7 @@ class Cluster:
         self, loop: VirtualLoop, story: Story, seed: int, peers: int, unsafe: frozenset[str],
         chunk_bytes: int = 4 << 20,
     ) -> None:  # fmt: skip
+        """Create the network and the machines. `chunk_bytes` is the chunk size of the ring that `found` makes."""
         self.loop = loop
         self.chunk_bytes = chunk_bytes
         self.story = story
@@ -371,7 +379,7 @@ class Cluster:
 
     async def found(self) -> None:
         """Found the ring on the first peer, and let the others join through any peer. In most runs the network is bad
-        at first. Returns when all peers serve and the epoch is final."""
+        at first, for up to BAD_START_S. Returns when all peers serve and the epoch is final."""
         if self.network.rng.random() < 0.7:
             self.network.weather = Weather(loss=0.15, duplicate=0.1, straggle=0.2, straggle_s=0.5)
         self.peers[0].start(founding_epoch(self.peers[0].member, self.chunk_bytes))
@@ -434,6 +442,7 @@ def believes_alive(cluster: Cluster, viewer: str, other: str) -> bool:
     cut = cluster.network.cut
 
     def linked(one: str, two: str) -> bool:
+        """Whether the link between two members is cut in neither direction."""
         return (one, two) not in cut and (two, one) not in cut
 
     thirds = up - {viewer, other}

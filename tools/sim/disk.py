@@ -45,28 +45,34 @@ class OrderedRows(dict[Any, bytes]):
     """One table: a dict whose keys, values and items are lists in key order."""
 
     def __init__(self, rows: dict[Any, bytes] | None = None) -> None:
+        """Begin with a copy of `rows`, or empty."""
         super().__init__(rows or {})
         self._order = sorted(dict.keys(self))
 
     def __setitem__(self, key: Key, row: bytes) -> None:
+        """Store a row, and insert a new key into the order."""
         if key not in self:
             insort(self._order, key)
         super().__setitem__(key, row)
 
     def __delitem__(self, key: Key) -> None:
+        """Delete a row, and its key from the order."""
         super().__delitem__(key)
         del self._order[bisect_left(self._order, key)]
 
     def pop(self, key: Key, *default: Any) -> Any:
+        """As `dict.pop`; also removes the key from the order."""
         if key in self:
             del self._order[bisect_left(self._order, key)]
         return super().pop(key, *default)
 
     def clear(self) -> None:
+        """Delete all rows, and empty the order."""
         super().clear()
         self._order.clear()
 
     def __iter__(self) -> Iterator[Key]:
+        """Iterate over the keys in ascending order."""
         return iter(self._order)
 
     def keys(self) -> list[Key]:  # type: ignore[override]
@@ -114,7 +120,7 @@ class SimDisk:
 
     def apply(self, group: Sequence[Write], least_format: int = 0) -> None:
         """Commit one transaction, and raise the database's format to at least `least_format`. The transaction is
-        visible at once, and durable unless the disk is `lying`."""
+        visible at once, and durable unless the disk is `lying`. `full` and `read_only` are not checked."""
         undo: Undo = []
         self.format = max(self.format, least_format)
         for name, key, value in group:
@@ -168,6 +174,7 @@ class SimRows:
     def __init__(
         self, disk: SimDisk, env: SimEnv, rng: random.Random, story: Story, traits: DiskTraits | None = None
     ) -> None:
+        """Open the disk for the process `env`. `traits` sets the times of commits and the bounds of their queue."""
         self.disk = disk
         self.env = env
         self.rng = rng
@@ -183,6 +190,7 @@ class SimRows:
 
     @property
     def format(self) -> int:
+        """The format version of the database (ROW-9)."""
         return self.disk.format
 
     @property
@@ -192,6 +200,7 @@ class SimRows:
 
     @property
     def read_only(self) -> bool:
+        """Whether the disk is marked `read_only`, so that commits fail."""
         return self.disk.read_only
 
     @property
@@ -200,7 +209,8 @@ class SimRows:
         return len(self._queue) > self.traits.queue_soft
 
     def uncommitted(self, table: str) -> list[Key]:
-        """The keys of this table in commits that are queued or being written."""
+        """The keys of this table in commits that are queued or being written. Batches that a saturated queue refused
+        are left out."""
         batches = [*self._writing, *self._queue]
         return [key for writes, _, _ in batches for name, key, _ in writes if name == table]
 
@@ -211,9 +221,11 @@ class SimRows:
         return len(self._queue) >= self.traits.queue_hard or bool(self._refused)
 
     def get(self, table: str, key: Key) -> bytes | None:
+        """The committed value of a row; None if there is none."""
         return self.disk.tables[table].get(key)  # type: ignore[no-any-return]
 
     def scan(self, table: str, start: Key, end: Key, limit: int) -> list[tuple[Key, bytes]]:
+        """Up to `limit` committed rows (key, value) with `start` <= key < `end`, in key order."""
         return self.disk.tables[table].scan(start, end, limit)  # type: ignore[no-any-return]
 
     def heads(
@@ -298,7 +310,8 @@ class SimRows:
         self.env.loop.call_later(duration_s, self._end)
 
     def _end(self) -> None:
-        """The commit has ended: apply it, or refuse it if the disk is full or read-only."""
+        """End the running commit: apply it, schedule its callbacks and go on with the next. If the disk is full or
+        read-only, refuse it and all commits behind it instead."""
         if self._gone:
             return
         group, self._writing = self._writing, []

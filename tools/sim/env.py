@@ -36,6 +36,7 @@ class Timer(loop.Timer):
             callback()
 
     def cancel(self) -> None:
+        """Prevent the callback from running, even if it is due already or held back by a pause."""
         self.callback = None
         if self.todo is not None:
             self.todo = None
@@ -47,6 +48,7 @@ class SimEnv:
     """The Env of peer/replication for one boot of one peer. `skew_s` is its wall clock's error."""
 
     def __init__(self, loop: VirtualLoop, name: str, seed: str, skew_s: float = 0.0) -> None:
+        """`seed` decides the random numbers and the origin of `now`. `name` is the peer's, for tasks and the story."""
         self.loop = loop
         self.name = name
         self.rng = random.Random(f"env {seed}")
@@ -83,6 +85,7 @@ class SimEnv:
             timer.run()
 
     def future(self) -> Awaited:
+        """A new future on the virtual loop. A pause of the peer does not hold back its callbacks."""
         return Awaited(loop=self.loop)
 
     def spawn(self, coro: Coroutine[Any, Any, Any], name: str = "") -> asyncio.Task[Any]:

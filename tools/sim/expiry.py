@@ -42,6 +42,7 @@ class Expiry:
     """The deletions of one run. If a peer died before it knew the outcome, its deletion may have happened or not."""
 
     def __init__(self, now: Callable[[], float]) -> None:
+        """`now` is the clock that gives the recorded operations their times."""
         self._now = now
         self.operations: list[Op] = []
         self.removals: list[tuple[str, versioned.Op]] = []
@@ -86,6 +87,7 @@ class JudgedUpkeep(Upkeep):
         self, replica: Replica, rows: RowStore, objects: Objects, expiry: Expiry, who: str, *,
         pass_every_s: float, day_s: float, unsafe: bool,
     ) -> None:  # fmt: skip
+        """`expiry` records the deletions. `pass_every_s` and `day_s` are those of `Upkeep`."""
         super().__init__(replica, rows, objects, pass_every_s=pass_every_s, day_s=day_s)
         self._expiry = expiry
         self._who = who

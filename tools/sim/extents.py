@@ -47,6 +47,7 @@ class SimExtents:
         must be the chunk's hash."""
 
         def act() -> None:
+            """Store the buffer's bytes in a new extent and pass that to `done`; pass Full if the disk is full."""
             if self._disk.full:
                 return done(Full("the simulated disk is full"))
             data = bytes(buffer.payload(length))
@@ -67,6 +68,7 @@ class SimExtents:
         self._pins[extent] += 1
 
         def act() -> None:
+            """Unpin the extent, which frees it if it was released, and deliver its bytes or Corrupt."""
             data = self._disk.extents[extent]
             self._pins[extent] -= 1
             self._punch(extent)
@@ -108,6 +110,7 @@ class SimExtents:
         number freed."""
 
         def act() -> None:
+            """Release the segment's strays for which `named` is false, and pass their number to `done`."""
             found = [e for e in self._strays() if e.segment == segment]
             strays = [e for e in found if not named(blake3(self._disk.extents[e]).digest(), e)]
             for extent in strays:

@@ -65,6 +65,7 @@ class Nemesis(Striking):
     """Begins random faults while `running`. `calm` ends all of them."""
 
     def __init__(self, cluster: Cluster, rng: random.Random, climate: Climate) -> None:
+        """`climate` sets which faults occur, how often and for how long. None begins before `run`."""
         super().__init__(cluster, rng, climate.scale)
         self.climate = climate
         self.running = True
@@ -73,7 +74,9 @@ class Nemesis(Striking):
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
-        """While `running`, start random faults at random intervals. Each is a task, so faults can overlap."""
+        """While `running`, start random faults at random intervals. Each is a task, so faults can overlap. The
+        climate's weights decide the kinds. A peer that is alone at the start gets none of BETWEEN_PEERS. AWAY is added
+        if the cluster removes dead members and the climate has "peer removed"."""
         alone = len(self.cluster.peers) == 1
         drawn = {k: w for k, w in self.climate.weights.items() if not (alone and k in BETWEEN_PEERS)}
         drawn |= AWAY if self.cluster.evict_after_s and "peer removed" in drawn else {}
@@ -243,7 +246,7 @@ class Nemesis(Striking):
         await asyncio.gather(self.pause(3.0), self.pause(3.0), self.crash())
 
     async def clock_jump(self) -> None:
-        """The wall clock of one machine changes by up to an hour."""
+        """Move the wall clock of a random machine forward or back by up to an hour, for good."""
         peer = self.peer()
         jump_s = self.rng.choice([-1, 1]) * self.rng.choice([0.01, 1, 60, 3600])
         self.note("clock jump", peer, f"{jump_s:+} s")
@@ -254,7 +257,8 @@ class Nemesis(Striking):
     # --- disks
 
     async def slow_disks(self) -> None:
-        """Each disk is slow for a while with a probability of 0.7; in half of the cases all machines lose power then."""
+        """Make each disk slow for a random time, with a probability of 0.7. In half of the cases a `power_loss`
+        follows, and the disks stay slow until that is over."""
         slow = [peer for peer in self.cluster.peers if self.rng.random() < 0.7]
         self.note("slow disks", None, " ".join(peer.name for peer in slow))
         for peer in slow:
@@ -328,7 +332,7 @@ class Nemesis(Striking):
         await self._start_after(peer, 0.0)
 
     def _start_is_known(self, peer: SimPeer) -> bool:
-        """Whether all other machines have durably recorded the peer's current start."""
+        """Whether all other machines have durably recorded the peer's current start. False if the peer has no process."""
         others = (other for other in self.cluster.peers if other is not peer)
         boot = peer.replica.identity.boot if peer.replica is not None else 0
         return boot > 0 and all(other.remembers(peer.id) >= boot for other in others)
@@ -365,8 +369,9 @@ class Nemesis(Striking):
                 self.note("rotten rows", peer, f"a bit of {key!r} of {table} flipped")
 
     async def lost_rows(self) -> None:
-        """A machine loses all rows of chunks and references and restarts. It has to learn from its segments what it
-        holds. Does nothing unless that machine runs, the cluster would survive its loss, and `wrong_disk` is None."""
+        """Crash a random machine, delete all its rows of chunks and references, and start it again (`_start_after`). It
+        has to learn from its segments what it holds. Does nothing unless that machine runs, the cluster would survive
+        its loss, and `wrong_disk` is None."""
         peer = self.peer()
         if self.spare and peer.running and self.wrong_disk is None and self.survives(peer):
             self.note("lost rows of chunks", peer, "and restarts")

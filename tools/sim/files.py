@@ -63,6 +63,7 @@ class SimFiles:
         """Create and preallocate. The bytes read as zeros. `done` gets FileExistsError if the file exists."""
 
         def act() -> None:
+            """Add the file, unless it exists, and call `done`."""
             if name in self._files and not self._files[name].removed:
                 return done(FileExistsError(name))
             self._files[name] = _File(length=length)
@@ -83,6 +84,7 @@ class SimFiles:
             file.loose.setdefault(number, []).append(version)
 
         def act() -> None:
+            """Make the blocks readable, extend the file if they end beyond it, and call `done`."""
             self.writes += 1
             for number, version in versions.items():
                 version.order = self.writes
@@ -103,6 +105,7 @@ class SimFiles:
         length = file.length
 
         def act() -> None:
+            """Make durable the blocks and the length that the sync covers, and call `done`."""
             for number, version in covered.items():
                 if version.order > file.durable.get(number, NEVER_WRITTEN).order:
                     file.durable[number] = version
@@ -122,6 +125,7 @@ class SimFiles:
         gone = [name for name, file in self._files.items() if file.removed]
 
         def act() -> None:
+            """Make durable the creations and removals that the sync covers, and call `done`."""
             for name in present:
                 if name in self._files:
                     self._files[name].named = True
@@ -133,10 +137,12 @@ class SimFiles:
         self._when_alive(act)
 
     def remove(self, name: str, done: Done) -> None:
-        """Mark the file as removed, then call `done`. Raises FileNotFoundError at once if there is none."""
+        """Remove the file, then call `done`. Until `sync_directory`, a crash may bring it back (BLOCK-3). Raises
+        FileNotFoundError at once if there is none."""
         file = self._open(name)
 
         def act() -> None:
+            """Mark the file as removed, and call `done`."""
             file.removed = True
             done(OK)
 
@@ -148,6 +154,7 @@ class SimFiles:
         file = self._open(name)
 
         def act() -> None:
+            """Set the length durably, and call `done`."""
             self._truncate(file, length)
             done(OK)
 
@@ -173,9 +180,11 @@ class SimFiles:
         return data[offset - first * BLOCK_BYTES :][:length]
 
     def names(self) -> list[str]:
+        """The names of the files that exist now, durably or not, in ascending order."""
         return sorted(name for name, file in self._files.items() if not file.removed)
 
     def length(self, name: str) -> int:
+        """The file's present length in bytes, which may not be durable yet."""
         return self._open(name).length
 
     def used(self, name: str) -> int:
@@ -229,6 +238,7 @@ class SimFiles:
         """Run `act` later, unless the machine has crashed by then."""
 
         def run() -> None:
+            """Run `act`, unless the machine has crashed."""
             if self.alive:
                 act()
 
