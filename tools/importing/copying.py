@@ -134,8 +134,8 @@ class Copier:
         """Whether the target's version is an up-to-date copy of the source's, or both are delete markers.
 
         The sizes must be equal. With equal ETags, it is enough that the target's is newer. Otherwise both stores are
-        asked, and the source's ETag, user metadata and content type must match. Tags and locks are not compared. Raises
-        AtollError.
+        asked, and the source's ETag, user metadata (except the entries ETAG and MTIME) and content type must match.
+        Tags and locks are not compared. Raises AtollError.
         """
         if (source.marker, source.size) != (target.marker, target.size) or source.marker:
             return source.marker and target.marker
@@ -152,7 +152,7 @@ class Copier:
 
     def is_taken_over(self, target: Version) -> bool:
         """Whether the target's version was stored by an import: it has the metadata entry ETAG. False for a delete
-        marker. Raises AtollError."""
+        marker, and for a copy whose metadata had no room for the entry. Raises AtollError."""
         return (
             not target.marker
             and ETAG in self._target.ask("head_object", **_named(self._into, target))["Metadata"]
@@ -162,7 +162,7 @@ class Copier:
 
     def _read(self, version: Version, part: int | None) -> Json:
         """Request a version or one part of it from the source, provided that it still has the same ETag. `part` counts
-        from 1; None: the whole object. The response's body is not read yet."""
+        from 1; None: the whole object. The response's body is not read yet. Raises AtollError."""
         asked = {"PartNumber": part} if part else {}
         return self._source.ask("get_object", **_named(self._bucket, version), **asked, IfMatch=version.etag)
 
@@ -188,9 +188,10 @@ class Copier:
         return body
 
     def _described(self, answer: Json, version: Version, body: _Body) -> Json:
-        """The headers, metadata, tags and lock for the request that stores the version. Fetches the tags from the
-        source. Adds the metadata entries ETAG and MTIME if there is room; an existing MTIME is kept. Raises Corrupt if
-        the ETag should be the MD5 of `body` and is not."""
+        """The headers, metadata, tags and, if locks are copied, the lock for the request that stores the version.
+        `answer`: the source's response to GetObject. Fetches the tags from the source. Adds the metadata entries ETAG
+        and MTIME if there is room; an existing MTIME is kept. Raises Corrupt if the ETag should be the MD5 of `body`
+        and is not."""
         fields = {name: answer[name] for name in DESCRIBING if name in answer}
         metadata = dict(answer.get("Metadata") or {})
         if "PartsCount" not in answer and body.md5 != version.etag:
@@ -237,7 +238,7 @@ def _etag_of(stored: list[Json]) -> str:
 
 
 def _lock_in(answer: Json) -> Json:
-    """The legal hold of a version, and its retention if that has not ended."""
+    """The arguments that give a copy the legal hold in the source's response, and the retention if that has not ended."""
     fields = {name: answer[name] for name in ("ObjectLockLegalHoldStatus",) if name in answer}
     until = answer.get("ObjectLockRetainUntilDate")
     if until is not None and until > datetime.now(UTC):
@@ -254,6 +255,7 @@ class _Body:
     """A body that can be sent more than once, with its size and MD5."""
 
     def __init__(self) -> None:
+        """Begin empty. The bytes stay in memory up to IN_MEMORY, and move to a temporary file beyond that."""
         self.file: IO[bytes] = SpooledTemporaryFile(IN_MEMORY)  # noqa: SIM115
         self.size = 0
         self._md5 = md5(usedforsecurity=False)
@@ -262,10 +264,12 @@ class _Body:
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Discard the bytes."""
         self.close()
 
     @property
     def md5(self) -> str:
+        """The MD5 of the bytes added so far, in hex."""
         return self._md5.hexdigest()
 
     def add(self, block: bytes) -> None:
@@ -275,4 +279,5 @@ class _Body:
         self._md5.update(block)
 
     def close(self) -> None:
+        """Discard the bytes, with their temporary file."""
         self.file.close()

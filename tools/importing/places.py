@@ -70,7 +70,7 @@ class Place:
 
     def ask(self, operation: str, **arguments: Any) -> Json:
         """Call an operation of boto3's S3 client and return its response. Retries with back-off while the store
-        throttles, for up to about PATIENCE_S. Raises AtollError."""
+        throttles, for up to about PATIENCE_S. Raises AtollError; after `stop`, Unavailable."""
         pause_s, left_s = PAUSE_S, PATIENCE_S
         while True:
             self.check()

@@ -51,6 +51,7 @@ class _Copied:
     Any thread may call the methods. They raise OSError if the database fails."""
 
     def __init__(self) -> None:
+        """Create the empty temporary database."""
         self._lock = threading.Lock()
         self._database = sqlite3.connect("", isolation_level=None, check_same_thread=False)
         self._ask("create table copied (key primary key, etag, pass) without rowid")
@@ -90,6 +91,7 @@ class Taking:
     """
 
     def __init__(self, source: Place, target: Place, bucket: Bucket, jobs: int) -> None:
+        """Create the temporary database, which `close` discards; sends no request. `jobs`: keys copied at a time."""
         self._source = source
         self._target = target
         self._bucket = bucket
@@ -116,6 +118,7 @@ class Taking:
                 transfers.expect(-1, -at_source[-1].size)
 
         def work(task: Task) -> None:
+            """Copy or delete one key and show its progress. If nothing had to be done, count it as unchanged."""
             item = transfers.begin(task.key, sum(version.size for version in task.source))
             worked = False
             try:
@@ -127,6 +130,7 @@ class Taking:
                 same(task.source)
 
         def stop() -> None:
+            """Make further requests to both stores fail, so that the workers end soon."""
             self._source.stop()
             self._target.stop()
 
@@ -141,13 +145,14 @@ class Taking:
             self._target.go_on()
 
     def close(self) -> None:
+        """Discard the temporary records of earlier passes. The connections to the stores stay open."""
         self._copied.close()
         if self._seen is not None:
             self._seen.close()
 
     def _tasks(self, same: Callable[[list[Version]], None]) -> Iterator[Task]:
-        """Yield the keys that may differ, and those that the source has deleted since the last pass. Other keys that
-        only the target has are ignored.
+        """Yield the keys that may differ, and those that the source has deleted since the last pass if the target still
+        has them. Other keys that only the target has are ignored.
 
         Calls `same` with the source's versions of each key that it skips as unchanged. That includes a key that an
         earlier pass copied or listed at the target, if it was deleted there and is unchanged at the source. Once
@@ -193,7 +198,7 @@ class Taking:
         return self._copy(task, progress)
 
     def _anew(self, task: Task) -> Task:
-        """List the key's versions again on both sides."""
+        """List the key's versions again on both sides, and return the task with these lists."""
         name, into, _, versions, _ = self._bucket
         sides = []
         for place, bucket in ((self._source, name), (self._target, into)):
