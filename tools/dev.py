@@ -130,7 +130,7 @@ def start(context: click.Context, peer: str, data: Path | None) -> None:
 @data_option
 @click.pass_context
 def add(context: click.Context, data: Path | None) -> None:
-    """Start one more peer. It joins the ring and takes over its share of the data."""
+    """Start one more peer. It joins the ring and takes over its share of the data. `atoll dev` must be running."""
     from tools.devrun import add_one
 
     layout = _layout(context, data)
@@ -144,7 +144,7 @@ def add(context: click.Context, data: Path | None) -> None:
 @data_option
 @click.pass_context
 def link(context: click.Context, data: Path | None) -> None:
-    """Print an address that signs an operator in. It works once, within 15 minutes."""
+    """Print an address that signs the operator "admin" in. It works once, within 15 minutes."""
     from tools.devlink import make_link
 
     layout = _layout(context, data)
@@ -239,8 +239,8 @@ def reset(context: click.Context, data: Path | None) -> None:
 
 
 def _ask(layout: Layout, verb: str, peer: str = "") -> None:
-    """Ask the running `atoll dev` to do something, and print its answer. Raises ClickException if none is running, or
-    if it refuses or does not answer."""
+    """Ask the running `atoll dev` to carry out `verb` (see `DevServer.do`) on `peer`, and print its answer. Raises
+    ClickException if none is running, or if it refuses or does not answer."""
     from tools.devserver import ask
 
     _must_run(layout)

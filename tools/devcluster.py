@@ -97,6 +97,7 @@ class DevCluster:
         *,
         founder: Mapping[str, str] | None = None,
     ) -> None:
+        """List the peers of `layout` in the state "stopped". Starts no process."""
         self.layout = layout
         self._founder = dict(founder or {})
         self._command = command
@@ -222,7 +223,8 @@ class DevCluster:
         await asyncio.gather(stopping, return_exceptions=True)
 
     async def stop(self) -> None:
-        """Send SIGTERM to all peers, wait up to `STOP_S`, then send SIGKILL. If cancelled, sends SIGKILL at once."""
+        """Send SIGTERM to all peers, including frozen ones and those that other processes started. Send SIGKILL to
+        those that still run after `STOP_S`. If cancelled, sends SIGKILL at once."""
         self._adopt_added()
         for peer in self.peers:
             if peer.pid is None:
@@ -306,7 +308,7 @@ class DevCluster:
             peer.state, peer.detail = "starting", detail
 
     def _reap(self, peer: Peer) -> None:
-        """If the process has ended, set the peer's state to dead."""
+        """If the process has ended, forget it, and set the peer's state to dead, with how it ended as the detail."""
         if peer.pid is None or self._is_alive(peer):
             return
         how = "ended"
@@ -337,7 +339,7 @@ class DevCluster:
         return (await self._get(peer, "/health"))[0] == 200
 
     async def _ready(self, peer: Peer) -> Readiness:
-        """Ask a peer whether it is ready."""
+        """Ask a peer's `/ready`. A peer that does not answer counts as not ready."""
         status, document = await self._get(peer, "/ready")
         if status == 200:
             return Readiness(True)

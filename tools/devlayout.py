@@ -51,18 +51,22 @@ class Place:
 
     @property
     def api_port(self) -> int:
+        """The port of the peer's API: one above the S3 port."""
         return self.port + 1
 
     @property
     def peer_port(self) -> int:
+        """The port for other peers, over TCP and UDP: two above the S3 port."""
         return self.port + 2
 
     @property
     def s3_url(self) -> str:
+        """The address of the peer's S3 port, on loopback."""
         return f"{self.scheme}://{HOST}:{self.port}"
 
     @property
     def api_url(self) -> str:
+        """The address of the peer's API, on loopback."""
         return f"{self.scheme}://{HOST}:{self.api_port}"
 
     @property
@@ -119,7 +123,7 @@ class Layout:
 
     @property
     def admin_file(self) -> Path:
-        """Holds the password of the operator that `atoll dev` has created."""
+        """The path of the file with the password of the operator that `atoll dev` has created."""
         return self.data / "admin.password"
 
     def credentials(self) -> tuple[str, str]:
@@ -127,7 +131,7 @@ class Layout:
         return root_credentials(self.credentials_file)
 
     def place(self, name: str) -> Place:
-        """The peer with this name or number. Raises DevError if there is none."""
+        """The Place of the peer with this name or number, as in "peer-2" or "2". Raises DevError if there is none."""
         for place in self.places:
             if name in (place.name, place.name.removeprefix("peer-")):
                 return place
@@ -174,7 +178,7 @@ def settle(
     data: Path, peers: int | None, port: int | None, replicas: int | None, tls: bool | None = None
 ) -> Layout:
     """The layout to run: the saved one, or for a new cluster the given values (None: the default). Later starts may
-    only add peers and change TLS.
+    only add peers and change TLS. Saves nothing.
 
     Raises:
         DevError: a given value contradicts the existing cluster, or the saved layout cannot be read.
@@ -301,7 +305,7 @@ def give_up_lock(data: Path) -> None:
 
 
 def is_running(data: Path) -> bool:
-    """Whether an `atoll dev` runs the cluster in `data` now."""
+    """Whether an `atoll dev` runs the cluster in `data` now. False if it is a process of another user."""
     return owner_of(data / "dev.lock", data / "dev.lock") is not None
 
 
@@ -377,7 +381,8 @@ def _reserve(port: int) -> bool:
 
 
 def live_pid(place: Place) -> int | None:
-    """The pid of the peer that runs in `place`; None if there is none. The process must hold the lock on the directory."""
+    """The pid of the peer that runs in `place`; None if there is none, or if it is a process of another user. The
+    process must hold the lock on the directory."""
     return owner_of(place.directory, place.directory / "peer.pid")
 
 

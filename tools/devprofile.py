@@ -23,7 +23,7 @@ Keys = tuple[str, str]
 
 def root_keys(layout: Layout) -> Keys | None:
     """The root access key and secret. For an existing cluster they are read; None if that fails. For a new one they are
-    generated, but not saved; None if the user provides them in the environment."""
+    generated, but not saved; None if ATOLL_ROOT_ACCESS_KEY or ATOLL_ROOT_SECRET_KEY_FILE is set."""
     if layout.places[0].initialised or layout.credentials_file.exists():
         with suppress(DevError):
             return layout.credentials()
@@ -66,7 +66,8 @@ def dev_profile(
     other = running_elsewhere()
 
     def write(known: Keys | None = None) -> None:
-        """Write the profile with these keys, unless it has them already. None: the keys in the cluster's root.json."""
+        """Write the profile with these keys and make it the default, unless an earlier call has written the same keys.
+        None: the keys in the cluster's root.json. An AtollError or DevError goes to `say`."""
         nonlocal written, before
         try:
             known = known or layout.credentials()
@@ -137,7 +138,8 @@ def _hand_back(ours: Path, other: Path | None, default: str | None) -> None:
 
 
 def _named() -> Path | None:
-    """The directory of the cluster that the profile names; None if there is none."""
+    """The directory of the cluster for which the profile `dev` was last written, from PLACE_FILE; None if that file
+    cannot be read. The profile itself may have been changed or removed since."""
     with suppress(OSError):
         return Path(os.fsdecode(config_path().with_name(PLACE_FILE).read_bytes().removesuffix(b"\n")))
     return None

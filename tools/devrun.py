@@ -74,13 +74,14 @@ def run(
 
 
 async def _plain(layout: Layout) -> None:
-    """Run the cluster and print lines, until a signal."""
+    """Run the cluster and print a line for each change of a peer, until a signal comes. Then stop every peer."""
     view = PlainView(layout)
     keys = root_keys(layout)
     cluster = DevCluster(layout, view.changed, founder=for_founder(keys, layout))
     ended = asyncio.Event()
 
     async def serve() -> None:
+        """Set up the profile and the socket, start the peers, print how to reach them, and watch them until cancelled."""
         with dev_profile(layout, keys, view.say) as confirm:
             async with serving(cluster):
                 await cluster.start(START_DEADLINE_S)
@@ -93,7 +94,7 @@ async def _plain(layout: Layout) -> None:
 
 
 async def _live(layout: Layout) -> None:
-    """Run the cluster with the live view, until its user quits or a signal comes."""
+    """Run the cluster with the live view, until its user quits or a signal comes. Then stop every peer."""
     from tui.app import TopApp
     from tui.source import Live
     from tui.terminal import can_unicode
@@ -103,9 +104,11 @@ async def _live(layout: Layout) -> None:
     link: SignInLink | None = None
 
     def show_panel() -> None:
+        """Redraw the panel with the dead peers, the addresses and the latest sign-in link."""
         app.show_panel(panel_lines(cluster.layout, cluster.peers, link))
 
     def changed(peer: Peer) -> None:
+        """Show a peer's new state in the journal and redraw the panel, unless the live view has ended."""
         if not app.is_running:
             return  # the screen is gone: the peers are being stopped
         app.say(*_notice(peer))
@@ -133,6 +136,7 @@ async def _live(layout: Layout) -> None:
     app = TopApp(source, title="atoll dev", unicode=can_unicode(), panel=panel_lines(layout, []))
 
     async def serve() -> None:
+        """Set up the profile and the socket, and start the peers. Then watch them and renew the link until cancelled."""
         with dev_profile(layout, keys, app.say) as confirm:
             async with serving(cluster):
                 await cluster.start(START_DEADLINE_S)

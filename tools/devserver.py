@@ -62,6 +62,7 @@ class DevServer:
     """Serves the socket of one cluster, within the cluster's event loop."""
 
     def __init__(self, cluster: DevCluster) -> None:
+        """Begin without recorded faults, and generate this run's ticket. Opens no socket; `serving` does that."""
         self._cluster = cluster
         self._states: dict[str, State] = {}
         self._done: dict[str, asyncio.Task[tuple[str, Deferred | None]]] = {}
@@ -206,6 +207,7 @@ class DevServer:
             raise DevError(f"{peer.place.name} is cut off already")
 
         def cut() -> None:
+            """Record the peer as cut off, and tell it to simulate that if it is still connected."""
             state.cut = True
             self._order(state)
 
@@ -222,7 +224,8 @@ class DevServer:
         return f"the disk of {peer.place.name} is full", None
 
     async def _corrupt(self, peer: Peer) -> tuple[str, Deferred | None]:
-        """Flip some bits in the chunks of the peer. Raises DevError if it has none."""
+        """Flip up to BITS random bits in the peer's stored chunks, even if it is dead. Raises DevError if it has no
+        chunks."""
         place = peer.place
         flipped = await asyncio.to_thread(flip_bits, place.directory / "segments", BITS, random.Random())
         if not flipped:
@@ -300,8 +303,8 @@ async def serving(cluster: DevCluster) -> AsyncIterator[DevServer]:
 
 
 def ask(layout: Layout, verb: str, peer: str = "") -> str:
-    """Ask the running `atoll dev` to do something. Returns its answer; kill, freeze and cut take effect only a moment
-    later. Raises DevError if none is running, or if it refuses or does not answer."""
+    """Ask the running `atoll dev` to carry out `verb` (see `DevServer.do`) on `peer`. Returns its answer; kill, freeze
+    and cut take effect only a moment later. Raises DevError if none is running, or if it refuses or does not answer."""
     path = dev_socket(layout.data)
     if path is None:
         raise DevError(f"no `atoll dev` of this version is running in {layout.data}")

@@ -102,10 +102,12 @@ class PlainView:
     """Prints a line when the cluster is ready, and one for every change, on stdout."""
 
     def __init__(self, layout: Layout) -> None:
+        """Note the present time, from which `ready` measures how long the start took."""
         self.layout = layout
         self.started = time.monotonic()
 
     def say(self, words: str) -> None:
+        """Print a line that begins with the local time of day."""
         click.echo(f"{time.strftime('%H:%M:%S')} {words}")
 
     def changed(self, peer: Peer) -> None:

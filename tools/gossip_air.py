@@ -72,6 +72,7 @@ class Air:
     """
 
     def __init__(self, loss: float, rng: random.Random, *, drain_first: bool = True) -> None:
+        """Begin at virtual time 0, without processes. `rng` draws all losses and delays."""
         self.now = 0.0
         self.loss = loss
         self.rng = rng
@@ -123,7 +124,7 @@ class Air:
         self.settle(node)
 
     def end(self, node: Node) -> None:
-        """End a process. What its kernel held for it is lost."""
+        """Mark a process as crashed, so that it gets no more events. What its kernel held for it is lost."""
         node.crashed = True
 
     def stall(self, node: Node, start: float, length_s: float) -> None:
@@ -142,7 +143,8 @@ class Air:
     # Hooks for subclasses.
 
     def reaches(self, one: int, other: int) -> bool:
-        """Whether packets pass from one machine to the other."""
+        """Hook: whether packets can pass from machine `one` to machine `other`, apart from random loss. Always True
+        here."""
         return True
 
     def noted(self, node: Node, member: Member) -> None:
@@ -192,8 +194,9 @@ class Air:
             node.socket_bytes += len(one) + DATAGRAM_COST
 
     def _deliver(self, node: Node, kind: int, one: Any, other: Any) -> None:
-        """Give an event to the process's state machine, and send the reply to a request. `one` and `other` are a
-        datagram's bytes and sender, a request's (token, asking Node) and payload, or a reply's token and payload."""
+        """Give an event to the process's state machine, and send the reply to a request if the network reaches the
+        asker. `one` and `other` are a datagram's bytes and sender, a request's (token, asking Node) and payload, or a
+        reply's token and payload."""
         if kind == _DATAGRAM:
             body = one if node.keyring is None else node.keyring.open(one)
             node.swim.receive(self.now, unpack(body), other)
@@ -232,7 +235,7 @@ class Air:
     # The network
 
     def _send(self, node: Node, wish: Send) -> None:
-        """Send a datagram, which is lost at random or if the network does not reach the target."""
+        """Count a datagram and schedule its arrival. It is lost at random or if the network does not reach the target."""
         data = wish.body if node.keyring is None else node.keyring.seal(wish.body)
         self.packets += 1
         self.bytes += len(data) + (SEAL_BYTES if node.keyring is None else 0)

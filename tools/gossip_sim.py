@@ -17,7 +17,8 @@ from tools.gossip_world import World
 
 
 def expected_failure(loss: float) -> float:
-    """The expected share of failed probes of healthy members, without the TCP probe (gossip/probe.py)."""
+    """The expected share of failed probes of healthy members, without the TCP probe (gossip/probe.py). `loss`: the
+    share of packets that are lost. Assumes three indirect probes."""
     kept = 1 - loss
     return float((1 - kept**2) * (1 - kept**4) ** 3)
 
@@ -145,7 +146,10 @@ _HEAD = (
 
 
 def _line(report: Report) -> str:
+    """One report as a row of the table below `_HEAD`."""
+
     def seconds(value: float | None) -> str:
+        """A time as in "1.5s"; "-" for None."""
         return "-" if value is None else f"{value:.1f}s"
 
     failed = report.probes_failed / max(1, report.probes)

@@ -47,6 +47,7 @@ class World(Air):
         encrypted: bool = False,
         drain_first: bool = True,
     ) -> None:
+        """Create and start the members at virtual time 0. `loss`: the share of packets that are lost."""
         super().__init__(loss, random.Random(seed), drain_first=drain_first)
         self.config = config or Config()
         self.victim: int | None = None
@@ -74,7 +75,8 @@ class World(Air):
     # Actions for the experiments, with `run` and `stall`.
 
     def crash(self, index: int) -> None:
-        """End member `index`, and record from now on when others notice it."""
+        """End member `index`, and record from now on when others notice it. Call it only once: `sightings` is not
+        reset."""
         self.victim = index
         self.end(self.nodes[index])
 
@@ -86,8 +88,8 @@ class World(Air):
         return Stats(**sums)
 
     def noted(self, node: Node, member: Member) -> None:
-        """A process has changed its belief about a member: note sightings of the crash, and false suspicions and deaths
-        of members for which no stall was ever scheduled."""
+        """Record what `node` now believes about `member`, if that is suspect or dead. For the crashed member it is a
+        sighting. For any other it is a false suspicion or death, unless a stall was ever scheduled for that member."""
         subject = int(member.id, 16)
         boot, incarnation, state = member.belief
         if subject == self.victim:

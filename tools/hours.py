@@ -40,7 +40,7 @@ class VirtualHours(Background):
             self._console.control(Control((ControlType.ERASE_IN_LINE, 2)))
 
     def line(self, elapsed_s: float) -> str:
-        """The progress after `elapsed_s` seconds of real time."""
+        """The progress line: virtual hours done, and real minutes gone and left. `elapsed_s`: the real seconds so far."""
         done = min(1.0, self._loop.time() / self._virtual_s)
         hours = f"{self._loop.time() / 3600:.1f} of {self._virtual_s / 3600:.1f} virtual hours"
         left_s = elapsed_s / done - elapsed_s if done > 0 else 0.0

@@ -85,6 +85,7 @@ async def screenshot(layout: Layout, cluster: DevCluster) -> str:
             await store_and_kill(layout, cluster)
 
             async def settled() -> bool:
+                """Let the UI handle its messages, then return whether it has the ring and counts exactly one dead peer."""
                 await pilot.pause()
                 seen = app.state.cluster
                 return seen is not None and seen.count("dead") == 1 and app.state.ring is not None

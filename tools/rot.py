@@ -8,8 +8,8 @@ from pathlib import Path
 
 
 def flip_bits(segments: Path, count: int, chance: random.Random) -> int:
-    """Flip up to `count` random bits in a peer's segments, only in bytes that were written. Returns how many were
-    flipped: 0 if nothing is stored. The peer may be running."""
+    """Flip up to `count` random bits in the files of `segments`, a peer's directory of chunks, only in bytes that were
+    written. Returns how many were flipped: 0 if nothing is stored. The peer may be running."""
     files = [path for path in sorted(segments.iterdir()) if path.stat().st_size] if segments.is_dir() else []
     return sum(_flip(chance.choice(files), chance) for _ in range(count if files else 0))
 

@@ -163,7 +163,8 @@ def with_options(command: Any) -> Any:
 @with_options
 @click.pass_context
 def sim(ctx: click.Context, /, **options: Any) -> None:
-    """Run the replication code on virtual time under random faults, and check every answer."""
+    """Run the replication code on virtual time under random faults, and check every answer. Without a command,
+    `registers` is run."""
     if ctx.invoked_subcommand is None:
         ctx.invoke(registers, **options)
 
@@ -182,7 +183,7 @@ def registers(
     unsafe: str | None,
     jobs: int,
 ) -> None:
-    """Registers, scans, epochs and identity under random faults; every answer is checked."""
+    """Simulate registers, scans, epochs and identity under random faults, and check every answer."""
     stdout, stderr = _consoles()
     options = CONTROLS[unsafe].options(True) if unsafe else Options(peers=peers, operations=operations)
     first = seed or 0
@@ -203,7 +204,7 @@ def registers(
 
 
 def _print_all(result: Result, stdout: Console) -> NoReturn:
-    """Print the whole story of one run, and exit: 1 if it was bad, else 0."""
+    """Print the whole story (event log) of one run and its problems. Then exit: 1 if the run was bad, else 0."""
     for line in result.lines:
         stdout.print(line, markup=False)
     stdout.print(f"seed {result.seed}: {result.operations} operations, digest {result.digest}")
@@ -242,8 +243,8 @@ def _end(
 
 def _control(name: str, first: int, seeds: int, stdout: Console) -> bool:
     """Run seeds without the safeguard `name` until one breaks a promise (`hunt`), and print the result. Tries `seeds`
-    of them from `first` on, or the control's own number if that is larger. Returns True if a seed fails without the
-    safeguard and passes with it."""
+    of them from `first` on, or the control's own number if that is larger. Returns True if a seed fails, and that seed
+    passes with the safeguard."""
     control = CONTROLS[name]
     caught = hunt(control, first, max(seeds, control.seeds))
     if caught is None:
@@ -343,7 +344,10 @@ def versions(
 
 @sim.command()
 def controls() -> None:
-    """Remove each safeguard in turn; the judges must notice every one."""
+    """Remove each safeguard in turn; the simulator's checks must notice every one.
+
+    Exit code 1 if they miss one, or if the seed that shows it also fails with the safeguard.
+    """
     stdout, _ = _consoles()
     results = [_control(name, 0, 0, stdout) for name in CONTROLS]
     results += [_object_control(control, stdout) for control in OBJECT_CONTROLS.values()]
