@@ -33,8 +33,8 @@ class Redundancy:
         silent: Collection[str] = (),
     ) -> None:  # fmt: skip
         """Members are given by id. `behind`: living members that may lack data. `silent`: living members that did not
-        answer just now. `infos`: what each living member last reported. `unhealed`: whether `health.unhealed` finds a
-        reason."""
+        answer just now; only those in `behind` count. `infos`: what each living member last reported. `unhealed`:
+        whether `health.unhealed` finds a reason."""
         self._epoch = epoch
         self._dead = frozenset(dead)
         self._behind = frozenset(behind)
@@ -47,10 +47,13 @@ class Redundancy:
         self.objects = round(self._per_partition * self._partitions)
 
     def to_map(self) -> dict[str, Any]:
-        """The field `redundancy` of the overview. `whole`: whether all copies are there. `objects`: the estimated
-        number of all objects, 0 until a peer has counted its own. `lacking`: the estimated number that lack a copy, 0
-        if unknown; for damage, chunks or rows. `left_s`: the seconds until they have it, None if unknown or `whole`.
-        `message`: all this in a sentence, about the worst cause only."""
+        """The field `redundancy` of /v1/cluster. It describes the worst cause of missing copies only.
+
+        `whole` says whether all copies are there. `objects` estimates the number of all objects; 0 until a peer has
+        counted its own. `lacking` estimates how many lack a copy; 0 if unknown. For damage it counts chunks or rows
+        instead. `left_s` is the seconds until they have their copies; None if unknown or `whole`. `message` says it in
+        a sentence.
+        """
         lacking, left_s, message = self._judge()
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
         return {
@@ -81,7 +84,8 @@ class Redundancy:
 
     def _of_the_dead(self) -> tuple[int, float | None, str] | None:
         """(objects that lack a copy, seconds left, sentence) for copies whose owners are dead; None if there are none.
-        While the ring is being changed, a dead member that only the new ring has does not count."""
+        While the ring is being changed, a dead member that only the new ring has does not count. The seconds are None
+        unless a change under way removes all the dead."""
         before = self._epoch.previous
         # A member that only the new ring has is still taking over its first partitions: no copy is missing with it.
         dead = self._dead if before is None else self._dead.intersection(before.member_ids)
@@ -136,8 +140,8 @@ class Redundancy:
         )
 
     def _of_damage(self) -> tuple[int, float | None, str] | None:
-        """(damaged or missing chunks, else damaged rows; None; sentence). The number is 0 for any other fault that
-        needs repair. Returns None if `unhealed` is False."""
+        """(count, None, sentence) for faults that need repair; None if `unhealed` is False. The count is that of
+        damaged or missing chunks, or else that of damaged rows. It is 0 for any other fault."""
         if not self._unhealed:
             return None
         chunks, rows = self._sum("missing") + self._sum("damaged"), self._sum("damaged_rows")
@@ -197,7 +201,8 @@ class Redundancy:
         return [one for one in self._told.get(member, {}).get("workers", ()) if one.get("name") in names]
 
     def _left(self, names: Collection[str]) -> float | None:
-        """Seconds that the slowest of these workers still needs, over all peers; None if no worker reports a time."""
+        """Seconds that the slowest worker with one of these `names` still needs, over all peers; None if no worker
+        reports a time."""
         left = [one.get("left_s") for member in self._told for one in self._workers(member, names)]
         return max((seconds for seconds in left if seconds is not None), default=None)
 
@@ -270,12 +275,12 @@ class Redundancy:
         return [member.id for member in self._epoch.members if member.id in self._infos]
 
     def _names(self, ids: Collection[str]) -> str:
-        """The sorted names of these members as a phrase: "a, b and c"."""
+        """The sorted names of these members as a phrase: "a, b and c". Ids that the epoch does not know are left out."""
         return listed(sorted(member.name for member in self._epoch.everybody if member.id in ids))
 
 
 def _span(seconds: float) -> str:
-    """A duration in words, such as "about 5 min"."""
+    """A duration in words, such as "about 5 min". Below 2 s it is "a moment"."""
     if seconds < 2:
         return "a moment"
     for unit, size in (("h", 3600.0), ("min", 60.0)):

@@ -29,6 +29,7 @@ class Reporter:
     """Turns news and changes of one peer into entries of its journal. Call all methods on the event loop's thread."""
 
     def __init__(self, journal: Journal) -> None:
+        """Write to `journal`. No member, epoch, flag or fault is known yet."""
         self._journal = journal
         self._states: dict[str, tuple[str, int]] = {}  # member -> the state and start last written
         self._epoch: Epoch | None = None
@@ -67,7 +68,8 @@ class Reporter:
         self._journal.note(level, MEMBERSHIP, code, f"{where} {what}", (view.label,))
 
     def epoch(self, epoch: Epoch) -> None:
-        """Write that another epoch is in force, with the `changes` since the last call, if there was one."""
+        """Write an entry that `epoch` is in force. Except at the first call, it lists the `changes` since the previous
+        epoch."""
         before, self._epoch = self._epoch, epoch
         number = f"epoch {epoch.generation}.{epoch.number}"
         what = [] if before is None else changes(before, epoch)
@@ -142,10 +144,13 @@ class Reporter:
             self.process("standstill", f"{what} for {blocked['lasted_s']:g} s", WARNING)
 
     def _damage(self, what: str, present: int, found: int) -> None:
-        """Write an entry if something is damaged, and one when all of it is repaired. `what` is "chunks" or "rows".
-        `found` is the number found damaged since the last look, of which some may be repaired already. `present` is the
-        number damaged now. More damage is an entry only when `present` is at least twice the number in the last entry,
-        so that a failing disk does not fill the journal."""
+        """Write an entry when damage appears, and one when all of it is repaired. `what` is "chunks" or "rows".
+        `present` is the number damaged now. `found` is the number found since the last look, of which some may be
+        repaired already.
+
+        Further damage gets an entry only when `present` is at least twice the number in the last one, so that a failing
+        disk does not fill the journal.
+        """
         noted, count = self._bad.get(what, 0), max(present, found)
         one, many = UNITS[what]
         if (count and not noted) or (noted and present >= 2 * noted):
@@ -187,8 +192,8 @@ class Reporter:
 
 
 def changes(before: Epoch, after: Epoch) -> list[str]:
-    """The differences between two epochs, as sorted phrases: members that join or leave, their state, capacity and
-    zone, the number of replicas, and the generation."""
+    """The differences between two epochs, as sorted phrases: members that join or leave, a member's new state, capacity
+    or zone, a new number of replicas, and an operator's override (a new generation)."""
     told = []
     old = {member.id: member for member in before.members}
     new = {member.id: member for member in after.members}

@@ -25,6 +25,7 @@ class RingView:
     """Makes the answer, and keeps the parts that are the same for a whole epoch."""
 
     def __init__(self) -> None:
+        """Start with no epoch cached."""
         self._epoch: Epoch | None = None
         self._fixed: dict[str, Any] = {}
         self._new_partitions: dict[str, bytearray] = {}
@@ -70,7 +71,8 @@ def _epoch_of(info: Info) -> int | None:
 
 
 def _fixed(epoch: Epoch) -> dict[str, Any]:
-    """The parts of the answer that are the same for a whole epoch."""
+    """The fields of /v1/cluster/ring that are the same for a whole epoch: its settings, the members, each partition's
+    `owners` and, in a joint epoch, its former ones (`before`)."""
     table, before = epoch.table, epoch.previous
     names = {member.id: member.name for member in epoch.everybody}
     ids = table.member_ids if before is None else tuple(sorted({*table.member_ids, *before.member_ids}))
@@ -92,7 +94,8 @@ def _owners(table: Table, ids: Iterable[str]) -> list[list[int]]:
 
 
 def _new_partitions(epoch: Epoch) -> dict[str, bytearray]:
-    """Member -> a bitmap of the partitions that it owns in a joint epoch and did not own before."""
+    """Member -> a bitmap of the partitions that it owns in a joint epoch and did not own before. Empty for a final
+    epoch."""
     if epoch.previous is None:
         return {}
     gained: dict[str, list[int]] = {}

@@ -25,7 +25,8 @@ class ClientCounts(Protocol):
     """The counted requests of clients. `peer.http.accounting.Requests` implements it."""
 
     def summary(self) -> dict[str, int]:
-        """Counts of ended requests by kind, of errors by status, and of cut connections. Zeros are left out."""
+        """Counts of ended requests by kind, of errors by status, and of cut connections. Answers to health probes do
+        not count as errors. Zeros are left out."""
 
     def traffic(self) -> dict[str, int]:
         """Body bytes received (`bytes_in`) and sent (`bytes_out`), not counting event streams."""

@@ -34,6 +34,7 @@ class _Disk:
     that is the database, in it if it is the directory of segments."""
 
     def __init__(self, monitor: DiskMonitor, path: Path) -> None:
+        """`monitor` times the disk's writes. The disk counts as fast until `check` finds otherwise."""
         self.monitor = monitor
         self.slow: tuple[str, float] | None = None
         self._path = path
@@ -73,6 +74,8 @@ class Vitals:
     disks, each disk is watched for itself. Call all methods on the event loop's thread."""
 
     def __init__(self, rows: Path, segments: Path, listener: Listener) -> None:
+        """Make one DiskMonitor, or two if the paths are on different file systems. Raises OSError if a directory is
+        missing."""
         apart = rows.parent.stat().st_dev != segments.stat().st_dev
         self.rows = DiskMonitor(place="rows/" if apart else "")
         self.segments = DiskMonitor(place="segments/") if apart else self.rows
@@ -139,10 +142,12 @@ class Vitals:
         return told
 
     def info(self) -> dict[str, Any]:
-        """The condition in detail, for `about`: the slowest operation of a `slow` disk, why a disk is `read_only` (""
-        if none is), a recent standstill of the event loop (`blocked`), the number of all `standstills` and the
-        `longest_standstill_s`, and the median time of recent syncs on the slowest disk (`sync_s`; None before the
-        first)."""
+        """The peer's condition in detail, for `about`.
+
+        `slow` is the result of `_slow`. `read_only` says why a disk takes no writes; "" if all do. `sync_s` is the
+        median time of recent syncs on the slowest disk; None before the first. `blocked` is a recent standstill of the
+        event loop, or None. `standstills` and `longest_standstill_s` cover all standstills since the start.
+        """
         synced = [took_s for disk in self._disks if (took_s := disk.monitor.sync_s()) is not None]
         return {
             "slow": self._slow(),

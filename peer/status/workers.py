@@ -30,6 +30,7 @@ class WorkersView:
     """Answers /v1/cluster/workers, and executes commands that other peers forward."""
 
     def __init__(self, replica: Replica, workers: Workers, peers: ClusterView) -> None:
+        """Register with `replica` as the handler of WORKERS messages. `workers` are this peer's own."""
         self._replica = replica
         self._workers = workers
         self._peers = peers
@@ -86,6 +87,7 @@ class WorkersView:
         return {"workers": workers, "failed": failed}
 
     def _members(self) -> list[Member]:
+        """The members of the present epoch, dead ones included, in the order in which they are shown."""
         return in_order(self._replica.epoch.members)
 
     @staticmethod
