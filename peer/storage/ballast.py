@@ -52,7 +52,8 @@ class Ballast:
     """The preallocated file, and the free space beside it. Every method may be called from any thread."""
 
     def __init__(self, path: Path, size: int) -> None:
-        """`size` in bytes. Does not create the file: `take` does."""
+        """`size` in bytes. Does not create the file: `take` does. A file that exists counts as `held`, whatever its
+        size."""
         self._path = path
         self.size = size
         self._lock = threading.Lock()

@@ -83,7 +83,8 @@ class ChunkFiles:
         fatal: Callable[[str], object] = end_process,
         monitor: DiskMonitor | None = None,
     ) -> None:
-        """`monitor` records how long writes and syncs take, and whether the disk is read-only.
+        """Touches no file: `open` does. `monitor` records how long writes and syncs take, and whether the disk is
+        read-only.
 
         `fatal` is called with the reason when a seal, a removal or an append's sync fails, or housekeeping has an
         unexpected error. It must end the process. It is not called for a failed creation or punch, nor for a seal or
@@ -178,7 +179,8 @@ class ChunkFiles:
 
         Raises Full if there is no room above the floor or within the capacity, or none for a new segment. Raises
         ReadOnly if the disk takes no writes, and Unavailable if the write or a segment's creation failed otherwise, or
-        the store is closing. Nothing is stored then. A failed sync ends the process (`fatal`).
+        the store is closing. Raises OSError if the free space cannot be measured. Nothing is stored then. A failed sync
+        ends the process (`fatal`).
         """
         extent, fd = self._write(buffer, length, name)
         with self._lock:
@@ -188,8 +190,8 @@ class ChunkFiles:
 
     def append_many(self, items: Sequence[tuple[Buffer, int, bytes]]) -> list[Extent | AtollError]:
         """Write a record for each (buffer, length, name), under as few syncs as their segments allow. Return for each
-        its synced extent, or the error that `append` would raise. As after `append`, the caller must call `named` or
-        `abandon` for each extent."""
+        its synced extent, or the AtollError that `append` would raise. Raises OSError if the free space cannot be
+        measured. As after `append`, the caller must call `named` or `abandon` for each extent."""
         results: list[Extent | AtollError] = []
         written: list[tuple[Extent, int]] = []
         for buffer, length, name in items:
@@ -310,32 +312,33 @@ class ChunkFiles:
     # --- the extent's later life: events of the machine in `segments` ---
 
     def named(self, extent: Extent) -> None:
-        """The row that names the extent is durable."""
+        """Count an appended extent as live. Call it once the row that names it is durable."""
         with self._lock:
             self._machine.named(extent)
 
     def abandon(self, extent: Extent) -> None:
-        """No row will name the extent that `append` returned. Its bytes will be punched."""
+        """Give up an appended extent that no row will name. Its bytes are punched once its segment is sealed."""
         with self._lock:
             self._machine.abandon(extent)
             self._work.notify_all()
 
     def unnamed(self, extent: Extent) -> None:
-        """The row no longer names the extent, durably. Its bytes are punched once its segment is sealed and no reader
-        needs them. The seal may come up to `erase_after_s` later."""
+        """Release an extent. Call it once its row durably no longer names it. Its bytes are punched once its segment is
+        sealed and no reader needs them. The seal may come up to `erase_after_s` later."""
         with self._lock:
             self._machine.unnamed(extent)
             if not self._batching or self._machine.punch_due:
                 self._work.notify_all()
 
     def adopt(self, extent: Extent) -> None:
-        """A durable row now names this record, which `scan` found in a segment of an earlier start."""
+        """Count as live a record that `scan` found in a segment of an earlier start. Call it once its new row is
+        durable, and before `adopted`."""
         with self._lock:
             self._machine.adopt(extent)
 
     def adopted(self, segment: int) -> None:
-        """All records that are to stay in the segment have durable rows. From now on scrub may have the others punched
-        (`stray`)."""
+        """End the adoption of a segment. Call it once all records that are to stay have durable rows. From then on
+        scrub may have the others punched (`stray`)."""
         with self._lock:
             self._machine.adopted(segment)
             self._work.notify_all()
@@ -456,10 +459,11 @@ class ChunkFiles:
 
     @property
     def full(self) -> str | None:
-        """Return why this peer counts as full, or None. It is full if `Limits.least` more bytes would not fit above the
-        floor or within the capacity. It is also full for `full_for_s` after `_allocate` raised Full, unless that many
-        bytes have become free since. Gossip reports to other peers that this one is full. This measures the file
-        system's free space; a file system that does not report it counts as full.
+        """Measure the free space, and return why this peer counts as full, or None. Gossip tells the others if it is.
+
+        It is full if `Limits.least` more bytes would not fit above the floor or within the capacity, or if the free
+        space cannot be measured. After `_allocate` raised Full, it stays full for `full_for_s`, or until `Limits.least`
+        more bytes are free.
         """
         try:
             free_bytes = self._files.free_bytes()
@@ -492,8 +496,9 @@ class ChunkFiles:
             self._fatal(f"housekeeping of {self._files.path} failed: {error!r}")
 
     def _next_operations(self) -> list[Operation] | None:
-        """Wait for operations and return them, or None when the store is closing. Meanwhile have the open segment
-        sealed, and failed punches queued again, when that is due. The caller holds the lock."""
+        """Wait for operations and return them, or None when the store is closing. Punches wait about `punch_after_s`
+        for a fuller batch. Meanwhile have the open segment sealed, and failed punches queued again, when that is due.
+        The caller holds the lock."""
         machine = self._machine
         waited = False
         while True:

@@ -60,7 +60,7 @@ WANTED_OPEN_FILES = 65536
 
 
 def floor_bytes(total: int) -> int:
-    """Free space below which new chunks are refused: 2 % of the file system, between 64 MiB and 4 GiB."""
+    """Free space below which new chunks are refused: 2 % of the file system's `total` bytes, between 64 MiB and 4 GiB."""
     return min(max(total // 50, 64 * MIB), 4096 * MIB)
 
 
@@ -72,10 +72,11 @@ class Concern(NamedTuple):
 
 
 class DataDir:
-    """An open, locked data directory. `warnings` are sentences for the log and for `doctor`."""
+    """An open, locked data directory. `warnings` are sentences for the log."""
 
     def __init__(self, path: Path, lock: int, warnings: list[str]) -> None:
-        """Use `DataDir.open`."""
+        """Measure the disks, and choose the ballast's place and size. `lock` is the descriptor that holds the
+        directory's lock. Callers use `DataDir.open`."""
         self.path = path
         self.warnings = warnings
         self._lock: int | None = lock
@@ -174,7 +175,8 @@ class DataDir:
 
     @property
     def lost_path(self) -> Path:
-        """Where a damaged database is moved when a new one replaces it. It is on the same disk as the database."""
+        """The directory to which the former database is moved when the peer comes back under a new id. It is on the
+        same disk as the database."""
         return self.path / "rows" / "lost"
 
     @property
@@ -225,7 +227,8 @@ def read_json(path: Path) -> Any | None:
 
 
 def read_cluster_key(path: Path) -> bytes | None:
-    """The 32-byte key in a file of 64 hex digits, None if there is no file. Raises StartupError."""
+    """The 32-byte key in a file of 64 hex digits, None if there is no file. Raises StartupError if it is unreadable or
+    holds anything else."""
     try:
         key = bytes.fromhex(read_text(path))
     except FileNotFoundError:
@@ -276,8 +279,8 @@ def _same_disk(one: Path, other: Path) -> bool:
 
 
 def _check(path: Path) -> list[Concern]:
-    """What to warn of about the directory and its disks. Raises StartupError if a peer cannot run there. Also raises
-    the process's limit of open files."""
+    """What to warn of about the directory and its disks. Raises StartupError if it holds only foreign files, if a disk
+    is unfit (`_check_disk`), or if too few open files are allowed. Also lifts the process's limit of open files."""
     concerns: list[Concern] = []
     names = {entry.name for entry in path.iterdir()}
     new = not names & _OURS
@@ -316,9 +319,9 @@ def _check_disk(path: Path, new: bool, concerns: list[Concern]) -> None:
 
 
 def _check_space(path: Path, new: bool, concerns: list[Concern]) -> None:
-    """Check free space and inodes. Less than MIN_FREE_BYTES or MIN_FREE_INODES is a StartupError for a `new` peer, but
-    only a warning in `concerns` for a member of a ring: it must start on a full disk, too, to serve and to delete. More
-    space that is still below the floor is a warning for both."""
+    """Check free space and inodes, and add warnings to `concerns`. With less than MIN_FREE_BYTES or MIN_FREE_INODES, a
+    `new` peer gets a StartupError. A member of a ring gets only a warning: it must start on a full disk, too, to serve
+    and to delete. Both get a warning if the free space is enough to start, but below the floor."""
     space = os.statvfs(path)
     free, floor = space.f_bavail * space.f_frsize, floor_bytes(space.f_blocks * space.f_frsize)
     problems: list[str] = []

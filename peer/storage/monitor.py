@@ -55,6 +55,7 @@ class DiskMonitor:
     """
 
     def __init__(self, now: Callable[[], float] = time.monotonic, place: str = "") -> None:
+        """Begin with a disk that counts as fast and writable."""
         self._now = now
         self.place = place
         self._lock = threading.Lock()
@@ -67,14 +68,15 @@ class DiskMonitor:
         self._synced: deque[float] = deque(maxlen=RECENT)
 
     def __str__(self) -> str:
+        """The disk's name in log messages."""
         return f"the disk of {self.place}" if self.place else "the disk"
 
     # --- slow ---
 
     @contextmanager
     def timed(self, what: str) -> Iterator[None]:
-        """Time the operation that runs in the context. `what` is one of OPERATIONS. `slow` also counts operations that
-        still run."""
+        """Time the operation that runs in the context, even if it fails. `what` is one of OPERATIONS. `slow` also
+        counts operations that still run."""
         token, begun_s = object(), self._now()
         self._running[token] = what, begun_s
         try:
@@ -150,9 +152,9 @@ class DiskMonitor:
             log.warning("%s takes writes again", self)
 
     def refusal(self, *files: Path) -> OSError | None:
-        """Return the error with which the kernel refuses writes to these files of a database, or to a new file beside
-        them; None if it takes them. The error may also be a lack of room. This finds out why a write of SQLite
-        failed, because SQLite does not report that. Writes and removes a test file; does not set `read_only`."""
+        """Find out why a write of SQLite failed, because SQLite does not report that. Check write access to these files
+        of a database, and write and remove a test file beside the first. Return the first OSError, such as a refusal, a
+        lack of room or a missing file; None if there is none. Does not set `read_only`."""
         try:
             for path in files:
                 _check_writable(path)

@@ -41,8 +41,9 @@ class OfflineRows:
     """
 
     def __init__(self, path: Path, problem: Problem = lambda text: None) -> None:
-        """`problem` is called with a message when a later read fails. Raises NotFound if there is no file, Corrupt if
-        it is not a readable database, OSError if the temporary copy cannot be made."""
+        """Open the database at `path`, read-only. `problem` is called with a message when a later read fails. Raises
+        NotFound if there is no file, Corrupt if it is not a readable database, OSError if the temporary copy cannot be
+        made."""
         if not path.exists():
             raise NotFound(f"there is no metadata database {path}")
         self._path = path
@@ -85,7 +86,8 @@ class OfflineRows:
             self._copy.cleanup()
 
     def get(self, table: str, key: Key) -> bytes | None:
-        """The value; None if there is no such row, or if the database is damaged there."""
+        """The key's value; None if it has no row. Damage or a read error is reported to `problem`, and gives None,
+        too."""
         try:
             rows = self._connection.execute(GET[table], (key,)).fetchall()
         except sqlite3.DatabaseError as error:
@@ -196,7 +198,8 @@ class OfflineSegments:
 
     def scan(self) -> Iterator[tuple[bytes, Extent]]:
         """Yield (chunk name, extent) of every intact record in all segments. Records are found by their headers,
-        without rows; damaged bytes are skipped in steps of 4 KiB. A file that cannot be opened is skipped."""
+        without rows; damaged bytes are skipped in steps of 4 KiB. A file that cannot be opened is skipped. A missing
+        directory yields nothing, and is not reported."""
         try:
             paths = sorted(self._path.iterdir())
         except FileNotFoundError:

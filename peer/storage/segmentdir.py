@@ -141,8 +141,8 @@ class SegmentDir:
             self._writable[segment] = fd
 
     def seal(self, segment: int, size: int) -> None:
-        """Truncate the file to `size` durably, then give it the name of a sealed segment. Closes its `writable`
-        descriptor."""
+        """Truncate the file to `size` durably, then give it the name of a sealed segment, not durably. Closes its
+        `writable` descriptor."""
         with self._lock:
             fd = self._writable.pop(segment, None)
         if fd is None:
@@ -195,7 +195,7 @@ class SegmentDir:
     # --- descriptors ---
 
     def writable(self, segment: int) -> int:
-        """The descriptor for writing to an unsealed segment."""
+        """The descriptor for writing to a segment, from its `create` until its `seal`. Raises KeyError at other times."""
         return self._writable[segment]
 
     @contextmanager
@@ -263,6 +263,7 @@ class SegmentDir:
 
     @property
     def _direct_flag(self) -> int:
+        """O_DIRECT if it is in use, otherwise 0."""
         return os.O_DIRECT if self.direct else 0
 
     def _open_path(self, segment: int) -> Path:
@@ -270,6 +271,7 @@ class SegmentDir:
         return self.path / f"{segment:08d}.open"
 
     def _sealed_path(self, segment: int) -> Path:
+        """The path that a segment has once it is sealed."""
         return self.path / f"{segment:08d}.seg"
 
     def _open(self, segment: int, flags: int) -> int:

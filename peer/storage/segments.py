@@ -179,6 +179,7 @@ class Segments:
     """All segments of one peer. Not thread-safe: the caller holds a lock around each call."""
 
     def __init__(self, limits: Limits | None = None) -> None:
+        """Begin without segments and without free space; `found` and `space` report them."""
         self.limits = limits or Limits()
         self.all: dict[int, Segment] = {}
         self.newest = 0  # highest id ever seen (SEG-9)
@@ -267,14 +268,14 @@ class Segments:
         return extent
 
     def written(self, extent: Extent) -> None:
-        """The write of the whole record has returned."""
+        """Mark the extent as waiting for a sync. Call it once the write of the whole record has returned."""
         home = self._advance(extent, Stage.ALLOCATED, Stage.WRITTEN, "SEG-3")
         home.writing -= 1
         home.writes += 1
         home.unsynced[extent.offset] = home.writes
 
     def failed(self, extent: Extent) -> None:
-        """The write failed or was short: the extent will be punched."""
+        """Queue the extent to be punched, because its write failed or was short. May queue the segment's `Seal`."""
         home = self._advance(extent, Stage.ALLOCATED, Stage.UNNAMED, "SEG-3")
         home.writing -= 1
         self._release(home, extent)
@@ -285,7 +286,8 @@ class Segments:
         return self.all[extent.segment].stages.get(extent.offset) is Stage.SYNCED
 
     def begin_sync(self, segment: int) -> Sync | None:
-        """Begin a sync that covers all writes that have returned; None while another sync of the segment runs."""
+        """Return the `Sync` for the caller to execute, which covers the segment's writes that have returned; None while
+        another sync of the segment runs."""
         home = self.all[segment]
         if home.syncing:
             return None
@@ -293,7 +295,8 @@ class Segments:
         return Sync(segment, home.writes)
 
     def synced(self, sync: Sync) -> None:
-        """The sync has returned without an error. After an error the process ends instead."""
+        """Mark the writes that `sync` covers as synced. May queue the segment's `Seal`. Call it only after a sync
+        without an error; after an error the process ends instead."""
         home = self.all[sync.segment]
         _require(home.syncing, "SEG-3: a sync that never began")
         home.syncing = False
@@ -306,19 +309,19 @@ class Segments:
     # --- naming ---
 
     def named(self, extent: Extent) -> None:
-        """The row that names the extent is durable."""
+        """Count a synced extent as live. Call it once the row that names it is durable."""
         home = self.all[extent.segment]
         _require(home.stages.pop(extent.offset, None) is Stage.SYNCED, "SEG-4")
         home.count(extent)
 
     def abandon(self, extent: Extent) -> None:
-        """No row will name the synced extent: its commit failed, or the peer holds the chunk already. It will be
-        punched."""
+        """Queue a synced extent to be punched, because no row will name it: its commit failed, or the peer holds the
+        chunk already."""
         self._release(self._advance(extent, Stage.SYNCED, Stage.UNNAMED, "SEG-4"), extent)
 
     def unnamed(self, extent: Extent) -> None:
-        """The row no longer names the extent, durably. From now on the extent waits to be punched, and cannot be
-        pinned."""
+        """Queue a named extent to be punched; it can no longer be pinned. Call it once its row durably no longer names
+        it."""
         home = self.all[extent.segment]
         _require(extent.offset not in home.stages, "SEG-6: unnamed, but not named")
         _require(home.live_count > 0 and extent.end <= home.end, "SEG-6: unnamed twice")
@@ -354,15 +357,16 @@ class Segments:
     # --- adoption and strays ---
 
     def adopt(self, extent: Extent) -> None:
-        """The new row that names this extent is durable. Called in place of `named` if the former row was lost, and a
-        scan has found the record."""
+        """Count as live an extent whose row was lost, and whose record a scan has found. Call it in place of `named`,
+        once the new row is durable and before `adopted` (SEG-10)."""
         home = self.all[extent.segment]
         _require(home.earlier and not home.adopted and extent.end <= home.end, "SEG-10: adopted out of turn")
         home.count(extent)
         self._held += extent.record_bytes
 
     def adopted(self, segment: int) -> None:
-        """Every record that is to stay in the segment has a durable row."""
+        """End the segment's adoption, so that its strays may be punched and its file removed. Call it once every record
+        that is to stay has a durable row."""
         self.all[segment].adopted = True
         self._maybe_empty.add(segment)
 
@@ -399,20 +403,21 @@ class Segments:
 
     @property
     def punch_due(self) -> bool:
-        """True when `punch_count` extents or `punch_bytes` bytes (`Limits`) wait to be punched in sealed segments."""
+        """True when `punch_count` extents or `punch_bytes` bytes (`Limits`) wait to be punched in sealed segments,
+        pinned ones included."""
         homes = self._punchable()
         count = sum(len(home.dying) for home in homes)
         dying = sum(home.dying_bytes for home in homes)
         return count >= self.limits.punch_count or dying >= self.limits.punch_bytes
 
     def created(self, segment: int) -> None:
-        """The file, its space and its name are durable."""
+        """Allow allocation in a new segment. Call it once its file, space and name are durable."""
         home = self.all[segment]
         _require(home.phase is Phase.CREATING, "SEG-2")
         home.phase = Phase.OPEN
 
     def create_failed(self, segment: int) -> None:
-        """The segment could not be created, and left no file behind. Its id is not used again, and no segment is
+        """Forget a segment whose `Create` failed and left no file behind. Its id is not used again, and no segment is
         created before the next call of `space`."""
         _require(self._next is not None and self._next.id == segment, "SEG-2")
         del self.all[segment]
@@ -421,7 +426,7 @@ class Segments:
         self.create_failures += 1
 
     def sealed(self, segment: int) -> None:
-        """The file has been truncated to its end."""
+        """Mark the segment as sealed, so that its dying extents can be punched. Call it once its `Seal` has ended."""
         home = self.all[segment]
         _require(home.phase is Phase.SEALING, "SEG-5")
         home.phase = Phase.SEALED
@@ -429,7 +434,7 @@ class Segments:
         self._maybe_empty.add(segment)
 
     def punched(self, punch: Punch) -> None:
-        """The file system has the extents' bytes back."""
+        """Forget the extents of a `Punch` that succeeded. Their segment may then be removable."""
         home = self.all[punch.segment]
         home.punching -= 1
         home.not_empty = False
@@ -438,7 +443,7 @@ class Segments:
             _require(home.stages.pop(extent.offset, None) is Stage.PUNCHING, "SEG-6")
 
     def punch_failed(self, punch: Punch) -> None:
-        """The extents wait for the next batch; they are still allocated on disk."""
+        """Queue the extents of a failed `Punch` again, for the next batch."""
         home = self.all[punch.segment]
         home.punching -= 1
         for extent in punch.extents:
@@ -446,13 +451,14 @@ class Segments:
             self._add_dying(home, extent)
 
     def removed(self, segment: int) -> None:
-        """The file has been removed. If a crash undoes that, the next start finds the empty file and removes it."""
+        """Forget a segment whose file has been removed. If a crash undoes the removal, the next start finds the empty
+        file and removes it."""
         _require(self.all[segment].phase is Phase.REMOVING, "SEG-8")
         del self.all[segment]
 
     def remove_refused(self, segment: int) -> None:
-        """The file still holds data that no row names, left by a crash. It stays until scrub has reported that data
-        (`stray`)."""
+        """Keep a segment whose file still holds data that no row names, left by a crash. It is removable again once
+        scrub has reported such data (`stray`) and that is punched."""
         home = self.all[segment]
         home.phase = Phase.SEALED
         home.not_empty = True
@@ -482,6 +488,7 @@ class Segments:
 
     @property
     def stats(self) -> SegmentsStats:
+        """The present counts of segments, extents and bytes, summed over all segments."""
         homes = list(self.all.values())
         return SegmentsStats(
             segments=len(homes),

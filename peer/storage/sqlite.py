@@ -70,16 +70,18 @@ class SqliteRows:
         damaged: Callable[[str], object] = lambda reason: None,
         monitor: DiskMonitor | None = None,
     ) -> None:
-        """Open or create the database at `path`, on the loop's thread. Blocks, but scans no table. After a crash SQLite
-        reads the whole log.
+        """Open or create the database at `path`, and start the threads for commits and checkpoints. Call it on the
+        loop's thread. Blocks, but scans no table. After a crash SQLite reads the whole log.
 
         `space` is measured after every commit unless the disk is read-only, and gives up the ballast when a commit
-        finds no room. `monitor` records how long commits take, and whether the disk is read-only. `fatal` is called
-        with the reason when a commit or checkpoint fails, unless the disk is full or read-only or the file is damaged.
-        It must end the process. `damaged` is called with the reason, on any thread and perhaps often, when SQLite finds
-        the file's structure damaged; the `done` of a commit that finds this is never called. Raises `Corrupt` when the
-        file is not a database of a peer, `Full` when there is no room to open it, `StartupError` when it cannot be
-        opened, or has another format.
+        finds no room. `monitor` records how long commits take, and whether the disk is read-only.
+
+        `fatal` is called with the reason when a commit or checkpoint fails, unless the disk is full or read-only or the
+        file is damaged. It must end the process. `damaged` is called with the reason, on any thread and perhaps often,
+        when SQLite finds the file's structure damaged. The `done` of a commit that finds this is never called.
+
+        Raises `Corrupt` when the file is damaged or not a database of a peer, `Full` when there is no room to open it,
+        `StartupError` when it cannot be opened, or has another format.
         """
         self._path = path
         self._loop = loop
@@ -134,11 +136,12 @@ class SqliteRows:
 
     @property
     def roomy(self) -> bool:
-        """Whether the disk has room for the peer to hold more data. `commit` does not enforce it."""
+        """Whether the disk has room for the peer to hold more data, as last measured. `commit` does not enforce it."""
         return self._space.roomy
 
     @property
     def read_only(self) -> bool:
+        """Whether the disk is known to refuse writes (`DiskMonitor.read_only`)."""
         return bool(self._monitor.read_only)
 
     @property
@@ -164,7 +167,7 @@ class SqliteRows:
 
     @property
     def stats(self) -> dict[str, int]:
-        """Counters since the start, and what is queued now."""
+        """The counters in COUNTED since the start, the batches and bytes queued now, and the log's estimated size."""
         return {
             **self._counts,
             "queued_batches": len(self._queue),
@@ -173,10 +176,13 @@ class SqliteRows:
         }
 
     def commit(self, writes: Sequence[Write], done: Done, least_format: int = 0) -> None:
-        """Queue an atomic batch, which also raises the database's format to at least `least_format`. `done` is called
-        later: with None once the batch is durable, or with Full, ReadOnly or Unavailable. It is never called if the
-        store becomes `dead` before that. Raises Unavailable if the store is closing or `dead`, and TypeError for a key
-        of the wrong type."""
+        """Queue an atomic batch, from any thread. It also raises the database's format to at least `least_format`.
+        `done` is called later, on the loop: with None once the batch is durable, or with Full, ReadOnly or Unavailable.
+        It is never called if the store becomes `dead` before that.
+
+        Raises Unavailable if the store is closing, or is `dead` and not `saturated`. Raises TypeError for a key of the
+        wrong type.
+        """
         size = _size(writes)
         with self._lock:
             if self.saturated and not self._closing:  # no need to wake the writer: it has work
@@ -483,7 +489,7 @@ class Checkpointer:
 
     @property
     def idle(self) -> bool:
-        """No checkpoint runs."""
+        """Whether no checkpoint runs or is about to begin."""
         return not self._wanted
 
     def start(self) -> None:
@@ -553,8 +559,8 @@ def _without_room(why: OSError | None) -> bool:
 
 
 def _size(writes: Sequence[Write]) -> int:
-    """Bytes that the batch counts for in the queue. Raises TypeError for a key of the wrong type, which would fail in
-    the writer thread."""
+    """Bytes that the batch counts for in the queue: its values, and 64 for each write. Raises TypeError for a key of
+    the wrong type, which would fail in the writer thread."""
     size = 0
     for table, key, value in writes:
         if type(key) is not KEY_TYPE[table]:
