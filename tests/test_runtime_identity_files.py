@@ -1,17 +1,18 @@
-"""Which cluster key a starting peer uses."""
+"""Which cluster key a starting peer uses, and which files an interrupted founding leaves."""
 
 from __future__ import annotations
 
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from peer.errors import StartupError
-from peer.runtime.identity_files import cluster_key
+from peer.runtime.identity_files import cluster_key, write_files
 from peer.runtime.settings import PeerConfig
-from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, PEER_FILE, DataDir
+from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, PEER_FILE, ROOT_FILE, DataDir
 
 
 @pytest.mark.parametrize("found", [True, False])
@@ -29,3 +30,21 @@ def test_a_used_directory_that_lost_its_key_gets_no_new_one(tmp_path: Path, left
         assert directory.cluster_key() is None
         assert cluster_key(replace(config, cluster_key_file=copy), directory) == key
         assert directory.cluster_key() == key
+
+
+def test_a_founding_that_fails_to_write_the_root_key_leaves_no_peer_json(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: peer.json makes `atoll init` take the founding for complete, so it must not exist before root.json."""
+    epoch = SimpleNamespace(cluster_id="c", root_access_key="a", root_secret_key="s")
+    write_json = DataDir.write_json
+
+    def all_but_root(directory: DataDir, name: str, content) -> None:
+        if name == ROOT_FILE:
+            raise StartupError("interrupted")
+        write_json(directory, name, content)
+
+    monkeypatch.setattr(DataDir, "write_json", all_but_root)
+    with closing(DataDir.open(tmp_path)) as directory, pytest.raises(StartupError):
+        write_files(directory, PeerConfig(data=tmp_path, found=True), "00" * 8, epoch)
+    assert not (tmp_path / PEER_FILE).exists()

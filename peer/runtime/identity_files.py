@@ -54,8 +54,6 @@ def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
 def write_files(directory: DataDir, config: PeerConfig, me: str, epoch: Epoch) -> None:
     """Write the member id `me` and the options for a restart to DIR/peer.json. With `--found`, if DIR/root.json is
     missing, also write the root key there, and print it with its secret to standard output."""
-    own = advertise.own_address_entry(config, directory.read_json(PEER_FILE))
-    directory.write_json(PEER_FILE, config.to_json() | {"id": me} | own)
     if directory.read_json(ROOT_FILE) is None and config.found:
         keys = {"access_key": epoch.root_access_key, "secret_key": epoch.root_secret_key}
         directory.write_json(ROOT_FILE, keys)
@@ -64,3 +62,6 @@ def write_files(directory: DataDir, config: PeerConfig, me: str, epoch: Epoch) -
             f"  secret key  {epoch.root_secret_key}\n  kept in     {directory.path / ROOT_FILE}",
             flush=True,
         )
+    # Last, because peer.json shows that a founding is complete.
+    own = advertise.own_address_entry(config, directory.read_json(PEER_FILE))
+    directory.write_json(PEER_FILE, config.to_json() | {"id": me} | own)
