@@ -251,7 +251,7 @@ class Taking:
         if missing and not is_same and self._is_of_client(at_target[-1], missing[-1], known):
             raise Conflict(
                 f"{self._bucket.into} has an object of its own, which is kept; to get the source's, "
-                "delete it there and run the command again"
+                "delete it there, with its versions if they are imported, and run the command again"
             )
         return missing
 
