@@ -226,7 +226,7 @@ def same_owners(one: Table, other: Table) -> bool:
 
 
 def differing(one: Table, other: Table) -> Sequence[int]:
-    """The partitions whose sets of owners differ, in ascending order."""
+    """The partitions whose sets of owners differ, in ascending order. The tables must have equally many partitions."""
     pairs = zip(one.all_owners, other.all_owners, strict=True)
     return [number for number, (old, new) in enumerate(pairs) if old != new and set(old) != set(new)]
 

@@ -110,7 +110,8 @@ class Layout:
         return next((file for file in files if file.exists()), files[0]) if self.tls == "auto" else None
 
     def trust(self) -> Trust | None:
-        """A context that trusts the peers' certificates; None without TLS, or while the first peer has not created them."""
+        """A context that trusts the peers' certificates; None without TLS, or while the first peer has not created them.
+        Raises Invalid if the CA file is unusable."""
         from peer.client.trust import trust
 
         file = self.ca_file

@@ -335,7 +335,8 @@ def answer_other_path(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
 
 def _route_of(raw: str) -> tuple[Route, tuple[str, ...]] | None:
     """The route of a path outside of buckets, with the parameters of its handler. None if the path is unknown. Every
-    path below NODES or WORKERS has a route; its handler refuses unknown names."""
+    path below NODES or WORKERS has a route; its handler refuses unknown names. Raises Invalid if a name in the path
+    cannot be decoded."""
     if raw in _FIXED:
         return _FIXED[raw], ()
     if raw.startswith(NODES + "/"):

@@ -87,7 +87,7 @@ class VersionLister:
 
     async def of_key(self, key: bytes, after_version: str) -> VersionsPage:
         """Return a page of this key's versions alone: those older than `after_version`, or from the newest on if that
-        is "". The lister's prefix must be the key. Raises as `run`."""
+        is "" or names a null version that is gone. The lister's prefix must be the key. Raises as `run`."""
         await self._list_key(key, await self._current(self._known, key), after_version)
         return VersionsPage(self._page.entries, self._page.prefixes, self._page.next)
 

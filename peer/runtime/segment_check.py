@@ -28,6 +28,8 @@ async def open_segments(
     """Open the segments and compare them with the rows. No chunk is read. A chunk whose segment is missing or too short
     is durably marked as lost, and no longer counts as a copy. The mark is removed from one whose bytes are there again.
 
+    Segments that the last process left open are cut and sealed, and the housekeeping thread is started.
+
     Return whether there may be chunks without rows (`peer.replication.healing.adoption`). Raises StartupError, or Full
     if the result cannot be written.
     """

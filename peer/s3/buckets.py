@@ -116,7 +116,7 @@ async def head(call: S3Call) -> web.StreamResponse:
 
 
 async def location(call: S3Call) -> web.StreamResponse:
-    """GetBucketLocation: an empty element, which means us-east-1."""
+    """GetBucketLocation: an empty element, which means us-east-1. Raises NotFound if the bucket does not exist."""
     await call.context.objects.buckets.find(call.bucket, fresh=True)
     return xml_answer("LocationConstraint")
 

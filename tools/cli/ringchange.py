@@ -35,7 +35,8 @@ def drain(name: str, plan: bool) -> None:
     """Begin to move all data off a peer. It stays a member, and serves its data until that has moved.
 
     `atoll node list` shows "drained" when the peer is no longer needed. Then it can be stopped or removed. Draining is
-    refused during another change of the ring, or if fewer active peers than replicas would be left.
+    refused during another change of the ring, or if fewer active peers than replicas would be left. The command shows
+    the plan and asks first.
     """
     _change(lambda client, only: client.change_node(name, "drain", plan=only), f"Drain {name}?", plan)
 

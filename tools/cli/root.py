@@ -183,7 +183,8 @@ def config_option() -> click.Option:
 
 
 def _use_config(context: click.Context, param: click.Parameter, value: Path | None) -> None:
-    """Click callback: use the config file's values for options that are not given in another way.
+    """Click callback: use the config file's values for options that are not given in another way. Raises UsageError if
+    the file cannot be read, or has unknown keys or tables.
 
     Every command has this option, and click handles it first. So flags that do not belong to the command are refused here,
     too.

@@ -269,7 +269,7 @@ class VersionClients:
 
     async def move(self, client: str, peer: SimPeer, key: str) -> None:
         """Move the current object to another key. The source stays if it has changed meanwhile. Otherwise a delete
-        marker remains, unless the bucket never kept versions."""
+        marker remains, unless the bucket never kept versions. The outcome, also a failure, is recorded in the history."""
         target, source = self._rng.choice([other for other in self._keys if other != key]), list[Version]()
 
         async def move(store: Store) -> Moved:

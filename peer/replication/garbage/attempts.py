@@ -94,8 +94,9 @@ class Attempts:
 
     @contextmanager
     def one(self, above: bytes = NONE) -> Iterator[bytes]:
-        """Issue an attempt whose place is above the ballot `above`. It is open until the `with` block ends, or
-        `ring_changed` ends it."""
+        """Issue an attempt, the unique id of one put. While it is open, the chunks stored under it are not collected. It
+        is open until the `with` block ends, or `ring_changed` ends it. Its place, which orders the versions of an object,
+        is above the ballot `above`."""
         number = self._issued = counter_of(self._clock.next(above))
         self._open.add(number)
         try:

@@ -221,7 +221,8 @@ class AntiEntropy(Worker):
             self._note_compared(task.member, task.since_s)
 
     def _postpone(self, task: _Task, epoch: Epoch, after_s: float) -> None:
-        """Queue a task again, unless the ring has changed. Its member is not asked for `after_s` seconds."""
+        """Queue a task again, unless the ring has changed. Queued tasks of its member wait for `after_s` seconds,
+        or until `returned` or `try_again` is called."""
         if self._epoch() is epoch:
             self._tasks.append(task)
         self._asked_not_before_s[task.member] = self.env.now() + after_s
