@@ -257,3 +257,22 @@ def test_a_new_tls_option_replaces_the_stored_one_and_tls_allows_a_public_addres
     assert config.serves_tls and config.to_json()["tls"] == "auto"
     with pytest.raises(StartupError, match="--tls auto"):
         refuse_options(PeerConfig(data=Path("x"), host="0.0.0.0", advertise="10.0.0.1"))
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        x509.DuplicateExtension("twice", x509.SubjectAlternativeName.oid),
+        x509.UnsupportedGeneralNameType("x400"),
+    ],
+    ids=["duplicate", "unsupported"],
+)
+def test_a_certificate_with_unreadable_extensions_has_no_names(error: Exception) -> None:
+    """Goal: the errors that cryptography documents for `Certificate.extensions` do not reach the caller."""
+
+    class Odd:
+        @property
+        def extensions(self):
+            raise error
+
+    assert names_in(Odd()) == []
