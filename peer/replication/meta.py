@@ -90,5 +90,5 @@ def check(rows: RowStore) -> None:
 
 
 def _crc(key: bytes, value: bytes) -> bytes:
-    """The checksum of a row: the CRC-32 of its key and value, big-endian."""
+    """The checksum of a row: the CRC32 of its key and value, big-endian."""
     return zlib.crc32(value, zlib.crc32(key)).to_bytes(CRC_BYTES, "big")
