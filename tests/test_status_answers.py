@@ -162,7 +162,7 @@ def test_each_remedy_is_a_complete_sentence_for_any_number_of_peers() -> None:
 
 
 def test_a_peer_that_was_never_heard_of_may_be_starting() -> None:
-    """Goal: a peer that has just been added is not called down, and nobody is told to start it again."""
+    """Goal: a peer that has just been added is not reported as down, and the remedy does not say to restart it."""
     nodes = (node(1), node(2), node(3), node(4, "unknown"))
     told = answers_of(cluster(*nodes, codes=(("peer_down", "peer-4"),)))
     assert told["title"] == "Working, with one peer starting or down"

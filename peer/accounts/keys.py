@@ -87,7 +87,7 @@ class AccessKeys:
         return await self._table.page(b"", start, limit)
 
     async def revoke(self, access_key: str) -> None:
-        """Delete an access key, whoever owns it. A few seconds later no peer accepts it. Raises NotFound."""
+        """Delete an access key of any user. A few seconds later no peer accepts it. Raises NotFound."""
         key = await self.get(access_key)
         await self._table.delete(key.user + key.number)
         self.fresh.forget(key.user + key.number)

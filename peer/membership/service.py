@@ -361,7 +361,7 @@ class Membership:
     async def _find_others(self) -> None:
         """Look for other members until cancelled. While none is alive, contact a sample of the known addresses, or the
         seeds if none answers, with growing pauses. Otherwise run `_call_missing` about every MISSING_S. A leaving peer
-        contacts nobody."""
+        makes no calls."""
         while True:
             try:
                 async with asyncio.timeout(MISSING_S * (0.5 + self._rng.random())):

@@ -173,7 +173,7 @@ def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | Non
 
 def _type(name: str, typed: str | None) -> None:
     """Raise UnsafeRefusal unless the user repeats the peer's name; --yes is not enough. `typed`: the value of
-    --confirm; None: prompt for the name, or refuse if nobody can be asked."""
+    --confirm; None: prompt for the name, or refuse if no prompt is possible."""
     if typed is None:
         if not can_ask():
             raise UnsafeRefusal(f"cannot ask here, so nothing was done; give --confirm {name}")

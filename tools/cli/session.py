@@ -242,7 +242,7 @@ def can_ask() -> bool:
 
 def confirm_or_warn(danger: str) -> None:
     """Ask whether to go on despite `danger`, a sentence without its full stop. Raises UnsafeRefusal unless the answer
-    is yes. With --yes, or if nobody can be asked, only prints a warning."""
+    is yes. With --yes, or if no prompt is possible, only prints a warning."""
     if can_ask() and not current().yes:
         confirm(f"{danger}. Go on?")
     else:
