@@ -14,28 +14,27 @@ from __future__ import annotations
 import http.client
 import json
 import os
-import random
 import shutil
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from peer.client import Client
 from peer.client.trust import Trust, trust
 from tests import forked
+from tests.ports import Block
 from tests.waiting import pause
 from tools.devcluster import LAUNCHER
-from tools.devlayout import DevError, Layout, Place, check_ports, last_words, peer_command, peer_environment
+from tools.devlayout import DevError, Layout, Place, last_words, peer_command, peer_environment
 
 READY_S = 60.0
 STOP_S = 20.0
 PATIENCE_S = 60.0  # of clients; long, so that no test fails on a busy machine
-FOUND_TRIES = 5
 FEW = ("--partition-power", "8")
 """Starts and changes of the ring take time for each partition, so 256 are several times faster than 4,096."""
 
@@ -86,7 +85,8 @@ class ClusterWorld:
         ca_file: Path | None = None,
         executed: bool = False,
     ) -> None:
-        self.layout = Layout(directory, peers, free_base(peers), replicas, tls)
+        self._ports = Block()
+        self.layout = Layout(directory, peers, self._ports.first, replicas, tls)
         self._ca_file = ca_file
         self._trust: Trust | None = None
         self.plain: set[int] = set()  # peers without TLS, while the others use it
@@ -114,6 +114,7 @@ class ClusterWorld:
         """Delete the data, as a run of all tests would otherwise use tens of gigabytes. Keep the logs, and the data if the
         block failed."""
         self.close()
+        self._ports.release()
         if kind is None:
             for place in self.layout.places:
                 shutil.rmtree(place.directory, ignore_errors=True)
@@ -121,17 +122,9 @@ class ClusterWorld:
     # --- life
 
     def start_all(self) -> None:
-        """Found the cluster, let the others join, and wait until all are ready. If another process has taken a port
-        meanwhile, choose new ones."""
-        for tries in range(FOUND_TRIES):
-            self.start(0)
-            try:
-                self.wait_ready(0)
-                break
-            except DevError as error:
-                if "cannot be used" not in str(error) or tries == FOUND_TRIES - 1:
-                    raise
-                self.layout = replace(self.layout, port=free_base(self.layout.peers))
+        """Found the cluster, let the others join, and wait until all are ready."""
+        self.start(0)
+        self.wait_ready(0)
         others = range(1, self.layout.peers)
         for index in others:
             self.start(index)
@@ -373,8 +366,8 @@ class ClusterWorld:
 
     def _ready(self, index: int) -> bool:
         """Whether the peer says that it is ready. `_unready` then has the body of its answer."""
-        if not (self.place(index).directory / "peer.json").exists():
-            return False  # another process may answer on its port
+        if not self.place(index).initialised:
+            return False
         try:
             connection = self.connection(index, 2.0)
             try:
@@ -407,17 +400,3 @@ class ClusterWorld:
                     f"not within {deadline_s:g} s: {what}; {self._unready} the log ends with: {words}"
                 )
             pause(began_s)
-
-
-def free_base(peers: int) -> int:
-    """Return a random port from which on all ports of a cluster are free. It is random so that parallel runs rarely
-    collide."""
-    chance = random.SystemRandom()
-    for _ in range(200):
-        port = chance.randrange(10_000, 31_000, 100)  # below the ports of outgoing connections
-        try:
-            check_ports(Layout(Path(), peers, port, 3).places)
-        except DevError:
-            continue
-        return port
-    raise DevError("no free range of ports on this machine")

@@ -16,12 +16,15 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 from urllib.parse import unquote_to_bytes
 
 from aiohttp import web
 
 from peer.etag import etag_of, etag_of_parts
+from tests.ports import Block
+from tools.devlayout import Layout
 
 KEPT = ("x-atoll-meta-", "cache-control", "content-encoding", "x-atoll-cut")
 """The beginnings of the headers that are returned with an object."""
@@ -74,7 +77,7 @@ class FakePeer:
 
     cluster: FakeCluster
     name: str
-    port: int = 0
+    port: int
     state: str = "alive"
     faults: deque[str] = field(default_factory=deque)
     """For the next object or bucket requests: "503", "busy-forever", "lose-answer" (done, then cut), "drop" (not done, cut),
@@ -128,7 +131,6 @@ class FakePeer:
         self.listener = await loop.create_server(
             self.runner.server, "127.0.0.1", self.port, reuse_address=True
         )
-        self.port = self.listener.sockets[0].getsockname()[1]
 
     async def _stop(self) -> None:
         runner, self.runner = self.runner, None
@@ -336,7 +338,9 @@ class FakeCluster:
         self.worker_states: dict[str, str] = {}
         self.worker_rates: dict[str, float] = {}
         self.page_limit = 1000
-        self.peers = [FakePeer(self, f"peer-{i + 1}") for i in range(peers)]
+        self._ports = Block(peers)
+        places = Layout(Path(), peers, self._ports.first, replicas).places
+        self.peers = [FakePeer(self, place.name, place.api_port) for place in places]
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
 
@@ -353,6 +357,7 @@ class FakeCluster:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(10)
         self._loop.close()
+        self._ports.release()
 
     async def _settle(self) -> None:
         """Let the tasks of accepted and aborted connections end before the loop stops."""

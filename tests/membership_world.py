@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import socket
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
@@ -12,6 +11,7 @@ from gossip.config import Config
 from gossip.record import Record
 from peer.errors import Unavailable
 from peer.membership.service import Membership, MemberView, Transport
+from tests.ports import free_port
 from tests.waiting import until
 
 CLUSTER = "c1" * 16
@@ -26,13 +26,6 @@ FAST = Config(
     reconnect_interval_s=0.3,
 )
 DEADLINE_S = 90.0
-
-
-def free_port() -> int:
-    """Return a free UDP port, which another process could still take."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 class Town:

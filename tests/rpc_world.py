@@ -18,6 +18,7 @@ from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.listener import Listener, Service
 from peer.rpc.peers import Peers
 from peer.rpc.stats import Stats
+from tests.ports import free_port
 from tests.waiting import until
 
 KEY = bytes(range(32))
@@ -66,10 +67,10 @@ class Peer:
             "bulk": self.bulk_server,
         }
         self.listener = Listener(lambda: self.hello, key, self.services, stats=self.stats)
-        self.address = ("127.0.0.1", 0)
+        self.address = ("127.0.0.1", free_port())
 
     async def start(self) -> None:
-        self.address = ("127.0.0.1", await self.listener.start("127.0.0.1", self.address[1]))
+        await self.listener.start(*self.address)
 
     def knows(self, *others: Peer) -> None:
         """Add the addresses of other peers to this peer's address book."""

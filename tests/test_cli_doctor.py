@@ -16,8 +16,9 @@ from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig
 from peer.storage.syscalls import FileSystem
 from tests.cli_runner import Atoll, Ran
-from tests.cluster_world import ClusterWorld, free_base
+from tests.cluster_world import ClusterWorld
 from tests.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
+from tests.ports import free_base
 from tools.cli import checkup
 
 NOW = parse_time("2026-01-01T00:00:00Z")

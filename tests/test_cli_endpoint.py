@@ -18,6 +18,7 @@ from peer.client.wire import SILENCE_S
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
 from tests.fake_api import ACCESS_KEY, SECRET_KEY, fake_cluster
+from tests.ports import free_port
 from tests.test_api_accounts import PASSWORD, post
 from tools.cli.common_options import Settings
 from tools.cli.profiles import set_token, write_profile
@@ -28,7 +29,7 @@ class Listener(ThreadingHTTPServer):
     """A peer that names `members` (id -> address) to anyone, refuses everything else, and records all credentials."""
 
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+        super().__init__(("127.0.0.1", free_port()), _Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.members = {secrets.token_hex(8): self.url}
         self.credentials: list[str] = []

@@ -23,7 +23,8 @@ from ring.epoch import Epoch
 from ring.placement import place as placed
 from tests import forked
 from tests.cluster_tools import files_below
-from tests.cluster_world import ClusterWorld, free_base
+from tests.cluster_world import ClusterWorld
+from tests.ports import free_base
 from tests.waiting import wait_until
 from tools.devlayout import last_words, peer_environment
 

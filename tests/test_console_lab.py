@@ -14,7 +14,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 
 from tests.browser import CHROMIUM, MISSING, browsers, page_of, until
-from tests.cluster_world import free_base
+from tests.ports import free_base
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
 

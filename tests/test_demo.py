@@ -8,7 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.cluster_world import free_base
+from tests.ports import free_base
 from tests.waiting import wait_until
 
 DEADLINE_S = 400.0

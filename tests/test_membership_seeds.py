@@ -12,7 +12,8 @@ from gossip.record import Record
 from peer.errors import Unavailable
 from peer.membership.addressbook import Address, AddressBook
 from peer.membership.service import ADDRESSES_MOST, Membership, Transport
-from tests.membership_world import CLUSTER, FAST, KEY, Town, address_of, free_port, run, state, three
+from tests.membership_world import CLUSTER, FAST, KEY, Town, address_of, run, state, three
+from tests.ports import free_port
 from tests.waiting import until
 
 

@@ -22,7 +22,8 @@ import yaml
 
 from peer.runtime.settings import DEFAULT_PORT, PeerConfig, parse_time
 from tests.cluster_tools import MIB, content
-from tests.cluster_world import ClusterWorld, free_base
+from tests.cluster_world import ClusterWorld
+from tests.ports import free_base
 from tests.test_docs import every_option, parse
 from tests.unit_sandbox import USER
 from tests.waiting import wait_until

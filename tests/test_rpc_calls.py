@@ -12,6 +12,7 @@ import pytest
 from peer.errors import AtollError, Invalid, Refused, Unavailable
 from peer.rpc import link as link_module
 from peer.rpc import peers as peers_module
+from tests.ports import free_port
 from tests.rpc_world import KEY, Peer, Run, member, peers
 from tests.waiting import until
 
@@ -41,8 +42,8 @@ def test_answers_distinguishes_a_present_an_absent_and_a_silent_member(run: Run)
             assert await a.peers.answers(*b.address, b.id, 5.0) is True
             assert await a.peers.answers(*b.address, member(3), 5.0) is False
             assert await a.peers.answers(*a.address, member(3), 5.0) is False
-            with socket.create_server(("127.0.0.1", 0)) as silent:
-                port = silent.getsockname()[1]
+            port = free_port()
+            with socket.create_server(("127.0.0.1", port)):
                 assert await a.peers.answers("127.0.0.1", port, b.id, 0.1) is None
             assert await a.peers.answers("127.0.0.1", port, b.id, 5.0) is False
 

@@ -19,6 +19,7 @@ from peer.tls import listener as gates
 from peer.tls.certificates import Certificates, Files
 from peer.tls.listener import TlsListener
 from tests.certificates import TestAuthority, new_authority, put_pair
+from tests.ports import free_port
 from tests.test_api_stalls import context_of
 from tests.waiting import until
 
@@ -50,7 +51,7 @@ def with_listener(certificates: Certificates, play: Callable[[TlsListener, int],
 
     async def run() -> None:
         listener = TlsListener(Echo, certificates, lambda: REFUSAL)
-        await listener.open("127.0.0.1", 0, 100)
+        await listener.open("127.0.0.1", free_port(), 100)
         try:
             async with asyncio.timeout(DEADLINE_S):
                 await play(listener, listener.sockets[0].getsockname()[1])
@@ -122,7 +123,7 @@ def test_plain_http_and_malformed_requests_are_counted_as_status_400(
         replica: Any = SimpleNamespace(me="ab" * 8, epochs=SimpleNamespace(current=None))
         context = context_of(replica, SimpleNamespace(), HttpLimits())
         server = ApiServer(context)
-        port = await server.start("127.0.0.1", 0, certificates)
+        port = await server.start("127.0.0.1", free_port(), certificates)
         try:
             async with asyncio.timeout(DEADLINE_S):
                 for tls in (None, trust(str(tmp_path / "ca.pem")), None):

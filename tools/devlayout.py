@@ -6,13 +6,13 @@ holds the options that the cluster was founded with. The running `atoll dev` hol
 
 from __future__ import annotations
 
+import atexit
 import fcntl
 import json
 import os
 import signal
 import socket
 import sys
-import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 HOST = "127.0.0.1"
 PORTS_APART = 10
+BLOCK_PORTS = 100
+"""Ports are reserved in blocks of this size, which begin at its multiples."""
 MAX_PEERS = 100
 LOG_KEEP_BYTES = 1 << 20
 
@@ -322,7 +324,7 @@ def check_ports(places: Sequence[Place]) -> None:
         for port, use, kind in uses:
             if not 0 < port < 65536:
                 raise DevError(f"port {port} ({use} of {place.name}) does not exist: choose a lower --port")
-            if not _is_free(port, kind):
+            if not is_free(port, kind):
                 raise DevError(
                     f"port {port} ({use} of {place.name}) is in use on {HOST}: stop what listens there "
                     f"(`ss -lntup 'sport = :{port}'` names it), or choose other ports with --port "
@@ -330,7 +332,7 @@ def check_ports(places: Sequence[Place]) -> None:
                 )
 
 
-def _is_free(port: int, kind: socket.SocketKind) -> bool:
+def is_free(port: int, kind: socket.SocketKind) -> bool:
     """Whether a socket of this kind can use the port. Raises DevError if that needs privileges."""
     with socket.socket(socket.AF_INET, kind) as probe:
         if kind == socket.SOCK_STREAM:
@@ -345,40 +347,39 @@ def _is_free(port: int, kind: socket.SocketKind) -> bool:
     return True
 
 
-_reserved: dict[int, int] = {}  # descriptors of locked files, held until this process ends
+_reserved: dict[int, socket.socket] = {}  # by the first port of the block; held until this process ends
 
 
 def free_port(peers: int) -> int:
     """The first port of a range in which all ports of a cluster of `peers` are free now. Raises DevError if there is
     none.
 
-    The range stays reserved until this process ends: other processes of this user that call this, such as tests that
-    run at the same time, get other ranges. This process may get the same one again while its ports are free.
+    The range stays reserved until this process ends: other processes that call this, such as tests that run at the same
+    time, get other ranges. This process may get the same one again while its ports are free.
     """
-    for port in range(17400, 60000, PORTS_APART * MAX_PEERS):
-        if not _reserve(port):
-            continue
-        try:
-            check_ports(Layout(Path(), peers, port, 3).places)
-        except DevError:
-            continue
-        return port
+    for port in range(17400, 60000, BLOCK_PORTS):
+        blocks = range(port, port + PORTS_APART * peers, BLOCK_PORTS)
+        for block in blocks:
+            if block not in _reserved and (held := reserve(block)) is not None:
+                _reserved[block] = held
+                atexit.register(held.close)
+        if all(block in _reserved for block in blocks):
+            with suppress(DevError):
+                check_ports(Layout(Path(), peers, port, 3).places)
+                return port
     raise DevError("no free range of ports on this machine")
 
 
-def _reserve(port: int) -> bool:
-    """Reserve the range that begins at this port until this process ends, by a lock on a temporary file. Returns False
-    if another process of this user has reserved it."""
-    if port not in _reserved:
-        path = Path(tempfile.gettempdir()) / f"atoll-ports-{os.getuid()}-{port}"
-        file = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
-        try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except OSError:
-            os.close(file)
-            return False
-        _reserved[port] = file
-    return True
+def reserve(block: int) -> socket.socket | None:
+    """Reserve the block that begins at this port until the returned socket is closed. None if it is reserved already."""
+    # An abstract name is valid exactly where the ports are: for all users of one network namespace.
+    held = socket.socket(socket.AF_UNIX)
+    try:
+        held.bind(f"\0atoll-ports-{block}")
+    except OSError:
+        held.close()
+        return None
+    return held
 
 
 def live_pid(place: Place) -> int | None:
