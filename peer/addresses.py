@@ -1,8 +1,10 @@
-"""Hosts and their ports."""
+"""Hosts, their ports, and networks."""
 
 from __future__ import annotations
 
 import ipaddress
+
+Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 def address_text(host: str, port: int) -> str:

@@ -155,10 +155,10 @@ async def console(call: Call) -> web.StreamResponse:
 
 
 def over_tls(call: Call) -> bool:
-    """Whether the browser that sends the request uses TLS, to this peer or to a proxy in front of it. For a proxy this
-    is inferred from the request's Origin, or else from the cluster's public URL."""
+    """Whether the browser that sends the request uses TLS, to this peer or to a proxy in front of it. For a proxy that
+    is not trusted this is inferred from the request's Origin, or else from the cluster's public URL."""
     origin = call.request.headers.get("Origin")
-    return call.context.certificates is not None or by_https(origin, call.context.accounts.public_url)
+    return call.request.secure or by_https(origin, call.context.accounts.public_url)
 
 
 def _is_own(call: Call) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
@@ -51,6 +52,7 @@ OPERATIONS: dict[str, str] = {
     OTHER: "",
 }
 """Operation -> the kind under which `atoll status` and the events count it; "" if it is no work for a client."""
+_HOST: Final = re.compile(r"([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?")
 
 
 class ArchiveNames:
@@ -98,6 +100,8 @@ class ApiContext(context.Context):
     """Makes the answer to GET /metrics for an Accept header: the page and its Content-Type."""
     metrics_public: bool = False
     """Whether GET /metrics needs no credentials."""
+    has_public_url: bool = False
+    """Whether `accounts.public_url` is from `--public-url`, and not merely this peer's address."""
     requests: Requests = field(default_factory=lambda: Requests("api", OPERATIONS))
     lab: Lab = field(default_factory=lambda: Lab(""))
     archived: ArchiveNames = field(default_factory=ArchiveNames)
@@ -105,3 +109,12 @@ class ApiContext(context.Context):
 
 Call: TypeAlias = context.Call[ApiContext]
 """One request to the API."""
+
+
+def links_url(call: Call) -> str:
+    """The URL with which links in the answer begin: `--public-url`, else the address at which the client has reached a
+    trusted proxy, else this peer's. Not for mails, because the client chooses the Host header."""
+    host = call.request.headers.get("Host", "")
+    if call.forwarded and not call.context.has_public_url and _HOST.fullmatch(host):
+        return f"{call.request.scheme}://{host}"
+    return call.context.accounts.public_url

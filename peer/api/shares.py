@@ -10,7 +10,7 @@ from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.principal import ROOT
 from peer.accounts.records import ROOT_USER, Link, key_in
 from peer.api.arguments import Fields, read_json
-from peer.api.context import Call
+from peer.api.context import Call, links_url
 from peer.errors import Invalid
 from peer.objects.names import check_key
 from peer.times import SECOND_US, iso_time
@@ -99,7 +99,7 @@ def _entry(call: Call, link: Link) -> dict[str, Any]:
     accounts = call.context.accounts
     return {
         "id": id_text(link),
-        "url": f"{accounts.public_url}/s/{accounts.links.token_of(link)}",
+        "url": f"{links_url(call)}/s/{accounts.links.token_of(link)}",
         "bucket": link.bucket,
         "prefix" if link.is_prefix else "key": link.key.decode("utf-8", "replace"),
         "version": link.version or None,

@@ -30,10 +30,9 @@ def is_of_s3(call: Call) -> bool:
 
 
 def strayed(call: Call) -> WrongPort:
-    """The error with the address of this peer's S3 port."""
-    return WrongPort(
-        f"This is the port of Atoll's HTTP API. Give S3 clients {call.context.endpoints.all[0].s3_url}"
-    )
+    """The error with the address of this peer's S3 port, unless the client has come through a proxy."""
+    address = "the proxy's address for S3" if call.forwarded else call.context.endpoints.all[0].s3_url
+    return WrongPort(f"This is the port of Atoll's HTTP API. Give S3 clients {address}")
 
 
 def as_xml(error: WrongPort, request_id: str) -> bytes:

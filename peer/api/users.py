@@ -16,7 +16,7 @@ from peer.accounts.tables import read_records
 from peer.accounts.throttles import signed_in_us
 from peer.accounts.users import NewUser, check_role
 from peer.api.arguments import Fields, read_json
-from peer.api.context import Call
+from peer.api.context import Call, links_url
 from peer.api.limits import limits_in, limits_out
 from peer.api.objects import operation_of
 from peer.errors import Conflict, Invalid
@@ -148,7 +148,7 @@ async def make_link(call: Call, name: str) -> web.StreamResponse:
     ticket = await accounts.signin.make_link(await accounts.users.find(name))
     until_us = call.context.replica.env.wall_us() + LINK_S * SECOND_US
     return web.json_response(
-        {"url": f"{accounts.public_url}/#/~in/{ticket}", "expires": iso_time(until_us)},
+        {"url": f"{links_url(call)}/#/~in/{ticket}", "expires": iso_time(until_us)},
         status=201,
         headers={"Cache-Control": "no-store"},
     )

@@ -5,6 +5,7 @@ Start at `server`; a surface (`peer.api`, `peer.s3`) derives from its `Server`.
 server        one port: listening, request ids, errors, stopping
 protocol      aiohttp's protocol, changed where its defaults would mislead a client
 context       what handlers get: the parts of a peer, and one request (`Call`)
+proxies       the client of a request that has passed reverse proxies
 limits        seconds and bytes that clients may take
 bodies        request and response bodies, and the limits for clients that stall
 sending       sends an object to a client

@@ -14,6 +14,7 @@ from peer.errors import UnknownArgument
 from peer.http.accounting import OTHER, Requests
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
+from peer.http.proxies import Proxies
 from peer.objects.callers import CALLER
 from peer.objects.deletions import Deletions
 from peer.objects.store import Objects
@@ -28,6 +29,7 @@ class Context:
     accounts: Accounts
     requests: Requests
     limits: HttpLimits = field(default_factory=HttpLimits)
+    proxies: Proxies = field(default_factory=Proxies)
     transfers: Transfers = field(init=False)
     deletions: Deletions = field(init=False)
     certificates: Certificates | None = None
@@ -47,6 +49,7 @@ class Call(Generic[ContextT_co]):
     """One request, decoded. `operation` is the name under which it is counted (`accounting`), once that is known."""
 
     request: web.BaseRequest
+    """Its `remote`, `scheme` and `secure` are those of the client, also behind a trusted proxy."""
     context: ContextT_co
     id: str
     method: str
@@ -58,6 +61,8 @@ class Call(Generic[ContextT_co]):
     """Headers that are added to the answer, even if it is an error."""
     audited: tuple[str, str] | None = None
     """The action for the audit log, and what it is done to (see `audit`); None if the request is not audited."""
+    forwarded: bool = False
+    """Whether a trusted proxy has said who the client is, or how it has connected."""
 
     def act_for(self, principal: Principal) -> None:
         """Record `principal` as the sender, and set CALLER, which limits the look-up of buckets to its tenant. Checks no
@@ -78,6 +83,12 @@ class Call(Generic[ContextT_co]):
     def origin(self) -> Origin:
         """The client's network, and the first 200 characters of its User-Agent."""
         return Origin(network_of(self.request.remote), self.request.headers.get("User-Agent", "")[:200])
+
+    def judged_by(self, key: str) -> web.BaseRequest:
+        """Return the request for a policy's condition `key` about the client's connection. Warns operators if a proxy
+        hides that connection."""
+        self.context.proxies.warn_if_hidden(self.request, key, believed=self.forwarded)
+        return self.request
 
     def argument(self, name: str, default: str = "") -> str:
         """Return a query parameter; `default` if it is missing."""

@@ -23,7 +23,7 @@ from peer.http.context import Call, Context
 from peer.http.protocol import HttpServer, encoded
 from peer.http.urls import without_secrets
 from peer.logs import PEER
-from peer.objects.callers import CALLER, NOBODY
+from peer.objects.callers import ADDRESS, CALLER, NOBODY
 from peer.requestid import CURRENT, is_sane
 from peer.tls.certificates import Certificates
 from peer.tls.listener import TlsListener
@@ -142,10 +142,14 @@ class Server(ABC, Generic[ContextT]):
         requests.begun += 1
         given = request.headers.get(REQUEST_ID)
         request_id = given if given is not None and is_sane(given) else self._next_id()
-        # Both hold for the task of this connection until its next request, and for every task that it starts.
+        # These hold for this request, and for every task that it starts.
         CURRENT.set(request_id)
         CALLER.set(NOBODY)
         call = self.call_type(request, self.context, request_id, request.method, {})
+        if hdrs.X_FORWARDED_FOR in request.headers or hdrs.X_FORWARDED_PROTO in request.headers:
+            call.request = self.context.proxies.seen_through(request)
+            call.forwarded = call.request is not request
+            ADDRESS.set(call.request.remote or "")
         code, ended = GONE, OK
         try:
             if hdrs.TRANSFER_ENCODING in request.headers:

@@ -20,6 +20,7 @@ from peer.buffers import BufferPool
 from peer.console.lab import Lab
 from peer.errors import AtollError
 from peer.http.accounting import AllPorts, Requests
+from peer.http.proxies import Proxies
 from peer.metrics.page import Metrics
 from peer.notifications.sender import Sender
 from peer.notifications.targets import Targets
@@ -52,7 +53,7 @@ from peer.runtime.mail import carrier_of, hook_of
 from peer.runtime.masterkeys import masters_of
 from peer.runtime.network import Network
 from peer.runtime.realenv import DiskThreads, LoopEnv
-from peer.runtime.settings import ACCOUNTS, MAX_CHUNK_BYTES, PeerConfig
+from peer.runtime.settings import ACCOUNTS, MAX_CHUNK_BYTES, PeerConfig, parse_networks
 from peer.s3.context import S3Context
 from peer.s3.routes import KINDS as S3_OPERATIONS
 from peer.s3.server import S3Server
@@ -62,7 +63,7 @@ from peer.status.endpoints import Endpoints
 from peer.status.events import Events
 from peer.status.health_journal import HealthJournal
 from peer.status.history import History
-from peer.status.journal import ClusterJournal, Journal
+from peer.status.journal import WARNING, ClusterJournal, Journal
 from peer.status.lookup import Lookup
 from peer.status.reporter import Reporter
 from peer.status.sources import Running, Sources
@@ -261,11 +262,14 @@ class Assembly:
         targets = Targets(self.replica, self.accounts.sealer, Webhooks())
         self.sender = Sender(self.replica, self.rows, objects, targets)
         self.running.notifications = self.sender.info
+        note = partial(self.reporter.process, "client_hidden", level=WARNING)
+        proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
         context = ApiContext(
             objects=objects,
             accounts=self.accounts,
             requests=self.requests,
             limits=config.limits,
+            proxies=proxies,
             replica=self.replica,
             targets=targets,
             cluster=self.cluster,
@@ -287,6 +291,7 @@ class Assembly:
                 self.sender,
             ).render,
             metrics_public=config.metrics_public,
+            has_public_url=bool(config.public_url),
             lab=Lab(dev_socket()),
         )
         self.api = ApiServer(context)
@@ -295,6 +300,7 @@ class Assembly:
             accounts=self.accounts,
             requests=self.s3_requests,
             limits=config.limits,
+            proxies=proxies,
             replica=self.replica,
             targets=targets,
             domain=config.domain,

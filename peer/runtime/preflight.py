@@ -7,10 +7,11 @@ import errno
 import logging
 import os
 import socket
+from urllib.parse import urlsplit
 
 from peer.addresses import is_loopback
 from peer.errors import StartupError
-from peer.runtime.settings import PeerConfig
+from peer.runtime.settings import PeerConfig, remembered
 from peer.storage.datadir import DataDir
 
 log = logging.getLogger(__name__)
@@ -37,7 +38,10 @@ def unsafe_switches() -> frozenset[str]:
 
 
 def refuse_options(config: PeerConfig) -> None:
-    """Raise StartupError if `--host` is not a loopback address, and neither TLS nor `--insecure` is given."""
+    """Raise StartupError if `--host` is not a loopback address, and neither TLS nor `--insecure` is given, or
+    if `--public-url` has a path. A path with which the peer has run before is only warned of, so that it restarts."""
+    if (problem := _path_problem(config)) and remembered(config.data).get("public_url") != config.public_url:
+        raise StartupError(problem)
     if not (config.insecure or config.serves_tls or is_loopback(config.host)):
         _resolve(config.host)  # report a mistyped address first
         raise StartupError(
@@ -46,8 +50,20 @@ def refuse_options(config: PeerConfig) -> None:
         )
 
 
+def _path_problem(config: PeerConfig) -> str:
+    """The message about a path in `--public-url`; "" if it has none."""
+    if not urlsplit(config.public_url).path.strip("/"):
+        return ""
+    return (
+        f"--public-url {config.public_url}: the page and share links do not work below a path;"
+        " give Atoll a host name or a port of its own, as in https://files.example.org"
+    )
+
+
 def warn_of_options(config: PeerConfig) -> None:
-    """Log a warning if `--registration-domains` cannot keep strangers out, because no address can be confirmed."""
+    """Log a warning for each option with which the peer starts, but which cannot work."""
+    if problem := _path_problem(config):
+        log.warning("%s", problem)
     if config.registration == "open" and config.registration_domains and not config.smtp:
         log.warning(
             "without a mail server, anyone can register by typing an address of --registration-domains;"

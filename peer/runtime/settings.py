@@ -24,7 +24,7 @@ from typing import Any, get_args, get_type_hints
 from urllib.parse import urlsplit
 
 from gossip.record import HOST_BYTES, NAME_BYTES
-from peer.addresses import address_text
+from peer.addresses import Network, address_text
 from peer.errors import Invalid, StartupError
 from peer.etag import DEFAULT_CHUNK_BYTES
 from peer.http.limits import HttpLimits
@@ -123,6 +123,8 @@ class PeerConfig:
     """S3 requests to the host BUCKET.DOMAIN are for that bucket; empty: all requests name the bucket in their path."""
     public_url: str = ""
     """The URL at which people reach the HTTP API, for links in answers and mails; empty: that of the advertised host."""
+    trusted_proxies: str = "off"
+    """The addresses and networks of reverse proxies (`peer.http.proxies`), separated by commas; "off": none."""
     encryption_key_file: Path | None = None
     """The file with the master keys of encrypted buckets (`peer.runtime.masterkeys`)."""
     encryption_key_command: str = ""
@@ -388,6 +390,10 @@ def _problems(config: PeerConfig) -> list[str]:
         "the root access key and the file with its secret belong together "
         "(ATOLL_ROOT_ACCESS_KEY, ATOLL_ROOT_SECRET_KEY_FILE)",
     )
+    try:
+        parse_networks(config.trusted_proxies)
+    except Invalid as problem:
+        found.append(str(problem))
     return found + _text_problems(config)
 
 
@@ -481,6 +487,30 @@ def _is_url(text: str) -> bool:
         return False
     plain = text.isascii() and text.isprintable() and not set(text) & set(' "<>\\?#@')
     return plain and parts.scheme in ("http", "https") and host is not None and _is_host(host)
+
+
+def parse_networks(text: str) -> tuple[Network, ...]:
+    """The networks in the value of `--trusted-proxies`; none for "off". Raises Invalid."""
+    return () if text == "off" else tuple(map(_network, text.replace(",", " ").split()))
+
+
+def _network(text: str) -> Network:
+    """One network or address; IPv4 if it is written as IPv4-mapped IPv6. Raises Invalid."""
+    try:
+        network = ipaddress.ip_network(text)
+    except ValueError:
+        raise Invalid(
+            f"--trusted-proxies {text[:80]!r}: give addresses or whole networks, as in 10.0.0.5,10.1.0.0/24,::1, or `off`"
+        ) from None
+    if isinstance(network, ipaddress.IPv6Network) and network.subnet_of(
+        ipaddress.IPv6Network("::ffff:0:0/96")
+    ):
+        network = ipaddress.IPv4Network((network.network_address.packed[12:], network.prefixlen - 96))
+    if not network.prefixlen:
+        raise Invalid(
+            f"--trusted-proxies {text} would let every client choose its own address; name only the proxies"
+        )
+    return network
 
 
 def parse_address(text: str) -> tuple[str, int]:

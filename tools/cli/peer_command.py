@@ -125,6 +125,10 @@ peer_options = _options(
     ),
     ("--domain", _text("DOMAIN", "Also accept S3 requests to BUCKET.DOMAIN.")),
     ("--public-url", _text("URL", "The API's address for people; links begin with it.")),
+    (
+        "--trusted-proxies",
+        _text("NETWORKS", "Believe X-Forwarded-For and -Proto from these, separated by commas.  [off]"),
+    ),
     ("--encryption-key-file", _text("FILE", "Holds the master key of encrypted buckets.", type=_FILE)),
     ("--encryption-key-command", _text("COMMAND", "A command that prints it, instead of a file.")),
     ("--insecure/--secure", {"default": None, "help": "Serve beyond loopback without TLS."}),

@@ -1,0 +1,107 @@
+"""Who the client of a request is, and whether it uses TLS, if reverse proxies stand between it and the peer.
+
+PROXY-1  X-Forwarded-For and X-Forwarded-Proto count only if the connection comes from a trusted proxy.
+PROXY-2  Each proxy appends the address of its own client to X-Forwarded-For, and the client may have sent anything. So the
+    list is read from its end, up to the first entry that is not a trusted proxy.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import logging
+import re
+import time
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Final
+
+from aiohttp import hdrs, web
+
+from peer.addresses import Network
+
+log = logging.getLogger(__name__)
+
+UNKNOWN: Final = ""
+"""The client's address if a trusted proxy names something else, such as `unknown`. It lies in no network."""
+HOPS_MOST: Final = 32
+"""Entries of X-Forwarded-For that are read. A client behind more proxies is UNKNOWN."""
+WARN_EVERY_S: Final = 3600.0
+SIGNS: Final = (hdrs.X_FORWARDED_FOR, hdrs.X_FORWARDED_PROTO, hdrs.FORWARDED, "X-Real-IP")
+"""Headers that show that a request has passed a proxy."""
+_ENTRY_CHARACTERS: Final = 80
+_WITH_PORT: Final = re.compile(r"\[([^\]]+)\](?::[0-9]+)?|([0-9.]+):[0-9]+")
+
+
+class Proxies:
+    """The proxies that one peer trusts."""
+
+    def __init__(
+        self,
+        networks: tuple[Network, ...] = (),
+        note: Callable[[str], None] = lambda warning: None,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
+        """`note` gets each warning besides the log."""
+        self._networks = networks
+        self._note = note
+        self._now = now
+        self._quiet_until_s = now()
+        self._hop = lru_cache(4096)(self._read_hop)
+
+    def seen_through(self, request: web.BaseRequest) -> web.BaseRequest:
+        """Return a copy of the request with the `remote` and `scheme` of its client; the request itself unless it comes
+        from a trusted proxy. If all addresses are those of trusted proxies, the first one is the client."""
+        client, trusted = self._hop(request.remote or UNKNOWN)
+        if not trusted:
+            return request
+        passed = 0
+        for entry in reversed(_entries(request, hdrs.X_FORWARDED_FOR)):
+            passed += 1
+            client, trusted = self._hop(entry[:_ENTRY_CHARACTERS] if passed <= HOPS_MOST else UNKNOWN)
+            if not trusted:
+                break
+        scheme = request.scheme
+        if schemes := _entries(request, hdrs.X_FORWARDED_PROTO):
+            # Most proxies replace this header. Where they append, the entry of the client's own proxy counts.
+            scheme = "https" if schemes[-max(passed, 1) :][0].lower() == "https" else "http"
+        return request.clone(remote=client, scheme=scheme)
+
+    def warn_if_hidden(self, request: web.BaseRequest, key: str, *, believed: bool) -> None:
+        """Warn if a policy's condition `key` is about to be judged by a proxy in place of its client; once in
+        WARN_EVERY_S. `believed`: whether `request` is a copy from `seen_through`."""
+        headers = request.headers
+        if (believed and hdrs.X_FORWARDED_FOR in headers) or not any(name in headers for name in SIGNS):
+            return
+        if self._now() < self._quiet_until_s:
+            return
+        self._quiet_until_s = self._now() + WARN_EVERY_S
+        sender, trusted = self._hop(request.remote or UNKNOWN)
+        remedy = (
+            "make that proxy send X-Forwarded-For and X-Forwarded-Proto"
+            if trusted
+            else "if that is a proxy of yours, name it in --trusted-proxies"
+        )
+        warning = (
+            f"a bucket policy with {key} judged a forwarded request by the connection from {sender},"
+            f" not by its client; {remedy}"
+        )
+        log.warning("%s", warning)
+        self._note(warning)
+
+    def _read_hop(self, entry: str) -> tuple[str, bool]:
+        """The address in an entry, without brackets, port and zone, and whether it is that of a trusted proxy."""
+        if found := _WITH_PORT.fullmatch(entry):
+            entry = found[1] or found[2]
+        try:
+            address = ipaddress.ip_address(entry.partition("%")[0])
+        except ValueError:
+            return UNKNOWN, False
+        if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
+            address = address.ipv4_mapped
+        return str(address), any(address in network for network in self._networks)
+
+
+def _entries(request: web.BaseRequest, name: str) -> list[str]:
+    """The entries of a header that is a list, from all of its lines."""
+    entries = (entry.strip() for entry in ",".join(request.headers.getall(name, ())).split(","))
+    return [entry for entry in entries if entry]
