@@ -230,7 +230,7 @@ def test_sign_ins_are_limited_and_audited_by_the_clients_network(peer: ClusterWo
     assert post(peer, "/v1/users", {"name": "ann", "password": PASSWORD}, {FOR: ANN}).status == 201
     assert [sign_in(BOB, "wrong").status for _ in range(4)] == [403, 403, 403, 429]
     token = sign_in(ANN, PASSWORD).json["token"]
-    rows = {(row["action"], row["result"], row["network"]) for row in peer.json_of("/v1/audit")["events"]}
+    rows = {(row["kind"], row["result"], row["network"]) for row in peer.json_of("/v1/audit")["events"]}
     assert {
         ("user.create", "ok", "198.51.100.0/24"),
         ("session.begin", "TooManyTries", "203.0.113.0/24"),
