@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
 
 from peer.errors import AtollError, Denied, NotFound
-from peer.objects.heads import ENABLED
-from peer.objects.locks import GOVERNANCE, LOCKED, Default, Lock
+from peer.objects.heads import ENABLED, INLINE, Head
+from peer.objects.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, locked_as_due
 from peer.times import DAY_US
 from tests.replication_chunks import Store, simulate_stores
 from tests.replication_world import World, error_of
@@ -89,3 +94,27 @@ def test_locks_are_refused_below_format_level_3() -> None:
         assert isinstance(error, AtollError) and error.status == 501
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize(
+    ("start", "days", "years", "end"),
+    [
+        ("2026-12-25T10:00:00.000001", 0, 10, "2036-12-25T10:00:00.000001"),
+        ("2027-03-01T00:00", 0, 1, "2028-03-01T00:00"),
+        ("2028-02-29T23:59:59", 0, 1, "2029-03-01T23:59:59"),
+        ("2028-02-29T12:00", 0, 4, "2032-02-29T12:00"),
+        ("2026-12-31T12:00", 0, 100, "2126-12-31T12:00"),
+        ("2027-03-01T12:00", 365, 0, "2028-02-29T12:00"),
+    ],
+)
+def test_a_default_retention_counts_calendar_years(start: str, days: int, years: int, end: str) -> None:
+    """Goal: a retention of years does not end early by the leap days in it. Days stay days."""
+
+    def us(text: str) -> int:
+        return (datetime.fromisoformat(f"{text}Z") - datetime.fromtimestamp(0, UTC)) // timedelta(
+            microseconds=1
+        )
+
+    bucket: Any = SimpleNamespace(more={LOCK: list(Default(GOVERNANCE, days, years).check())})
+    head = locked_as_due(bucket, Head(0, "", us(start), "", None, b"", INLINE, b""))
+    assert Lock.of(head.more).until_us == us(end)

@@ -12,11 +12,12 @@ Locks need format level 3: earlier peers would remove locked versions.
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import UTC, date, datetime, timedelta
 from typing import Any, Final, NamedTuple
 
 from peer.errors import Conflict, Denied, Invalid
 from peer.objects.heads import ENABLED, Bucket, Head
-from peer.times import DAY_US
+from peer.times import DAY_US, SECOND_US
 
 LEVEL: Final = 3
 """The format level that locks need."""
@@ -96,8 +97,15 @@ class Default(NamedTuple):
 
     @property
     def total_days(self) -> int:
-        """The retention period in days; a year counts as 365."""
+        """The period for comparison with DAYS_MOST, in which a year counts as 365 days. `end_us` says when it ends."""
         return self.days + 365 * self.years
+
+    def end_us(self, start_us: int) -> int:
+        """When a retention ends that begins then. Years are those of the calendar in UTC; a missing 29 February becomes 1
+        March."""
+        start = datetime.fromtimestamp(start_us // SECOND_US, UTC).date()
+        end = date(start.year + self.years, start.month, 1) + timedelta(days=start.day - 1 + self.days)
+        return start_us + (end - start).days * DAY_US
 
 
 def locking(bucket: Bucket, default: Default) -> Bucket:
@@ -121,7 +129,7 @@ def locked_as_due(bucket: Bucket, head: Head) -> Head:
         return head
     if lock.mode or not default.mode:
         return head
-    until_us = head.modified_us + default.total_days * DAY_US
+    until_us = default.end_us(head.modified_us)
     return head._replace(more=lock._replace(mode=default.mode, until_us=until_us).into(head.more))
 
 
