@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -9,10 +10,12 @@ from unittest.mock import Mock
 import pytest
 
 from peer.client.model import Stored
-from peer.errors import Conflict, NotFound, UnknownOutcome
+from peer.client.sync import Client
+from peer.errors import Conflict, Denied, NotFound, UnknownOutcome
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
 from tools.cli import versions
+from tools.cli.profiles import write_profile
 from tools.cli.versions import TRIES, _bring_back
 
 
@@ -213,3 +216,29 @@ def test_restoring_a_deleted_object_warns_of_an_old_null_version(
     ran = atoll("restore", "-r", bucket) if tree else atoll("restore", f"{bucket}/k")
     assert ran.code == 0 and "for good" in ran.err
     assert atoll("cat", f"{bucket}/k", "--version", "null").raw == b"newer"
+
+
+@pytest.mark.parametrize("readable", [True, False])
+def test_restore_asks_with_a_limited_key_whether_or_not_it_may_read_the_settings(
+    atoll: Atoll, cluster: ClusterWorld, bucket: str, monkeypatch: pytest.MonkeyPatch, readable: bool
+) -> None:
+    """Goal: not knowing whether versioning is suspended is no reason to drop a null version without a word."""
+    kept = suspended_with_a_null_version(atoll, bucket)
+    user = {"name": f"of-{bucket}", "role": "operator"}
+    assert cluster.call("POST", "/v1/users", json.dumps(user).encode()).status == 201
+    place = f"{bucket}/k"
+    atoll("bucket", "versioning", bucket, "--enable")
+    atoll("put", "-", place, stdin=b"newer")
+    atoll("rm", place)
+    atoll("bucket", "versioning", bucket, "--suspend")
+    key = atoll(
+        "key", "create", "--user", user["name"], "--read", bucket, "--write", place, "-o", "json"
+    ).json
+    write_profile("limited", [cluster.api_url(0)], key["access_key"], key["secret_key"], True)
+    if not readable:
+        monkeypatch.setattr(Client, "bucket", Mock(side_effect=Denied("not for this key")))
+    monkeypatch.setattr("tools.cli.session.can_ask", lambda: True)
+    for arguments in ((place,), (place, "--version", kept), ("-r", bucket)):
+        ran = atoll("restore", *arguments, stdin=b"n\n")
+        assert ran.code == 6 and "for good" in ran.err and ("may not read" in ran.err) != readable
+    assert atoll("cat", place, "--version", "null").raw == b"null"

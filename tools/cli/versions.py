@@ -83,7 +83,7 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
     """Restore a deleted object or an old version. The current version is kept as an old one, with one exception.
 
     While versioning is suspended, the restored object replaces the version "null" for good. On a terminal you are asked
-    first; elsewhere or with --yes there is a warning. Neither happens if you may not read the bucket's settings.
+    first; elsewhere or with --yes there is a warning. The same holds if you may not read the bucket's settings.
 
     \b
       atoll restore photos/a.jpg                  # it was deleted
@@ -117,11 +117,12 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
     return 0
 
 
-def _is_suspended(client: Client, bucket: str) -> bool:
-    """Whether the bucket's versioning is suspended; False if the credentials may not read that."""
-    with suppress(Denied):
-        return client.bucket(bucket).versioning == "suspended"
-    return False
+def _suspension(client: Client, bucket: str) -> str:
+    """The beginning of a warning if versioning is suspended, or if the credentials may not read that; otherwise ""."""
+    try:
+        return "versioning is suspended, so" if client.bucket(bucket).versioning == "suspended" else ""
+    except Denied:
+        return "you may not read whether versioning is suspended; if it is,"
 
 
 def _drops_null(versions: Iterable[VersionInfo], restored: str | None) -> bool:
@@ -133,24 +134,24 @@ def _drops_null(versions: Iterable[VersionInfo], restored: str | None) -> bool:
 def _guard_null(client: Client, bucket: str, key: str, version: str) -> None:
     """Ask or warn if restoring this version would replace the object's null version. Raises UnsafeRefusal if the user
     declines, NotFound if versioning is suspended and the object has no versions."""
-    if _is_suspended(client, bucket) and _drops_null(_of_object(client, bucket, key), version):
-        confirm_or_warn(clean(_danger(bucket, f"{bucket}/{key}")))
+    if (why := _suspension(client, bucket)) and _drops_null(_of_object(client, bucket, key), version):
+        confirm_or_warn(clean(_danger(why, bucket, f"{bucket}/{key}")))
 
 
 def _guard_nulls(client: Client, place: Below) -> None:
     """Ask or warn if restoring the deleted objects below a place would replace null versions. Raises UnsafeRefusal if
     the user declines. With versioning suspended, this lists all versions there."""
-    if _is_suspended(client, place.bucket):
+    if why := _suspension(client, place.bucket):
         keys = groupby(client.versions(place.bucket, place.prefix), key=lambda one: one.key)
         histories = (list(found) for _, found in keys)
         if count := sum(found[0].marker and _drops_null(found, _last(found)) for found in histories):
-            confirm_or_warn(_danger(place.bucket, count_text(count, "object")))
+            confirm_or_warn(_danger(why, place.bucket, count_text(count, "object")))
 
 
-def _danger(bucket: str, objects: str) -> str:
+def _danger(why: str, bucket: str, objects: str) -> str:
     """The warning that the null version of `objects` is replaced, and how to avoid that."""
     return (
-        f'versioning is suspended, so restoring drops the version "{NULL}" of {objects} for good; to keep it, first run'
+        f'{why} restoring drops the version "{NULL}" of {objects} for good; to keep it, first run'
         f" `atoll bucket versioning {bucket} --enable`"
     )
 
