@@ -201,3 +201,27 @@ def test_malformed_forms_store_nothing(
     s3.create_bucket(Bucket=name, ACL="public-read-write")
     assert ask(cluster, "POST", f"/{name}", headers, body).status == status
     assert s3.list_objects_v2(Bucket=name)["KeyCount"] == 0
+
+
+def test_each_content_type_of_a_form_must_match_its_policy(cluster: ClusterWorld, s3: Any, box: str) -> None:
+    """Goal: a form for images stores nothing that a browser shows as a page. Other fields may have commas."""
+    conditions = [["starts-with", "$Content-Type", "image/"]]
+    fields = s3.generate_presigned_post(box, "in/${filename}", {}, conditions)["fields"] | {"key": "in/a,b"}
+    for kind, status in (
+        ("image/png, text/html", 403),
+        ("image/png;a=b,text/html", 403),
+        ("image/png, image/gif", 204),
+    ):
+        assert ask(cluster, "POST", f"/{box}", *form(fields | {"Content-Type": kind}, b"x")).status == status
+
+
+def test_the_sizes_in_the_policy_of_a_form_may_be_text(cluster: ClusterWorld, s3: Any, box: str) -> None:
+    """Goal: `content-length-range` with digits in quotes, as some libraries write it, binds like numbers."""
+
+    def send(least: Any, most: Any, size: int) -> Answer:
+        made = s3.generate_presigned_post(box, "k", {}, [["content-length-range", least, most]])
+        return ask(cluster, "POST", f"/{box}", *form(made["fields"], b"x" * size))
+
+    assert [send("2", "10", size).status for size in (1, 2, 10, 11)] == [400, 204, 204, 400]
+    for wrong in ("", "-1", "1.5", "1_0", "\u0663", "9" * 5000, True, None):
+        assert b"InvalidPolicyDocument" in send(0, wrong, 1).body

@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Any, NamedTuple, TypeGuard
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 from aiohttp import web
@@ -229,9 +229,7 @@ def check_policy(fields: Mapping[str, str], now_s: float) -> Sizes:
         elif isinstance(condition, list) and len(condition) == 3 and isinstance(condition[0], str):
             operator, name, wanted = condition[0].lower(), condition[1], condition[2]
             if operator == "content-length-range":
-                if not _is_size(name) or not _is_size(wanted):
-                    raise _malformed()
-                sizes = Sizes(max(sizes.least, name), min(sizes.most, wanted))
+                sizes = Sizes(max(sizes.least, _size(name)), min(sizes.most, _size(wanted)))
                 continue
             if not isinstance(name, str) or not name.startswith("$"):
                 raise _malformed()
@@ -241,7 +239,7 @@ def check_policy(fields: Mapping[str, str], now_s: float) -> Sizes:
         if operator not in ("eq", "starts-with") or not isinstance(wanted, str):
             raise _malformed()
         given = fields.get(name.lower(), "")
-        if not (given == wanted if operator == "eq" else given.startswith(wanted)):
+        if not (given == wanted if operator == "eq" else _starts_with(name, given, wanted)):
             raise _refused(f"Policy Condition failed: {json.dumps([operator, f'${name}', wanted])}")
         covered.add(name.lower())
     for name in fields:
@@ -250,9 +248,20 @@ def check_policy(fields: Mapping[str, str], now_s: float) -> Sizes:
     return sizes
 
 
-def _is_size(told: Any) -> TypeGuard[int]:
-    """Whether a JSON value is an integer from 0 on; a boolean is not."""
-    return type(told) is int and told >= 0
+def _starts_with(name: str, given: str, wanted: str) -> bool:
+    """Whether the field `name` begins with `wanted`. Of a list of content types each one must, as browsers obey the last."""
+    if name.lower() == "content-type":
+        return all(one.lstrip(" ").startswith(wanted) for one in given.split(","))
+    return given.startswith(wanted)
+
+
+def _size(told: Any) -> int:
+    """Return a bound of `content-length-range`: an integer from 0 on, or its digits as text. Raises S3Error."""
+    if isinstance(told, str) and re.fullmatch("[0-9]{1,19}", told):
+        return int(told)
+    if type(told) is not int or told < 0:
+        raise _malformed()
+    return told
 
 
 def _policy(text: str) -> tuple[float, list[Any]]:
