@@ -251,6 +251,7 @@ def _principal(
     return Principal(
         Caller(tenant.id, user.id), user.name, user.role == OPERATOR and grants is None, grants,
         "" if key is None else key.id, b"" if session is None else session.id, user.role == VIEWER and grants is None,
+        key is not None and key.unlock,
     )  # fmt: skip
 
 

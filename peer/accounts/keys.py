@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
-from peer.accounts.records import KEY_BYTES, AccessKey, Grant, key_in
+from peer.accounts.records import KEY_BYTES, UNLOCK, AccessKey, Grant, key_in
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Page, Tables
 from peer.errors import Conflict, Invalid, NotFound
@@ -39,17 +39,24 @@ class AccessKeys:
         self.fresh = Fresh(env, self._table.get)
 
     async def create(
-        self, user: bytes, label: str = "", until_us: int = 0, grants: Sequence[Grant] | None = None
-    ) -> Issued:
+        self, user: bytes, label: str = "", until_us: int = 0, grants: Sequence[Grant] | None = None, *,
+        unlock: bool | None = None,
+    ) -> Issued:  # fmt: skip
         """Create an access key. `until_us`: when it expires, 0: never; `grants`: all that it may do, None: everything
-        that the user may do. Raises Invalid, Conflict (TooManyKeys; expired keys count until the sweep removes them),
-        Unavailable."""
+        that the user may do; `unlock`: see `AccessKey.unlock`. Raises Invalid, Conflict (TooManyKeys; expired keys count
+        until the sweep removes them), Unavailable."""
         if len(label) > LABEL_CHARACTERS or not (label.isprintable() or not label):
             raise Invalid(
                 f"a label has up to {LABEL_CHARACTERS} printable characters", code="InvalidArgument"
             )
         if grants is not None and not 1 <= len(grants) <= GRANTS_MOST:
             raise Invalid(f"a key can have 1 to {GRANTS_MOST} grants", code="InvalidArgument")
+        if grants is None and unlock is False:
+            raise Invalid("a key without grants may always unlock; give it grants", code="InvalidArgument")
+        if grants is not None and unlock and not any(one.write for one in grants):
+            raise Invalid(
+                "a key unlocks only where it may write; give it a grant to write", code="InvalidArgument"
+            )
         if until_us and until_us <= self._env.wall_us():
             raise Invalid(
                 "the key would have expired already; give a time in the future", code="InvalidArgument"
@@ -62,11 +69,11 @@ class AccessKeys:
         secret = "".join(secrets.choice(_LETTERS) for _ in range(SECRET_CHARACTERS))
         key = AccessKey(
             user, number, self._sealer.seal(secret.encode(), user + number), label, self._env.wall_us(), until_us,
-            None if grants is None else tuple(grants),
+            None if grants is None else tuple(grants), {UNLOCK: True} if unlock and grants else None,
         )  # fmt: skip
         stands = await self._table.change(user + number, lambda now: now or key)
         if stands != key:  # the number is taken, which happens once in 2^32
-            return await self.create(user, label, until_us, grants)
+            return await self.create(user, label, until_us, grants, unlock=unlock)
         return Issued(key, secret)
 
     async def of(self, user: bytes) -> list[AccessKey]:

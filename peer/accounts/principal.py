@@ -26,6 +26,8 @@ class Principal:
     """The id of the session; b"" for an access key."""
     viewer: bool = False
     """Whether the sender may see the state of the cluster without being an operator."""
+    unlock: bool = False
+    """Whether the sender may lift legal holds and bypass governance although it has grants."""
 
     def may(self, action: str, bucket: str, key: bytes | None = None) -> bool:
         """Whether READ or WRITE is allowed for a key; with None as `key`, for the bucket itself and everything in it. A
@@ -56,6 +58,11 @@ class Principal:
             raise Denied(
                 f"access key {self.access_key} may not change bucket {bucket!r} itself; use a key without grants"
             )
+
+    @property
+    def may_unlock(self) -> bool:
+        """Whether the sender may lift legal holds and bypass governance, on the keys that it may write."""
+        return self.grants is None or self.unlock
 
     @property
     def sees_cluster(self) -> bool:

@@ -25,6 +25,8 @@ USER, VIEWER, OPERATOR = "user", "viewer", "operator"
 viewer as a user."""
 ROLES: Final = (USER, VIEWER, OPERATOR)
 READ, WRITE = "read", "write"
+UNLOCK: Final = "unlock"
+"""The optional field of an access key with grants that may lift legal holds and bypass governance where it may write."""
 KEY_BYTES: Final = 4
 NO_USER: Final = bytes(ID_BYTES)
 """The id of no user."""
@@ -116,6 +118,11 @@ class AccessKey(NamedTuple):
     def id(self) -> str:
         """The public id: 20 characters, which contain the key of the row."""
         return base64.b32encode(self.user + self.number).decode().rstrip("=")
+
+    @property
+    def unlock(self) -> bool:
+        """Whether it may lift legal holds and bypass governance. A key without grants always may."""
+        return self.grants is None or bool(self.more and self.more.get(UNLOCK))
 
 
 class Session(NamedTuple):

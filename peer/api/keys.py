@@ -47,7 +47,7 @@ async def create_key(call: Call) -> web.StreamResponse:
     accounts = call.context.accounts
     asked = Fields(await read_json(call), "the key")
     user, label, until_us = asked.text("user"), asked.text("label"), asked.time_us("expires")
-    grants = asked.objects("grants", GRANTS_MOST)
+    grants, unlock = asked.objects("grants", GRANTS_MOST), asked.truth("unlock")
     asked.end()
     call.audit("key.create", user or call.principal.name)
     narrowed = None if grants is None else [_grant(one) for one in grants]
@@ -59,7 +59,7 @@ async def create_key(call: Call) -> web.StreamResponse:
             raise Denied(
                 f"access key {mine.id} expires, and cannot make a key that expires later; sign in instead"
             )
-    issued = await accounts.keys.create(owner.id, label or "", until_us or 0, narrowed)
+    issued = await accounts.keys.create(owner.id, label or "", until_us or 0, narrowed, unlock=unlock)
     call.audit("key.create", f"{issued.key.id} of {owner.name}")
     return web.json_response(_entry(issued.key, owner.name) | {"secret_key": issued.secret}, status=201)
 
@@ -135,4 +135,5 @@ def _entry(key: AccessKey, user: str) -> dict[str, Any]:
         "created": iso_time(key.created_us),
         "expires": iso_time(key.until_us) if key.until_us else None,
         "grants": grants,
+        "unlock": key.unlock,
     }

@@ -161,6 +161,8 @@ class KeyInfo:
     """All that the key allows; None: everything that the user may do."""
     secret_key: str | None = None
     """Only the result of `create_access_key` has it."""
+    unlock: bool = False
+    """Whether it may lift legal holds and bypass governance where it may write."""
 
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> KeyInfo:
@@ -174,6 +176,7 @@ class KeyInfo:
             expires=parse_time(entry["expires"]) if entry.get("expires") else None,
             grants=None if grants is None else tuple(Grant.from_json(one) for one in grants),
             secret_key=entry.get("secret_key"),
+            unlock=bool(entry.get("unlock", grants is None)),
         )
 
     def to_json(self) -> dict[str, Any]:
@@ -185,6 +188,7 @@ class KeyInfo:
             "created": format_time(self.created),
             "expires": None if self.expires is None else format_time(self.expires),
             "grants": None if self.grants is None else [one.to_json() for one in self.grants],
+            "unlock": self.unlock,
         }
         return fields if self.secret_key is None else fields | {"secret_key": self.secret_key}
 
@@ -454,6 +458,7 @@ class AccountOperations:
         expires: datetime | None = None,
         grants: Iterable[Grant] | None = None,
         user: str | None = None,
+        unlock: bool = False,
     ) -> Call[KeyInfo]:
         """Create an access key, with which a program can act for you. Only this result has its secret.
 
@@ -461,6 +466,8 @@ class AccountOperations:
         with a key that expires, the new one expires with it by default, and a later time raises Denied. Operators can
         create a key for another user. Raises Invalid, Conflict if the user has 100 keys (recently expired ones count),
         and Denied if your key has grants.
+
+        `unlock` lets a key with grants lift legal holds and bypass governance where it may write.
         """
         if expires is not None and expires.tzinfo is None:
             raise Invalid("expires needs a time zone, as in datetime.now(UTC) + timedelta(days=90)")
@@ -469,6 +476,7 @@ class AccountOperations:
             label=label or None,
             expires=None if expires is None else format_time(expires),
             grants=None if grants is None else [grant.to_json() for grant in grants],
+            unlock=unlock or None,
         )
         # A repeated request makes a second key. The first is harmless, because its secret was lost with the answer.
         return send("POST", "/v1/keys", "create an access key", body, KeyInfo.from_json)

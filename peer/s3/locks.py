@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 
 from aiohttp import web
 
-from peer.errors import Invalid
+from peer.errors import Denied, Invalid
 from peer.objects.heads import Head
 from peer.objects.locks import COMPLIANCE, DAYS_MOST, GOVERNANCE, LOCK, UNLOCKED, Default, Lock, no_locks
 from peer.s3.answers import time_of, xml_answer
@@ -137,22 +137,37 @@ async def get_hold(call: S3Call) -> web.StreamResponse:
 
 
 async def put_hold(call: S3Call) -> web.StreamResponse:
-    """PutObjectLegalHold."""
+    """PutObjectLegalHold. Raises Denied if it would lift a hold, and the sender's access key may not unlock."""
     asked = await call.read_xml("LegalHold")
     asked.only("Status")
     held = _held(asked.need("Status"))
-    await call.context.objects.lock(
-        call.bucket, call.key, lambda lock: lock._replace(held=held), version_of(call), bypass=True
-    )
+    keeps = not _key_unlocks(call)
+
+    def change(lock: Lock) -> Lock:
+        """Return `lock` with the requested hold; one that the sender may not lift stays on."""
+        return lock._replace(held=held or (lock.held and keeps))
+
+    head = await call.context.objects.lock(call.bucket, call.key, change, version_of(call))
+    if Lock.of(head.more).held != held:
+        raise Denied(
+            f"access key {call.principal.access_key} may not lift a legal hold; use a key without grants, or one that was"
+            " created with --unlock"
+        )
     return web.Response()
 
 
 async def may_bypass(call: S3Call, key: bytes, version: str | None) -> bool:
-    """Whether the request may override a retention in governance mode. Its BYPASS header must be `true`, and the sender
-    needs BypassGovernanceRetention for this version of `key` (None: the current one)."""
-    if call.headers.get(BYPASS, "").lower() != "true" or call.where is None:
+    """Whether the request may override a retention in governance mode. Its BYPASS header must be `true`, its access key
+    must be allowed to unlock, and the sender needs BypassGovernanceRetention for this version of `key` (None: the current
+    one)."""
+    if call.headers.get(BYPASS, "").lower() != "true" or call.where is None or not _key_unlocks(call):
         return False
     return await may(call, call.where, "BypassGovernanceRetention", key, version=version)
+
+
+def _key_unlocks(call: S3Call) -> bool:
+    """Whether the access key, if the request has one, allows lifting holds and bypassing governance."""
+    return call.signed.access_key is None or call.principal.may_unlock
 
 
 def lock_in(call: S3Call) -> Lock:

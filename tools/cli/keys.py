@@ -52,6 +52,11 @@ def key() -> None:
     help="Allow writing only there.",
 )
 @click.option(
+    "--unlock",
+    is_flag=True,
+    help="With --write: also allow lifting legal holds and bypassing governance there.",
+)
+@click.option(
     "--user", metavar="NAME", shell_complete=users, help="The user that it acts for; for operators."
 )
 @lists
@@ -62,6 +67,7 @@ def create(
     read_only: bool,
     read: tuple[str, ...],
     write: tuple[str, ...],
+    unlock: bool,
     user: str | None,
 ) -> None:
     """Create an access key. Its secret is shown only now.
@@ -71,15 +77,19 @@ def create(
     """
     if read_only and (read or write):
         raise click.UsageError("--read-only applies to everything; leave out --read and --write")
+    if unlock and not write:
+        raise click.UsageError("--unlock needs --write, which says where the key may unlock")
     grants = [Grant(read=True)] if read_only else list(_grants(read, write))
     expires = None if life is None else datetime.now(UTC) + timedelta(seconds=life)
     with connect() as client:
-        made = client.create_access_key(label=label, expires=expires, grants=grants or None, user=user)
+        made = client.create_access_key(
+            label=label, expires=expires, grants=grants or None, user=user, unlock=unlock
+        )
     lines = [
         ("access key", made.access_key),
         ("secret key", str(made.secret_key)),
         ("user", made.user),
-        ("allows", _allowed(made.grants)),
+        ("allows", _allowed(made)),
         ("expires", "never" if made.expires is None else time_text(made.expires)),
     ]
     emit_one(made.to_json(), made.access_key, lines)
@@ -102,7 +112,7 @@ def list_keys(user: str | None, everybody: bool) -> None:
         Column("KEY", lambda row: row["access_key"]),
         Column("USER", lambda row: row["user"]),
         Column("EXPIRES", _expires),
-        Column("ALLOWS", lambda row: _allowed(KeyInfo.from_json(row).grants)),
+        Column("ALLOWS", lambda row: _allowed(KeyInfo.from_json(row))),
         Column("LABEL", lambda row: row["label"]),
     ]
     emit((one.to_json() for one in found), columns, lambda row: str(row["access_key"]))
@@ -138,12 +148,13 @@ def _expires(row: Row) -> str:
     return time_text(moment) if moment > datetime.now(UTC) else "expired"
 
 
-def _allowed(grants: Iterable[Grant] | None) -> str:
+def _allowed(info: KeyInfo) -> str:
     """What a key allows, as text."""
-    if grants is None:
+    if info.grants is None:
         return "everything"
-    verbs = {(True, True): "read, write", (True, False): "read", (False, True): "write"}
-    return "; ".join(f"{verbs.get((one.read, one.write), 'nothing')} {_place(one)}" for one in grants)
+    write = "write, unlock" if info.unlock else "write"
+    verbs = {(True, True): f"read, {write}", (True, False): "read", (False, True): write}
+    return "; ".join(f"{verbs.get((one.read, one.write), 'nothing')} {_place(one)}" for one in info.grants)
 
 
 def _place(grant: Grant) -> str:

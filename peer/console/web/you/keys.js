@@ -15,16 +15,24 @@ import { saveButton } from "./save.js";
 
 const DAY_MS = 86_400_000;
 const LIVES = /** @type {const} */ ([
-  ["until it is revoked", 0],
-  ["30 days", 30],
-  ["90 days", 90],
-  ["a year", 365],
+  ["until it is revoked", ""],
+  ["30 days", "30"],
+  ["90 days", "90"],
+  ["a year", "year"],
 ]);
 const RIGHTS = /** @type {const} */ ([
   ["all", "Everything that you may do"],
+  ["unlock", "Read, change and unlock files"],
   ["write", "Read and change files"],
   ["read", "Only read files"],
 ]);
+
+/** The time at which a key expires. @param {string} life A number of days, or "year". */
+function after(life) {
+  const now = new Date();
+  const end = life === "year" ? now.setUTCFullYear(now.getUTCFullYear() + 1) : now.getTime() + Number(life) * DAY_MS;
+  return new Date(end).toISOString();
+}
 
 /** The certificate of the cluster's own authority; "" if it has none. */
 const authority = () =>
@@ -70,17 +78,18 @@ async function tell(made) {
 /** Asks what a new key may do, creates it, and shows it. @param {() => void} changed */
 async function newKey(changed) {
   if (!drives.value) await loadDrives();
-  const [label, days, may, where] = [signal(""), signal("0"), signal("all"), signal("")];
+  const [label, days, may, where] = [signal(""), signal(""), signal("all"), signal("")];
   const places = /** @type {[string, string][]} */ ([
     ["", "in all drives"],
     ...(drives.value ?? []).map((one) => [one.name, `in ${one.title}`]),
   ]);
   const make = () => {
-    const grant = { bucket: where.value || null, prefix: "", read: true, write: may.value === "write" };
+    const grant = { bucket: where.value || null, prefix: "", read: true, write: may.value !== "read" };
     const json = {
       label: label.value.trim(),
-      expires: Number(days.value) ? new Date(Date.now() + Number(days.value) * DAY_MS).toISOString() : undefined,
+      expires: days.value ? after(days.value) : undefined,
       grants: may.value === "all" ? undefined : [grant],
+      unlock: may.value === "unlock" || undefined,
     };
     return ask("/v1/keys", { method: "POST", json });
   };
@@ -90,7 +99,7 @@ async function newKey(changed) {
       field("What is it for?", label, { autofocus: true, placeholder: "Laptop", maxlength: 100, autocomplete: "off" }),
       choice("It may", may, RIGHTS),
       h("div", { hidden: () => may.value === "all" }, choice("Where", where, places)),
-      choice("It works", days, LIVES.map(([name, long]) => [String(long), long ? `for ${name}` : name])),
+      choice("It works", days, LIVES.map(([name, long]) => [long, long ? `for ${name}` : name])),
     ],
     make,
     { does: "Create" },
@@ -107,7 +116,7 @@ function rights(one) {
   const title = drives.value?.find((drive) => drive.name === first.bucket)?.title ?? first.bucket;
   const place = title ? `in ${title}${first.prefix && ` / ${first.prefix}`}` : "in all drives";
   const does = first.read ? (first.write ? "reads and changes files" : "reads files") : "stores files";
-  return `${does} ${place}${more.length ? ` and ${more.length} more` : ""}`;
+  return `${does} ${place}${more.length ? ` and ${more.length} more` : ""}${one.unlock ? "; may unlock files" : ""}`;
 }
 
 /** This section of the account page. */
