@@ -253,7 +253,16 @@ def authorization(**changed: str) -> dict[str, str]:
 
 MALFORMED = "AuthorizationHeaderMalformed"
 HEADERS = [
-    ({"Authorization": f"AWS {ACCESS_KEY}:x"}, "InvalidRequest"),
+    ({"Authorization": "AWS nonsense"}, "InvalidArgument"),
+    ({"Authorization": f"AWS {ACCESS_KEY}:x"}, "AccessDenied"),  # without a date
+    (
+        {"Authorization": f"AWS {ACCESS_KEY}:x", "Date": "Thu, 01 Jan 2026 00:15:01 GMT"},
+        "RequestTimeTooSkewed",
+    ),
+    (
+        {"Authorization": f"AWS {ACCESS_KEY}:x", "Date": "Thu, 01 Jan 2026 00:15:00 GMT"},
+        "SignatureDoesNotMatch",
+    ),
     ({"Authorization": "AWS4-ECDSA-P256-SHA256 Credential=x"}, "InvalidRequest"),
     ({"Authorization": "Basic dXNlcg=="}, "InvalidArgument"),
     ({"Authorization": "AWS4-HMAC-SHA256"}, MALFORMED),

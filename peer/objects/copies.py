@@ -16,7 +16,7 @@ from peer.objects import callers
 from peer.objects.bucketkeys import KeyId
 from peer.objects.commit import Done, HeadChange
 from peer.objects.conditions import Conditions
-from peer.objects.heads import ACL, HOLDER, INLINE, NEVER, NULL_VERSION, Bucket, Found, Head, stored_by
+from peer.objects.heads import ACL, HOLDER, INLINE, NEVER, NULL_VERSION, SUMS, Bucket, Found, Head, stored_by
 from peer.objects.history import decoded
 from peer.objects.layout import named_in
 from peer.objects.locks import LOCK, UNLOCKED, Lock
@@ -36,6 +36,8 @@ class Changes(NamedTuple):
     """Who else may read the copy. The source's list is not copied."""
     lock: Lock = UNLOCKED
     """How the copy is locked. The source's lock is not copied."""
+    sums: dict[str, str] | None = None
+    """The checksums of the source's bytes, by algorithm."""
 
 
 UNCHANGED = Changes()
@@ -152,6 +154,8 @@ class Copies:
         metadata = head.metadata if changes.metadata is None else changes.metadata
         tags = head.tags if changes.tags is None else changes.tags
         more = {name: value for name, value in (head.more or {}).items() if name not in (ACL, HOLDER, LOCK)}
+        if changes.sums:
+            more[SUMS] = changes.sums
         return head._replace(
             modified_us=self._writes.replica.env.wall_us(), attempt=attempt, flags=NULL_VERSION, upload=b"",
             more=stored_by(callers.user(), changes.lock.into(more | ({ACL: changes.acl} if changes.acl else {}))),

@@ -193,12 +193,13 @@ class Multipart:
         upload: str,
         number: int,
         sums: dict[str, str] | None = None,
+        etag: str | None = None,
     ) -> Part:
         """Store bytes [start, stop) of an object as a part. As a rule only the chunks that the range cuts are stored
         again (`excerpt`). Raises as `put_part`, Invalid (InvalidRange) for a range outside the object, and Unavailable
         or Corrupt if the source's bytes are gone.
 
-        `sums`: the checksums of these bytes, to be stored with the part.
+        `sums`: the checksums of these bytes, to be stored with the part. `etag`: their MD5 in hex, if it is known.
         """
         if not 0 <= start <= stop <= source.head.size:
             raise Invalid(
@@ -214,7 +215,9 @@ class Multipart:
             seals = PartKey(place.key, place.cipher)
             return Excerpt(self._uploads, source, start, stop, place.attempt, place.back, opens, seals)
 
-        return await self._take(bucket, key, upload, number, stop - start, begin, lambda _: Sealed(sums=sums))
+        return await self._take(
+            bucket, key, upload, number, stop - start, begin, lambda _: Sealed(etag, sums)
+        )
 
     async def _take(
         self, bucket: str, key: bytes, upload: str, number: int, size: int, begin: Callable[[PartPlace], Storing],
@@ -274,6 +277,13 @@ class Multipart:
         if await rows.read() is None:
             await rows.put_part(number, None)
             raise no_such_upload()
+
+    async def find(self, bucket: str, key: bytes, upload: str) -> UploadRecord:
+        """Return the record of an unfinished upload. Raises NotFound (NoSuchUpload), Unavailable."""
+        record = await self._at(bucket, key, upload_in(upload), UploadRows.read)
+        if record is None:
+            raise no_such_upload()
+        return record
 
     async def parts(
         self, bucket: str, key: bytes, upload: str, *, after: int = 0, limit: int = MAX_LIMIT

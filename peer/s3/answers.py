@@ -1,4 +1,4 @@
-"""What the answers of several operations share: XML bodies, times, names and tokens of listings."""
+"""What the answers of several operations share: XML bodies, times, URLs, names and tokens of listings."""
 
 from __future__ import annotations
 
@@ -31,6 +31,14 @@ time_of = iso_millisecond
 def owner(call: S3Call, name: str = "Owner") -> Xml:
     """An element `name` with the canonical id `call.owner`."""
     return element(name, element("ID", call.owner))
+
+
+def object_url(call: S3Call) -> str:
+    """The URL of the request's object, with the scheme and the host by which the client has reached the bucket."""
+    host = call.request.headers.get("Host", "")
+    bucket = "" if call.context.bucket_at(host) else f"/{call.bucket}"
+    dotted = not {b".", b".."}.isdisjoint(call.key.split(b"/"))  # clients resolve such segments
+    return f"{call.request.scheme}://{host}{bucket}/{quote(call.key, safe='' if dotted else '/')}"
 
 
 class NameEncoder:

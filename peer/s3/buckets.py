@@ -17,6 +17,7 @@ from peer.s3.errors import S3Error
 from peer.s3.locks import is_wanted
 from peer.s3.retries import operation_id
 from peer.s3.rights import ENFORCED, OWNERSHIP
+from peer.s3.tagging import MOST_OF_BUCKET, listed_tags, tag_bucket
 from peer.s3.xml import element
 
 REGION_HEADER = "x-amz-bucket-region"
@@ -82,11 +83,14 @@ def _before(prefix: str) -> str:
 
 async def create(call: S3Call) -> web.StreamResponse:
     """CreateBucket. Raises S3Error (BucketAlreadyOwnedByYou) if the sender's tenant has it already, except in a retry.
-    Any well-formed region is accepted and ignored. Object lock, ACL and ownership are set after the bucket is created;
-    if that fails, the bucket remains. Object lock also enables versioning."""
+    Any well-formed region is accepted and ignored. Object lock, ACL, ownership and tags are set after the bucket is
+    created; if that fails, the bucket remains. Object lock also enables versioning."""
+    tags = None
     if call.request.can_read_body:
         wanted = await call.read_xml("CreateBucketConfiguration")
-        wanted.only("LocationConstraint")
+        wanted.only("LocationConstraint", "Tags")
+        if (listed := wanted.one("Tags")) is not None:
+            tags = listed_tags(listed, MOST_OF_BUCKET)
         region = wanted.get("LocationConstraint") or REGION
         if not _REGION.fullmatch(region):
             raise S3Error("InvalidLocationConstraint", LocationConstraint=region[:80])
@@ -97,6 +101,8 @@ async def create(call: S3Call) -> web.StreamResponse:
     with_locks = is_wanted(call)
     if with_locks:
         need(call.context.replica.epoch, LEVEL)
+    if tags:
+        need(call.context.replica.epoch, 2)
     tenants, buckets = call.context.accounts.tenants, call.context.objects.buckets
     _, created = await tenants.create_bucket(buckets, call.bucket, operation=operation_id(call))
     if not created:
@@ -106,6 +112,8 @@ async def create(call: S3Call) -> web.StreamResponse:
         await call.context.objects.set_locks(call.bucket, Default())
     if any(wished.values()):
         await call.context.objects.rights.change(call.bucket, wished)
+    if tags:
+        await tag_bucket(call, tags)
     return web.Response(headers={"Location": f"/{call.bucket}"})
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import re
 from collections.abc import Callable, Iterable
 from typing import NamedTuple, Protocol
 
@@ -21,6 +22,7 @@ NO_CHECKSUMS = frozenset(HEADER_PREFIX + name for name in ("algorithm", "mode", 
 FULL_OBJECT = "FULL_OBJECT"
 COMPOSITE = "COMPOSITE"
 _COPIED_BYTES = 256 * 1024
+_WRITTEN = re.compile(r"[A-Za-z0-9+/]+={0,2}(-[0-9]+)?")
 
 
 class Hasher(Protocol):
@@ -111,9 +113,15 @@ class Algorithm(NamedTuple):
             )
         return wanted
 
+    def check_form(self, value: str) -> None:
+        """Raise S3Error (InvalidRequest) if a client's checksum has characters that no checksum has."""
+        if not _WRITTEN.fullmatch(value):
+            raise S3Error("InvalidRequest", f"Value for {self.header} header is invalid.")
+
     def check(self, value: str) -> str:
-        """Return a client's checksum in canonical base64; nothing is compared. Raises S3Error (BadDigest) unless it is
-        the base64 of `size` bytes."""
+        """Return a client's checksum in canonical base64; nothing is compared. Raises as `check_form`, and S3Error
+        (BadDigest) unless it is the base64 of `size` bytes."""
+        self.check_form(value)
         try:
             digest = base64.b64decode(value, validate=True)
         except ValueError:

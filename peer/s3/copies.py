@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from contextlib import aclosing
+from functools import partial
 from typing import NamedTuple
 
 from aiohttp import web
@@ -10,7 +13,8 @@ from multidict import CIMultiDict
 from peer.accounts.principal import READ
 from peer.errors import Invalid, NotFound
 from peer.etag import shown_etag
-from peer.http.urls import decode_name, decode_segment
+from peer.http.ranges import Span
+from peer.http.urls import decode_segment
 from peer.objects.callers import acting_for, unrestricted
 from peer.objects.copies import Changes
 from peer.objects.heads import Found
@@ -18,8 +22,8 @@ from peer.objects.store import DeleteMarker
 from peer.s3 import encryption
 from peer.s3.acls import canned
 from peer.s3.answers import time_of, xml_answer
-from peer.s3.checksums import algorithm
-from peer.s3.context import S3Call
+from peer.s3.checksums import Algorithm, Hasher, algorithm, encoded
+from peer.s3.context import S3Call, owner_of
 from peer.s3.errors import S3Error
 from peer.s3.headers import described, read_conditions, sum_elements, sums_of, write_conditions
 from peer.s3.lifecycle import expiration
@@ -40,7 +44,8 @@ CONDITIONS = {
     f"{SOURCE}-if-unmodified-since": "If-Unmodified-Since",
 }
 """Condition on the source of a copy -> the header that means the same for a GET."""
-HEADERS = (SOURCE, *CONDITIONS)
+EXPECTED_OWNER = "x-amz-source-expected-bucket-owner"
+HEADERS = (SOURCE, EXPECTED_OWNER, *CONDITIONS)
 
 
 class Source(NamedTuple):
@@ -55,8 +60,10 @@ def source_of(call: S3Call) -> Source:
     """Parse the header `x-amz-copy-source`, which must be present. Raises S3Error if it is malformed."""
     path, _, version = call.headers[SOURCE].partition("?versionId=")
     try:
-        bucket, _, key = path.removeprefix("/").partition("/")
-        named = Source(decode_name(bucket), decode_segment(key), checked(version) if version else None)
+        bucket, _, key = (
+            decode_segment(path).removeprefix(b"/").partition(b"/")
+        )  # slashes may be encoded, too
+        named = Source(bucket.decode("utf-8", "replace"), key, checked(version) if version else None)
     except Invalid:
         named = Source("", b"", None)
     if not named.bucket or not named.key:
@@ -77,6 +84,9 @@ async def find_source(call: S3Call, named: Source) -> Found:
         call.principal.need(READ, named.bucket, named.key)
     action = "GetObject" if named.version is None else "GetObjectVersion"
     where = await need(call, named.bucket, action, key=named.key, version=named.version)
+    owner = owner_of(call.context.replica.epoch.cluster_id, where.bucket.tenant)
+    if call.headers.get(EXPECTED_OWNER, owner) != owner:
+        raise S3Error("AccessDenied")
     try:
         with acting_for(where.bucket.tenant):
             found = await call.context.objects.find(named.bucket, named.key, version=named.version)
@@ -99,13 +109,15 @@ async def find_source(call: S3Call, named: Source) -> Found:
 
 async def copy(call: S3Call) -> web.StreamResponse:
     """CopyObject, of at most LARGEST_COPY bytes. A copy onto itself must name a version, replace metadata or tags, or
-    set a lock, an ACL other than `private`, the encryption or the storage class. A checksum that the source lacks is not
-    computed (NotImplemented)."""
+    set a lock, an ACL other than `private`, the encryption, the storage class or a checksum algorithm. For a checksum
+    that the source lacks, the whole source is read."""
     named = source_of(call)
     changes = _changes(call)
+    name = call.headers.get("x-amz-checksum-algorithm")
+    wanted = algorithm(name) if name else None
     itself = named == (call.bucket, call.key, None)
     stored_anew = encryption.HEADER in call.headers or "x-amz-storage-class" in call.headers
-    if itself and changes == Changes() and not stored_anew:
+    if itself and changes == Changes() and not stored_anew and wanted is None:
         raise S3Error(
             "InvalidRequest",
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's"
@@ -117,10 +129,10 @@ async def copy(call: S3Call) -> web.StreamResponse:
             "InvalidRequest",
             f"The specified copy source is larger than the maximum allowable size for a copy source: {LARGEST_COPY}",
         )
-    wanted = call.headers.get("x-amz-checksum-algorithm")
-    if wanted and algorithm(wanted).name not in sums_of(found.head):
-        raise S3Error("NotImplemented", "Atoll does not compute another checksum while it copies.")
     await encryption.confirm(call)
+    if wanted is not None and wanted.name not in sums_of(found.head):
+        sums = await sums_of_span(call, found, Span(0, found.head.size, False), {wanted})
+        changes = changes._replace(sums=sums)
     head = await call.context.objects.copies.copy(
         found,
         call.bucket,
@@ -138,6 +150,24 @@ async def copy(call: S3Call) -> web.StreamResponse:
     answer.headers.update(new_version(head) | encryption.header_for(head) | expiration(call, head))
     answer.headers.update(await source_version(call, named, found))
     return answer
+
+
+async def sums_of_span(call: S3Call, found: Found, span: Span, wanted: Iterable[Algorithm]) -> dict[str, str]:
+    """Read a range of an object, and return {algorithm: checksum}. Raises as `Objects.read`."""
+    objects, hashers = call.context.objects, {one.name: one.new() for one in wanted}
+    async with aclosing(objects.read(found, span.start, span.stop)) as pieces:
+        async for view, release in pieces:
+            try:
+                await objects.uploads.work(len(view), partial(_update, hashers.values(), view))
+            finally:
+                release()
+    return {name: encoded(hasher) for name, hasher in hashers.items()}
+
+
+def _update(hashers: Iterable[Hasher], view: memoryview) -> None:
+    """Feed `view` to all hashers."""
+    for hasher in hashers:
+        hasher.update(view)
 
 
 async def source_version(call: S3Call, named: Source, found: Found) -> dict[str, str]:

@@ -16,6 +16,8 @@ from peer.s3.xml import element, malformed
 
 HEADER = "x-amz-server-side-encryption"
 ALGORITHM = "AES256"
+OF_AWS = "aws:"
+"""The beginning of S3's other algorithms, which need services of AWS."""
 
 
 async def get(call: S3Call) -> web.StreamResponse:
@@ -35,7 +37,12 @@ async def put(call: S3Call) -> web.StreamResponse:
     usual = rules[0].one("ApplyServerSideEncryptionByDefault") if len(rules) == 1 else None
     if usual is None:
         raise malformed("it has one Rule, with ApplyServerSideEncryptionByDefault")
+    asked.only("Rule")
+    rules[0].only("ApplyServerSideEncryptionByDefault", "BucketKeyEnabled", "BlockedEncryptionTypes")
+    usual.only("SSEAlgorithm", "KMSMasterKeyID")
     _confirm(await _bucket(call), usual.need("SSEAlgorithm"))
+    if usual.get("KMSMasterKeyID"):
+        raise S3Error("InvalidArgument", f"{ALGORITHM} takes no key of a KMS.", ArgumentName="KMSMasterKeyID")
     return web.Response()
 
 
@@ -66,7 +73,11 @@ async def _bucket(call: S3Call) -> Bucket:
 
 
 def _confirm(bucket: Bucket, wanted: str) -> None:
-    """Raise S3Error (NotImplemented) unless `wanted` is AES256 and the bucket is encrypted."""
+    """Raise S3Error unless `wanted` is AES256 and the bucket is encrypted: 400 if S3 has no such algorithm, else 501."""
+    if wanted != ALGORITHM and not wanted.startswith(OF_AWS):
+        raise S3Error(
+            "InvalidArgument", "The encryption method specified is not supported", ArgumentName=HEADER
+        )
     if wanted != ALGORITHM:
         raise S3Error(
             "NotImplemented", f"The only encryption is {ALGORITHM}.", Header=HEADER, Value=wanted[:80]

@@ -77,6 +77,7 @@ CODES: dict[str, tuple[int, str]] = {
         400,
         "The default retention period must be a positive integer of at most 100 years.",
     ),
+    "InvalidStorageClass": (400, "The storage class you specified is not valid"),
     "InvalidTag": (400, "The tag provided was not a valid tag."),
     "InvalidURI": (400, "Couldn't parse the specified URI."),
     "KeyTooLongError": (400, "Your key is too long"),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Any
 
 from peer.etag import shown_etag
@@ -26,6 +26,7 @@ ANYWHERE = frozenset(
         *("x-amz-sdk-checksum-algorithm", "x-amz-security-token", "x-amz-expected-bucket-owner"),
         *("x-amz-te", "x-amz-api-version", "x-amz-user-agent", "x-amz-request-payer"),
         *("x-amz-object-annotation-directive", "x-amz-bypass-governance-retention"),
+        "x-amz-bucket-object-lock-token",
     )
 )
 """Headers that every request may have: those of signatures and bodies, which `peer.s3.signature` and `peer.s3.payload`
@@ -36,8 +37,17 @@ HARMLESS = {
     "x-amz-object-ownership": ("BucketOwnerEnforced",),
     "x-amz-metadata-directive": ("REPLACE",),
     "x-amz-tagging-directive": ("REPLACE",),
+    "x-amz-bucket-namespace": ("global",),
+    "x-amz-server-side-encryption-bucket-key-enabled": ("false",),
 }
 """Headers that are accepted with these values only, because these change nothing."""
+OTHER_CLASSES = frozenset(
+    (
+        *("DEEP_ARCHIVE", "EXPRESS_ONEZONE", "GLACIER", "GLACIER_IR", "INTELLIGENT_TIERING", "ONEZONE_IA"),
+        *("OUTPOSTS", "REDUCED_REDUNDANCY", "SNOW", "STANDARD_IA"),
+    )
+)
+"""Storage classes of S3 that Atoll does not have."""
 PREFIXES = (METADATA, "x-amz-checksum-")
 """Headers that are ignored where they have no meaning: metadata, and the checksum of an empty body."""
 _FREQUENT = ANYWHERE | USUAL_HEADERS | {"host", "x-amz-checksum-mode", "x-amz-checksum-crc32"}
@@ -45,25 +55,33 @@ _FREQUENT = ANYWHERE | USUAL_HEADERS | {"host", "x-amz-checksum-mode", "x-amz-ch
 
 
 def is_argument(parameter: str, presigned: bool) -> bool:
-    """Whether a query parameter selects the operation or is an argument of it. False for the SDKs' `x-id`, for the
-    parts of a signature, and for those that stand for headers in a presigned URL."""
-    if presigned and (parameter[:6].lower() == "x-amz-" or parameter.lower() in HEADERS_IN_QUERY):
+    """Whether a query parameter selects the operation or is an argument of it. False for the parts of a
+    signature, for those that stand for headers in a presigned URL, and for a client's own, such as the SDKs' `x-id`."""
+    lower = parameter.lower()
+    if lower[:2] == "x-":
+        return lower[:6] == "x-amz-" and not presigned
+    if presigned and lower in HEADERS_IN_QUERY:
         return False
-    return parameter not in ("x-id", "AWSAccessKeyId", "Signature", "Expires")
+    return parameter not in ("AWSAccessKeyId", "Signature", "Expires")
 
 
-def check_headers(headers: Headers, taken: Iterable[str]) -> None:
-    """Raise S3Error (NotImplemented) for an `x-amz-` header that is not in `taken`, the lower-case names that the
-    operation accepts. The headers in ANYWHERE and PREFIXES are accepted, too; those in HARMLESS only with the values
-    listed there."""
+def check_headers(headers: Headers, taken: Iterable[str], known: Container[str] = ()) -> None:
+    """Raise S3Error for an `x-amz-` header that is not in `taken`, the lower-case names that the operation accepts: 400
+    if it is `known` to belong to other operations, else 501. The headers in ANYWHERE and PREFIXES are accepted, too;
+    those in HARMLESS only with the values listed there."""
     if _FREQUENT.issuperset(map(str.lower, headers)):
         return
     for name, value in headers.items():
         lower = name.lower()
         if lower[:6] != "x-amz-" or lower in ANYWHERE or lower in taken or lower.startswith(PREFIXES):
             continue
-        if value not in HARMLESS.get(lower, ()):
-            raise S3Error("NotImplemented", Header=lower, Value=value[:80])
+        if value in HARMLESS.get(lower, ()):
+            continue
+        if lower == "x-amz-storage-class" and value not in OTHER_CLASSES:
+            raise S3Error("InvalidStorageClass", StorageClassRequested=value[:80])
+        if lower in known:
+            raise S3Error("InvalidArgument", f"This operation does not accept {lower}.", ArgumentName=lower)
+        raise S3Error("NotImplemented", Header=lower, Value=value[:80])
 
 
 # --- ETags and conditions

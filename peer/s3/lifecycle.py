@@ -21,7 +21,12 @@ from peer.s3.xml import Node, Xml, element, malformed
 _MIDNIGHT = re.compile(r"(\d{4}-\d\d-\d\d)(T00:00:00(\.0+)?(Z|\+00:00)?)?")
 EXPIRATION = "x-amz-expiration"
 SMALLEST_MOVED = "x-amz-transition-default-minimum-object-size"
-"""A header for rules that move objects to other storage classes. It has no effect, because there are no such classes."""
+"""A header for rules that move objects to other storage classes. It is kept and returned, because Terraform waits for
+that, but has no effect."""
+BY_SIZE, BY_CLASS = "all_storage_classes_128K", "varies_by_storage_class"
+"""Its values; the first is the default."""
+VARIES = "v"
+"""Follows the rules' letters in `Lifecycle.source` if the value is BY_CLASS."""
 OUTSIDE, INSIDE = "p", "f"
 """Where a rule has its prefix: outside a filter, as old clients write it, or in one. `Lifecycle.source` has a letter for
 each rule, so that clients get back the form that they sent."""
@@ -35,18 +40,24 @@ async def get(call: S3Call) -> web.StreamResponse:
     lifecycle = Lifecycle.decode(content)
     forms = lifecycle.source.ljust(len(lifecycle.rules), INSIDE)
     rules = [_written(rule, form) for rule, form in zip(lifecycle.to_map()["rules"], forms, strict=False)]
-    return xml_answer("LifecycleConfiguration", *rules)
+    answer = xml_answer("LifecycleConfiguration", *rules)
+    answer.headers[SMALLEST_MOVED] = BY_CLASS if lifecycle.source.endswith(VARIES) else BY_SIZE
+    return answer
 
 
 async def put(call: S3Call) -> web.StreamResponse:
     """PutBucketLifecycleConfiguration: replace all rules of the bucket. A rule with a transition is refused
     (NotImplemented)."""
+    smallest = call.headers.get(SMALLEST_MOVED) or BY_SIZE
+    if smallest not in (BY_SIZE, BY_CLASS):
+        raise S3Error("InvalidRequest", f"{SMALLEST_MOVED} is {BY_SIZE} or {BY_CLASS}.")
     asked = await call.read_xml("LifecycleConfiguration")
     asked.only("Rule")
     read = [_read(node) for node in asked.all("Rule")]
-    lifecycle = Lifecycle.parse({"rules": [rule for rule, _ in read]}, "".join(form for _, form in read))
+    source = "".join(form for _, form in read) + (VARIES if smallest == BY_CLASS else "")
+    lifecycle = Lifecycle.parse({"rules": [rule for rule, _ in read]}, source)
     await call.context.objects.set_lifecycle(call.bucket, lifecycle)
-    return web.Response()
+    return web.Response(headers={SMALLEST_MOVED: smallest})
 
 
 async def delete(call: S3Call) -> web.StreamResponse:

@@ -33,8 +33,7 @@ async def list_v1(call: S3Call) -> web.StreamResponse:
     return xml_answer(
         "ListBucketResult",
         element("Name", call.bucket),
-        # Plain even if names are encoded: boto3 does not decode it.
-        element("Prefix", query.get("prefix", "")),
+        element("Prefix", names(query.get("prefix", ""))),
         element("Marker", names(marker)),
         element("NextMarker", more),
         element("MaxKeys", limit),

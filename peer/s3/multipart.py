@@ -1,15 +1,15 @@
 """Uploads in parts: begin, store and copy parts, complete, abort, and list.
 
-An upload may name the checksum that its object shall have. It is computed from those of the parts, so all parts need a
-checksum of the same kind. If the upload names none, the object gets one that all parts have.
+An upload may name the checksum that its object shall have. It is computed from those of the parts, so each part is summed
+by that algorithm, and a part that comes with another checksum is refused. If the upload names none, the object gets one that
+all parts have.
 """
 
 from __future__ import annotations
 
+import base64
 import re
 from collections.abc import Sequence
-from contextlib import aclosing
-from functools import partial
 from typing import NamedTuple
 
 from aiohttp import web
@@ -19,11 +19,12 @@ from peer.etag import shown_etag
 from peer.http.ranges import Span
 from peer.objects.completion import PartsSeal, RequestedPart
 from peer.objects.heads import ACL, Found
+from peer.objects.locks import UNLOCKED
 from peer.objects.parts import PARTS_MOST, Part, UploadRecord
 from peer.objects.upload import Sealed
 from peer.s3 import encryption
 from peer.s3.acls import canned
-from peer.s3.answers import NO_CONTENT, NameEncoder, owner, time_of, xml_answer
+from peer.s3.answers import NO_CONTENT, NameEncoder, object_url, owner, time_of, xml_answer
 from peer.s3.checksums import (
     ALGORITHMS,
     COMPOSITE,
@@ -32,17 +33,24 @@ from peer.s3.checksums import (
     USUAL,
     Algorithm,
     algorithm,
-    encoded,
     named_by,
 )
 from peer.s3.context import S3Call
-from peer.s3.copies import find_source, source_of, source_version
+from peer.s3.copies import find_source, source_of, source_version, sums_of_span
 from peer.s3.errors import S3Error
-from peer.s3.headers import described, part_sums, sum_elements, sum_headers, write_conditions
+from peer.s3.headers import (
+    described,
+    part_sums,
+    sum_elements,
+    sum_headers,
+    sum_type,
+    sums_of,
+    write_conditions,
+)
 from peer.s3.lifecycle import expiration
 from peer.s3.listing import MOST, limit_of, prefixes
 from peer.s3.locks import lock_in
-from peer.s3.objects import body_of
+from peer.s3.objects import body_of, need_locks
 from peer.s3.tagging import tags_of
 from peer.s3.versions import new_version
 from peer.s3.xml import Node, Xml, element
@@ -93,13 +101,15 @@ async def begin(call: S3Call) -> web.StreamResponse:
     checksum, acl = Checksum.asked(call), canned(call)
     more = {} if checksum is None else {CHECKSUM: [checksum.algorithm.name, checksum.kind]}
     await encryption.confirm(call)
+    if (lock := lock_in(call)) != UNLOCKED:
+        await need_locks(call)
     upload = await call.context.objects.multipart.begin(
         call.bucket,
         call.key,
         content_type=content_type,
         metadata=metadata,
         tags=tags_of(call.headers),
-        more=lock_in(call).into(more | ({ACL: acl} if acl else {})),
+        more=lock.into(more | ({ACL: acl} if acl else {})),
     )
     answer = xml_answer(
         "InitiateMultipartUploadResult",
@@ -107,11 +117,23 @@ async def begin(call: S3Call) -> web.StreamResponse:
         element("Key", call.key.decode()),
         element("UploadId", upload),
     )
-    answer.headers.update(encryption.header_for(await call.context.objects.buckets.find(call.bucket)))
+    answer.headers.update(await _encrypted(call))
     if checksum is not None:
         answer.headers[f"{HEADER_PREFIX}algorithm"] = checksum.algorithm.label
         answer.headers[f"{HEADER_PREFIX}type"] = checksum.kind
     return answer
+
+
+async def _encrypted(call: S3Call) -> dict[str, str]:
+    """The header that says that the bucket's uploads are encrypted; {} if they are not."""
+    return encryption.header_for(await call.context.objects.buckets.find(call.bucket))
+
+
+async def _checksum_of_upload(call: S3Call) -> Checksum | None:
+    """Read which kind of checksum the request's upload names. Raises NotFound (NoSuchUpload)."""
+    return Checksum.of(
+        await call.context.objects.multipart.find(call.bucket, call.key, call.query["uploadId"])
+    )
 
 
 # --- parts
@@ -120,7 +142,8 @@ async def begin(call: S3Call) -> web.StreamResponse:
 async def put_part(call: S3Call) -> web.StreamResponse:
     """UploadPart: store the body as a part, replacing an earlier one of that number."""
     number = part_number(call)
-    body = body_of(call)
+    checksum = await _checksum_of_upload(call)
+    body = body_of(call, None if checksum is None else checksum.algorithm)
     try:
         part = await call.context.objects.multipart.put_part(
             call.bucket,
@@ -134,21 +157,27 @@ async def put_part(call: S3Call) -> web.StreamResponse:
         )
     finally:
         body.done()
-    return web.Response(headers={"ETag": f'"{part.etag}"'} | sum_headers(part.sums))
+    return web.Response(headers={"ETag": f'"{part.etag}"'} | sum_headers(part.sums) | await _encrypted(call))
 
 
 async def copy_part(call: S3Call) -> web.StreamResponse:
     """UploadPartCopy: store an object, or a range of it, as a part. As a rule, only the chunks that the range cuts are
-    stored again. If the upload names a checksum algorithm, the whole range is read to compute the checksum."""
+    stored again, but the whole range may be read for its checksum (`_digests`)."""
     number = part_number(call)
     named = source_of(call)
     found = await find_source(call, named)
     span = _span(call, found.head.size)
-    multipart, upload = call.context.objects.multipart, call.query["uploadId"]
-    checksum = Checksum.of((await multipart.parts(call.bucket, call.key, upload, limit=1)).upload)
-    sums = None if checksum is None else await _sums_of_span(call, found, span, checksum.algorithm)
-    part = await multipart.copy_part(
-        found, span.start, span.stop, call.bucket, call.key, upload, number, sums
+    told = await _digests(call, found, span, await _checksum_of_upload(call))
+    part = await call.context.objects.multipart.copy_part(
+        found,
+        span.start,
+        span.stop,
+        call.bucket,
+        call.key,
+        call.query["uploadId"],
+        number,
+        told.sums,
+        told.etag,
     )
     answer = xml_answer(
         "CopyPartResult",
@@ -156,20 +185,26 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
         element("ETag", f'"{part.etag}"'),
         *part_sums(part),
     )
-    answer.headers.update(await source_version(call, named, found))
+    answer.headers.update(await source_version(call, named, found) | await _encrypted(call))
     return answer
 
 
-async def _sums_of_span(call: S3Call, found: Found, span: Span, wanted: Algorithm) -> dict[str, str]:
-    """Read a range of an object, and return {algorithm: checksum}. Raises as `Objects.read`."""
-    objects, hasher = call.context.objects, wanted.new()
-    async with aclosing(objects.read(found, span.start, span.stop)) as pieces:
-        async for view, release in pieces:
-            try:
-                await objects.uploads.work(len(view), partial(hasher.update, view))
-            finally:
-                release()
-    return {wanted.name: encoded(hasher)}
+async def _digests(call: S3Call, found: Found, span: Span, checksum: Checksum | None) -> Sealed:
+    """Return the ETag and the checksum of a copied part. The ETag is its MD5 if the source tells that, if the range is
+    read for a checksum, or if it is smaller than LEAST_PART. Otherwise it is None, so that large copies read nothing."""
+    head = found.head
+    known: dict[str, str] = {}
+    if span.stop - span.start == head.size:
+        known = {name: value for name, value in sums_of(head).items() if sum_type(value) == FULL_OBJECT}
+        if re.fullmatch("[0-9a-f]{32}", head.etag):
+            known["md5"] = base64.b64encode(bytes.fromhex(head.etag)).decode()
+    due = set() if checksum is None else {checksum.algorithm.name}
+    if due - known.keys() or ("md5" not in known and span.stop - span.start < LEAST_PART):
+        lacking = (due | {"md5"}) - known.keys()
+        known |= await sums_of_span(call, found, span, map(algorithm, lacking))
+    return Sealed(
+        base64.b64decode(known.get("md5", "")).hex() or None, {name: known[name] for name in due} or None
+    )
 
 
 def part_number(call: S3Call) -> int:
@@ -291,8 +326,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
     multipart, upload = call.context.objects.multipart, call.query["uploadId"]
     checksum = None
     try:
-        page = await multipart.parts(call.bucket, call.key, upload, limit=1)
-        checksum = Checksum.of(page.upload)
+        checksum = await _checksum_of_upload(call)
     except NotFound as error:
         if error.code != "NoSuchUpload":
             raise  # if only the upload is missing, `complete` looks for its object
@@ -307,7 +341,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
     )
     answer = xml_answer(
         "CompleteMultipartUploadResult",
-        element("Location", f"{call.request.scheme}://{call.headers.get('Host', '')}{call.request.path}"),
+        element("Location", object_url(call)),
         element("Bucket", call.bucket),
         element("Key", call.key.decode()),
         element("ETag", f'"{shown_etag(head.etag)}"'),
@@ -331,13 +365,16 @@ def _wanted(part: Node) -> RequestedPart:
 def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
     """Return the function that checks an upload's parts against the request's headers and computes the object's
     checksum. `checksum`: the kind that the upload names, if any. Raises S3Error if the headers have a malformed size or
-    an unknown algorithm."""
+    checksum, or an unknown algorithm."""
     size = call.number(SIZE, -1, 0, 2**63 - 1)
+    kind = call.headers.get(f"{HEADER_PREFIX}type")
     given = {one.name: call.headers[one.header] for one in named_by(call.headers)}
+    for name, value in given.items():
+        algorithm(name).check_form(value)
 
     def seal(parts: Sequence[Part]) -> Sealed:
         """Compute the object's checksum (`_sums_of_object`). Raises S3Error if the request's headers give another size,
-        another checksum, or a checksum of another algorithm."""
+        another checksum, or a checksum of another algorithm or type."""
         total = sum(part.size for part in parts)
         if size not in (-1, total):
             raise S3Error(
@@ -345,6 +382,8 @@ def _seal(call: S3Call, checksum: Checksum | None) -> PartsSeal:
                 f"The provided 'x-amz-mp-object-size' header value {size} does not match what was computed: {total}",
             )
         sums = _sums_of_object(parts, checksum)
+        if kind and any(sum_type(value) != kind for value in sums.values()):
+            raise S3Error("BadDigest", f"The checksum of this upload is not of the type {kind[:80]}.")
         for name, value in given.items():
             found = sums.get(name)
             if found is None or value not in (found, found.partition("-")[0]):

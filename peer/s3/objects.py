@@ -12,13 +12,14 @@ from peer.http.headers import header_of, http_time, object_headers, sendable
 from peer.http.ranges import Span, parse_range
 from peer.http.sending import OF_304, send_object
 from peer.objects.heads import NEVER, Head
+from peer.objects.locks import UNLOCKED, Default, no_locks
 from peer.objects.notifications import POST, PUT
 from peer.objects.parts import PARTS_MOST
 from peer.objects.store import DeleteMarker
 from peer.s3 import encryption
 from peer.s3.acls import canned
 from peer.s3.answers import NO_CONTENT
-from peer.s3.checksums import HEADER_PREFIX
+from peer.s3.checksums import HEADER_PREFIX, Algorithm
 from peer.s3.context import S3Call
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
 from peer.s3.headers import (
@@ -60,6 +61,8 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
     try:
         await encryption.confirm(call)
         content_type, metadata = described(headers)
+        if (lock := lock_in(call)) != UNLOCKED:
+            await need_locks(call)
         head = await call.context.objects.put(
             call.bucket,
             call.key,
@@ -73,7 +76,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
             seal=body.seal,
             hash_chunk=body.hash_in_buffers(call.context.objects.chunk_bytes),
             acl=canned(call),
-            lock=lock_in(call),
+            lock=lock,
             how=POST if call.method == "POST" else PUT,
         )
     finally:
@@ -82,13 +85,22 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
     return web.Response(headers=told | encryption.header_for(head) | expiration(call, head))
 
 
-def body_of(call: S3Call) -> S3Body:
+async def need_locks(call: S3Call) -> None:
+    """Raise Invalid unless the bucket has object lock, so that a client learns it before it sends the object."""
+    buckets = call.context.objects.buckets
+    for fresh in (False, True):
+        if Default.of(await buckets.find(call.bucket, fresh=fresh)) is not None:
+            return
+    raise no_locks()
+
+
+def body_of(call: S3Call, due: Algorithm | None = None) -> S3Body:
     """Return the unread body of PutObject or UploadPart; the caller must call its `done`. Raises S3Error if the request
     has neither Content-Length nor Transfer-Encoding, if it announces more than LARGEST_PUT, and as `S3Body`."""
     headers = call.request.headers
     if "Content-Length" not in headers and "Transfer-Encoding" not in headers:
         raise S3Error("MissingContentLength")
-    body = S3Body(call, call.signed, LARGEST_PUT)
+    body = S3Body(call, call.signed, LARGEST_PUT, due=due)
     if body.size is not None and body.size > LARGEST_PUT:
         body.done()
         raise S3Error("EntityTooLarge", ProposedSize=body.size, MaxSizeAllowed=LARGEST_PUT)

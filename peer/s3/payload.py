@@ -298,17 +298,29 @@ class S3Body:
     """The body of a request, as `peer.objects.upload.Body` needs it. Always call `done` at the end."""
 
     def __init__(
-        self, call: Call[Any], signed: Signed, most: int | None = None, source: Source | None = None
+        self,
+        call: Call[Any],
+        signed: Signed,
+        most: int | None = None,
+        source: Source | None = None,
+        due: Algorithm | None = None,
     ) -> None:
         """`most`: the largest payload, in bytes. `source`: where the payload comes from, if it is only a part of the
-        request's body. Raises S3Error if the headers about checksums and length are malformed or contradictory."""
+        request's body. `due`: the algorithm by which the payload must be summed; by default the client's, or USUAL. Raises
+        S3Error if the headers about checksums and length are malformed or contradictory, or name another algorithm."""
         headers, self._payload = signed.headers, signed.payload
         chunked = self._payload.chunked
         self._wanted_md5 = _md5_of(headers.get("Content-MD5"))
         self._promised, self._wanted_sum = _checksum_of(headers, self._payload.trailer)
         """The algorithm of the checksum that the client sends, None if it sends none. And the checksum itself, None while it
         may still follow the body."""
-        self._algorithm = self._promised or algorithm(USUAL)
+        self._algorithm = self._promised or due or algorithm(USUAL)
+        if due is not None and self._algorithm is not due:
+            raise S3Error(
+                "InvalidRequest",
+                f"Checksum Type mismatch occurred, expected checksum Type: {due.name}, actual checksum Type:"
+                f" {self._algorithm.name}",
+            )
         whole = call.request.content_length if source is None else None
         self._left = _decoded_length(headers) if chunked else whole
         """Bytes of payload that are still missing; None if the client did not say how many there are."""

@@ -2,8 +2,10 @@
 
 A request is an operation of the service, of a bucket or of an object. Its method and the names of its query parameters
 say which. An entry of the table has the names that it `needs`, and those that it also `takes`. Of the entries whose needs
-are met, the one that needs most is the operation. A parameter or an `x-amz-` header that the operation does not take may
-ask for something that Atoll cannot do. So the request is answered with 501, never as if the parameter were missing. The
+are met, the one that needs most is the operation.
+
+A read ignores other parameters, unless they are sub-resources of S3. A write refuses them, because they may ask for
+something that Atoll cannot do. What S3 has and Atoll lacks gets 501; what S3 does not have either gets 400 or 405. The
 server checks headers (`headers.check_headers`) after it has checked that the sender may use the operation.
 
 A new operation is an entry here and a handler in the module of its subject.
@@ -13,10 +15,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple, TypeAlias
+from urllib.parse import unquote_plus
 
 from aiohttp import web
 
 from peer.http.accounting import OTHER
+from peer.http.urls import parse_query
 from peer.s3 import (
     acls,
     attributes,
@@ -99,7 +103,7 @@ BUCKET = _table(
     _on("DELETE", "", "DeleteBucket", "bucket", buckets.delete),
     _on("GET", "versioning", "GetBucketVersioning", "bucket", versions.get_versioning),
     _on("PUT", "versioning", "PutBucketVersioning", "bucket", versions.put_versioning),
-    _on("GET", "", "ListBucket", "list_objects", listing.list_v1, f"{PAGE} marker {forms.TOLD}"),
+    _on("GET", "", "ListBucket", "list_objects", listing.list_v1, f"{PAGE} marker"),
     _on("GET", "list-type", "ListBucket", "list_objects", listing.list_v2, V2_PAGE),
     _on("GET", "versions", "ListBucketVersions", "list_objects", listing.list_versions, VERSIONS_PAGE),
     _on("GET", "uploads", "ListBucketMultipartUploads", "multipart", multipart.list_uploads, UPLOADS_PAGE),
@@ -193,6 +197,34 @@ OBJECT = _table(
 PLAIN = {one.method: one for one in OBJECT if not one.needs}
 """The operations of objects that need no parameter, by method. Most requests ask for one of them."""
 
+MISSING = {
+    ("GET", "SERVICE"): ["events"],  # MinIO's: `mc watch` would take a listing for a stream of events
+    ("GET", "BUCKET"): [
+        "abac",
+        "default-storage-class",
+        "events",
+        "metadataConfiguration",
+        "metadataTable",
+        "session",
+    ],
+    ("PUT", "BUCKET"): [
+        *("abac", "default-storage-class", *unset.OF_BUCKET),
+        *("metadataAnnotationTable", "metadataInventoryTable", "metadataJournalTable"),
+    ],
+    ("POST", "BUCKET"): ["metadataConfiguration", "metadataTable"],
+    ("DELETE", "BUCKET"): ["metadataConfiguration", "metadataTable"],
+    ("GET", "OBJECT"): ["annotation", "part", "torrent"],
+    ("PUT", "OBJECT"): ["annotation", "encryption", "renameObject"],
+    ("POST", "OBJECT"): ["restore", "select"],
+    ("DELETE", "OBJECT"): ["annotation"],
+}
+"""Method and kind of resource -> the sub-resources that select an operation that Atoll does not have."""
+SELECTORS = frozenset(("versionId",)).union(*MISSING.values(), *(one.needs for one in (*BUCKET, *OBJECT)))
+"""The sub-resources of S3: parameters that say what a request is about. None is ever ignored."""
+TAKEN = frozenset[str]().union(*(one.takes for one in (*SERVICE, *BUCKET, *OBJECT)))
+"""The parameters and headers that any operation takes."""
+READS = ("GET", "HEAD")
+
 KINDS = {
     "put_object": "PUT",
     "copy_object": "PUT",
@@ -211,26 +243,51 @@ KINDS = {
 """Name under which requests are counted -> the kind under which `atoll status` and the events add them up."""
 
 
+def query_of(method: str, raw: str) -> dict[str, str]:
+    """Return the parameters in a query. For a read, leave out those that mean nothing to any operation, so that they may be
+    repeated or badly encoded. Raises Invalid as `parse_query`."""
+    if method in READS:
+        named = ((unquote_plus(part.partition("=")[0]), part) for part in raw.split("&"))
+        raw = "&".join([part for name, part in named if name in TAKEN or _is_binding(name)])
+    return parse_query(raw)
+
+
+def _is_binding(parameter: str) -> bool:
+    """Whether even a read must obey or refuse this parameter."""
+    return parameter in SELECTORS or parameter[:6].lower() == "x-amz-"
+
+
 def operation_of(call: S3Call) -> Operation:
-    """Return the operation that a request asks for. Raises S3Error if there is none, or if it does not take a parameter
-    of the request."""
+    """Return the operation that a request asks for. Raises S3Error if there is none, or if it refuses a parameter of the
+    request. The parameters that it ignores are removed from `call.query`, so that none meets a condition of a policy."""
     if call.key and not call.query and "x-amz-copy-source" not in call.headers and call.method in PLAIN:
         return PLAIN[call.method]
     table = OBJECT if call.key else BUCKET if call.bucket else SERVICE
     given = {name for name in call.query if is_argument(name, call.signed.presigned)}
     names = given | {"x-amz-copy-source"} if "x-amz-copy-source" in call.headers else given
-    fitting = (one for one in table if one.method == call.method and one.needs <= names)
-    operation = next(fitting, None)
-    if operation is None:
-        if call.method not in ("GET", "HEAD", "PUT", "POST", "DELETE"):
-            raise S3Error("MethodNotAllowed", Method=call.method)
-        raise not_implemented(min(given, default=call.method))
-    unknown = given - operation.takes
-    if unknown:
-        raise not_implemented(min(unknown))
+    operation = next((one for one in table if one.method == call.method and one.needs <= names), None)
+    others = given if operation is None else given - operation.takes
+    if operation is None or (others and (call.method not in READS or any(map(_is_binding, others)))):
+        raise _refusal(call, others, operation)
+    for name in others:
+        del call.query[name]
     return operation
 
 
+def _refusal(call: S3Call, others: set[str], nearest: Operation | None) -> S3Error:
+    """The error for a request with parameters, `others`, that the `nearest` operation does not take; None if no
+    operation has the request's method."""
+    kind = "OBJECT" if call.key else "BUCKET" if call.bucket else "SERVICE"
+    if missing := others.intersection(MISSING.get((call.method, kind), ())):
+        return not_implemented(min(missing))
+    if nearest is None or others & SELECTORS - {"versionId", "partNumber", "uploadId"}:
+        return S3Error("MethodNotAllowed", Method=call.method, ResourceType=kind)
+    if misplaced := others & (SELECTORS if call.method in READS else TAKEN):
+        name = min(misplaced)
+        return S3Error("InvalidArgument", f"This operation does not accept {name}.", ArgumentName=name)
+    return not_implemented(min(others, key=lambda name: (not _is_binding(name), name)))
+
+
 def not_implemented(what: str) -> S3Error:
-    """The error (501) for a query parameter or method that Atoll does not implement in this request."""
+    """The error (501) for a query parameter that Atoll does not implement in this request."""
     return S3Error("NotImplemented", f"Atoll does not implement {what[:80]} here.")

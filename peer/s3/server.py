@@ -8,9 +8,10 @@ from aiohttp import hdrs, web
 from multidict import istr
 
 from peer.errors import AtollError, NotFound
+from peer.http.bodies import Body
 from peer.http.context import Call
 from peer.http.server import Server
-from peer.http.urls import decode_name, decode_segment, parse_query
+from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import BucketChanged
 from peer.s3 import cors
 from peer.s3.access import check_access
@@ -18,7 +19,7 @@ from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
 from peer.s3.headers import check_headers
 from peer.s3.rights import hides
-from peer.s3.routes import Operation, operation_of
+from peer.s3.routes import TAKEN, Operation, operation_of, query_of
 from peer.s3.senders import known_sender
 from peer.s3.signature import authenticate
 from peer.times import SECOND_US
@@ -44,6 +45,8 @@ class S3Server(Server[S3Context]):
         more."""
         assert isinstance(call, S3Call), "see call_type"
         request, context = call.request, self.context
+        if hdrs.EXPECT in request.headers and not request.body_exists:
+            _continue(call)
         host_bucket = context.bucket_at(request.headers.get("Host", "")) if context.domain else ""
         path, _, query = request.raw_path[1:].partition("?")
         name, _, key = (host_bucket, "", path) if host_bucket else path.partition("/")
@@ -60,7 +63,7 @@ class S3Server(Server[S3Context]):
             call, lambda secret_of: authenticate(call, secret_of, now_s, host_bucket)
         )
         if query:
-            call.query = parse_query(query)
+            call.query = query_of(call.method, query)
         call.key = decode_segment(key)
         operation = operation_of(call)
         call.operation = operation.counted
@@ -76,13 +79,21 @@ class S3Server(Server[S3Context]):
         return error_response(error, request_id, method)
 
 
+def _continue(call: S3Call) -> None:
+    """Send `100 Continue` for a request without a body. If the final answer comes in its place, even an error, some
+    versions of botocore misread the next answer on the connection and wait for their timeout."""
+    body = Body(call.request, call.context.transfers)
+    body.ask()
+    body.done()
+
+
 async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
     """Check the sender's rights, the headers and the expected bucket owner, and call the handler. Raises what these
     raise, except that the handler's NotFound or 404 becomes AccessDenied if the sender must not learn that the key is
     missing (ACCESS-1)."""
     await check_access(call, operation)
     headers = call.headers
-    check_headers(headers, operation.takes)
+    check_headers(headers, operation.takes, TAKEN)
     if EXPECTED_OWNER in headers and headers[EXPECTED_OWNER] != call.owner:
         raise S3Error("AccessDenied")
     try:

@@ -115,8 +115,8 @@ class Signed:
 
 
 def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: str = "") -> Signed:
-    """Check a request's signature; for an unsigned request, the result's `access_key` is None. Version 2 is accepted
-    only in a presigned URL. The body is not read or checked. Raises S3Error.
+    """Check a request's signature; for an unsigned request, the result's `access_key` is None. The body is not read
+    or checked. Raises S3Error.
 
     `now`: seconds since 1970. `host_bucket`: the bucket that the Host header names; "" if it names none.
     """
@@ -137,6 +137,8 @@ def authenticate(call: Call[Any], secret_of: SecretOf, now: float, host_bucket: 
         if "X-Amz-Algorithm" in given:
             return _by_url(signed, given, secret_of, now)
         return _by_old_url(signed, given, secret_of, now, host_bucket)
+    if authorization[:4] == "AWS ":
+        return _by_old_header(signed, authorization, secret_of, now, host_bucket)
     if authorization.strip():
         return _by_header(signed, authorization, secret_of, now)
     return Signed(None, _payload(headers, headers.get(_CONTENT_SHA256, "")), False, headers)
@@ -254,12 +256,7 @@ def _by_header(signed: _SignedRequest, authorization: str, secret_of: SecretOf, 
     headers = signed.headers
     date, sent_s = _date_of(headers.get(_AMZ_DATE) or headers.get("Date") or "")
     if abs(now - sent_s) > MAX_SKEW_S:
-        raise S3Error(
-            "RequestTimeTooSkewed",
-            RequestTime=date,
-            ServerTime=_iso(now),
-            MaxAllowedSkewMilliseconds=MAX_SKEW_S * 1000,
-        )
+        raise _skewed(date, now)
     if date[:8] != claim.day:
         raise _other_day(claim, date, "AuthorizationHeaderMalformed")
     payload = headers.get(_CONTENT_SHA256)
@@ -275,7 +272,7 @@ def _claim(authorization: str) -> _Claim:
     requests. Raises S3Error if it is malformed or not of version 4."""
     scheme, _, rest = authorization.strip().partition(" ")
     if scheme != V4:
-        if scheme == "AWS" or scheme.startswith("AWS4-"):
+        if scheme.startswith("AWS4-"):
             raise S3Error(
                 "InvalidRequest",
                 f"The authorization mechanism you have provided is not supported. Please use {V4}.",
@@ -455,24 +452,54 @@ def _by_old_url(
         raise S3Error("AccessDenied", f"Invalid date (should be seconds since epoch): {expires}")
     if now > int(expires):
         raise _expired(int(expires), now)
+    signed.headers = headers = _with_query(signed.headers, signed.arguments)
+    _check_old(signed, access_key, given["Signature"].replace(" ", "+"), secret_of, expires, host_bucket)
+    return Signed(access_key, _payload(headers, headers.get(_CONTENT_SHA256, "")), True, headers)
+
+
+def _by_old_header(
+    signed: _SignedRequest, authorization: str, secret_of: SecretOf, now: float, host_bucket: str
+) -> Signed:
+    """Check a request with an Authorization header of version 2: `AWS KEY:SIGNATURE`. Raises S3Error, also if its date
+    is more than MAX_SKEW_S from `now`."""
+    access_key, _, signature = authorization[4:].strip().rpartition(":")
+    if not access_key or not signature:
+        raise S3Error(
+            "InvalidArgument",
+            "AWS authorization header is invalid.  Expected AwsAccessKeyId:signature",
+            ArgumentName="Authorization",
+            ArgumentValue=authorization,
+        )
+    headers = signed.headers
+    plain_date = "" if _AMZ_DATE in headers else headers.get("Date", "")  # x-amz-date is signed as a header
+    date, sent_s = _date_of(headers.get(_AMZ_DATE, plain_date))
+    if sent_s < 0:
+        raise S3Error("AccessDenied", "AWS authentication requires a valid Date or x-amz-date header")
+    if abs(now - sent_s) > MAX_SKEW_S:
+        raise _skewed(date, now)
+    _check_old(signed, access_key, signature, secret_of, plain_date, host_bucket)
+    return Signed(access_key, _payload(headers, headers.get(_CONTENT_SHA256, "")), False, headers)
+
+
+def _check_old(
+    signed: _SignedRequest, access_key: str, signature: str, secret_of: SecretOf, time: str, host_bucket: str
+) -> None:
+    """Raise S3Error unless a signature of version 2 is right. `time`: the line with the date or the expiry."""
     secret = secret_of(access_key)
     if secret is None:
         raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=access_key)
-    headers = _with_query(signed.headers, signed.arguments)
+    headers = signed.headers
     covered = sorted({name.lower() for name in headers if name.lower().startswith("x-amz-")})
-    lines = "".join(f"{name}:{_canonical_value(headers.getall(name))}\n" for name in covered)
-    described = f"{headers.get('Content-MD5', '')}\n{headers.get('Content-Type', '')}\n{expires}"
+    lines = "".join(f"{name}:{','.join(map(str.strip, headers.getall(name)))}\n" for name in covered)
+    described = f"{headers.get('Content-MD5', '')}\n{headers.get('Content-Type', '')}\n{time}"
     path = f"/{host_bucket}{signed.path}" if host_bucket else signed.path
-    texts = []
-    # A URL of a bucket is signed with a slash at its end, and sent without.
-    for resource in (path, path + "/") if path.count("/") == 1 else (path,):
-        text = f"{signed.method}\n{described}\n{lines}{resource}{_subresources(signed.arguments)}"
-        expected = _old_signature(secret, text)
-        if is_same_signature(expected, given["Signature"].replace(" ", "+")):
-            payload = _payload(headers, headers.get(_CONTENT_SHA256, ""))
-            return Signed(access_key, payload, True, headers)
-        texts.append(text)
-    raise _mismatch(access_key, given["Signature"], texts[0])
+    texts = [
+        f"{signed.method}\n{described}\n{lines}{resource}{_subresources(signed.arguments)}"
+        # A URL of a bucket is signed with a slash at its end, and sent without.
+        for resource in ((path, path + "/") if path.count("/") == 1 else (path,))
+    ]
+    if not any(is_same_signature(_old_signature(secret, text), signature) for text in texts):
+        raise _mismatch(access_key, signature, texts[0])
 
 
 def _subresources(arguments: Arguments) -> str:
@@ -619,6 +646,16 @@ def _seconds(date: str) -> float:
 def _iso(seconds: float) -> str:
     """Seconds since 1970 as 2026-11-21T01:02:03Z."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def _skewed(date: str, now: float) -> S3Error:
+    """The error for a request whose `date` is more than MAX_SKEW_S from `now`."""
+    return S3Error(
+        "RequestTimeTooSkewed",
+        RequestTime=date,
+        ServerTime=_iso(now),
+        MaxAllowedSkewMilliseconds=MAX_SKEW_S * 1000,
+    )
 
 
 def _expired(since: float, now: float) -> S3Error:

@@ -56,9 +56,13 @@ async def get_of_bucket(call: S3Call) -> web.StreamResponse:
 
 async def put_of_bucket(call: S3Call) -> web.StreamResponse:
     """PutBucketTagging: replace all tags of the bucket."""
-    tags = tags_in(await call.read_xml("Tagging"), MOST_OF_BUCKET)
-    await call.context.objects.settings.set(call.bucket, SETTING, json.dumps(tags or {}).encode())
+    await tag_bucket(call, tags_in(await call.read_xml("Tagging"), MOST_OF_BUCKET))
     return web.Response(status=NO_CONTENT)
+
+
+async def tag_bucket(call: S3Call, tags: dict[str, str] | None) -> None:
+    """Replace the tags of the request's bucket."""
+    await call.context.objects.settings.set(call.bucket, SETTING, json.dumps(tags or {}).encode())
 
 
 async def delete_of_bucket(call: S3Call) -> web.StreamResponse:
@@ -92,6 +96,11 @@ def tags_in(tagging: Node, most: int) -> dict[str, str] | None:
     listed = tagging.one("TagSet")
     if listed is None:
         raise S3Error("MalformedXML")
+    return listed_tags(listed, most)
+
+
+def listed_tags(listed: Node, most: int) -> dict[str, str] | None:
+    """Return the Tag elements in `listed` as tags; None if there are none. Raises as `tags_in`."""
     listed.only("Tag")
     pairs = []
     for tag in listed.all("Tag"):

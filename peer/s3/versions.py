@@ -8,7 +8,7 @@ from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Head, place_in
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.xml import element
+from peer.s3.xml import element, malformed
 
 VERSION_ID = "x-amz-version-id"
 DELETE_MARKER = "x-amz-delete-marker"
@@ -26,8 +26,11 @@ async def put_versioning(call: S3Call) -> web.StreamResponse:
     for suspending it in a bucket with object lock."""
     wanted = await call.read_xml("VersioningConfiguration")
     wanted.only("Status", "MfaDelete")
-    if (wanted.get("MfaDelete") or "Disabled") != "Disabled":
+    mfa = wanted.get("MfaDelete") or "Disabled"
+    if mfa == "Enabled":
         raise S3Error("NotImplemented", "Atoll does not implement MFA Delete.")
+    if mfa != "Disabled":
+        raise malformed("MfaDelete is Enabled or Disabled")
     status = wanted.get("Status")
     if status not in _STATUS.values():
         raise S3Error("IllegalVersioningConfigurationException")
