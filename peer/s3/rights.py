@@ -258,7 +258,6 @@ def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None, ver
     """Return the function that gives the request's value for a condition key. `head` supplies the object's tags;
     `name`, if given, is the value of `s3:prefix`. For `s3:RequestObjectTag`, the function raises S3Error if the request
     is PutObjectTagging or the tags are malformed."""
-    request = call.request
 
     def fact(key: str) -> str | None:
         """The request's value for the condition key `key`; None if it has none."""
@@ -279,9 +278,9 @@ def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None, ver
         if key in FROM_HEADERS:
             return call.headers.get(FROM_HEADERS[key])
         if key == "aws:sourceip":
-            return request.remote
+            return call.judged_by("aws:SourceIp").remote
         if key == "aws:securetransport":
-            return str(request.secure).lower()
+            return str(call.judged_by("aws:SecureTransport").secure).lower()
         if key in ("aws:currenttime", "aws:epochtime"):
             return str(call.context.replica.env.wall_us() / 1e6)
         return call.headers.get(key.removeprefix("s3:"))
