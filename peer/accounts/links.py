@@ -20,6 +20,7 @@ import hashlib
 import hmac
 import secrets
 from collections import OrderedDict
+from functools import partial
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
@@ -166,11 +167,9 @@ class Links:
         proof = hmac.digest(self._own_key, given, "sha256")
         if proof in self._proven:
             return
-        tries = link.id + network.encode()
-        await self._throttles.take("share", tries, TRIES)
-        if not await self._hasher.matches(link.password, password):
+        check = partial(self._hasher.matches, link.password, password)
+        if not await self._throttles.guess("share", link.id + network.encode(), TRIES, check):
             raise PasswordNeeded("this is not the password of this link", code="WrongPassword")
-        await self._throttles.clear("share", tries)
         remember(self._proven, proof, None, PROVEN_MOST)
 
     async def count(self, link: Link, network: str, content: bytes, *, continued: bool) -> None:

@@ -219,12 +219,9 @@ class SignIn:
         """Return the user if the password is right and the account can be used. `account` is the key under which tries
         are counted: a wrong password counts, a right one resets this network's tries (THROTTLE-2). Raises Denied, with
         the message `refusal` if the password is wrong or `user` is None; Unavailable."""
-        await self._throttles.enter(account, origin.network)
-        matches = await self._users.hasher.matches("" if user is None else user.password, password)
-        if user is None or not matches:
-            await self._throttles.failed(account, origin.network)
+        check = partial(self._users.hasher.matches, "" if user is None else user.password, password)
+        if not await self._throttles.proves(account, origin.network, check) or user is None:
             raise Denied(refusal, code="InvalidCredentials")
-        await self._throttles.passed(account, origin.network)
         await self._check_usable(user)
         return user
 

@@ -7,6 +7,8 @@ THROTTLE-2  A user is not locked out by tries from other networks. After `tries`
 THROTTLE-3  Many wrong tries, PRESSURE times `tries`, at one account from all networks, or of one network at all accounts,
     are *pressure*. Then the right password is not enough from a network from which the user has never signed in: a code
     by mail is needed as well (`peer.accounts.signin`).
+THROTTLE-4  Right passwords that come at once do not use up the limit. While it is reached only by tries that are still being
+    checked, a further try waits for their results.
 
 All people behind one address count as one network. If one of them guesses at the account of another, both have to wait
 for the rest of the hour there. The owner of the account can sign in from elsewhere, or ask for a new password by mail.
@@ -17,17 +19,23 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 from peer.accounts.records import Tries, User
 from peer.accounts.tables import Tables
-from peer.errors import Denied
+from peer.errors import AtollError, Denied, Unavailable
 from peer.replication.env import Env
 from peer.times import SECOND_US
 
 WINDOW_S: Final = 3600
+ENDLESS: Final = 1 << 31
 PRESSURE: Final = 10
 """Pressure begins at this many times the tries that one network has at one account (THROTTLE-3)."""
+WAIT_S: Final = 10.0
+"""How long a try waits for the results of others (THROTTLE-4). Those of a peer that has died never come."""
+WAITING_MOST: Final = 200
 NETWORKS: Final = "networks"
 """In `User.more`: hashes of the networks from which the user has signed in, the latest one last."""
 NETWORKS_MOST: Final = 20
@@ -45,6 +53,7 @@ class Throttles:
         self._env = env
         self._table = tables.tries
         self._tries = tries
+        self._waiting = 0
 
     async def take(self, kind: str, subject: bytes, most: int) -> None:
         """Count a try. Each pair of `kind` and `subject` has its own count, for an hour from its first try. Raises
@@ -73,10 +82,54 @@ class Throttles:
 
     # --- passwords
 
-    async def enter(self, account: bytes, network: str) -> None:
-        """Count a try of this network at the password of an account, before the password is checked. Raises Denied
-        (TooManyTries) if `tries` were counted within the hour and not reset by `passed`; Unavailable."""
-        await self.take("own", account + network.encode(), self._tries)
+    async def guess(self, kind: str, subject: bytes, most: int, check: Callable[[], Awaitable[bool]]) -> bool:
+        """Count a try, and return whether `check` finds its password right; that resets the count. If `check` raises
+        Unavailable, the try does not count. Raises as `take`."""
+        wrong = f"{kind} wrong"
+        await self._admit(kind, wrong, subject, most)
+        try:
+            right = await check()
+        except Unavailable:
+            with suppress(AtollError):
+                await self._table.change(_key(kind, subject), _one_less)
+            raise
+        if right:
+            await self.clear(
+                wrong, subject
+            )  # first, so that no wrong try looks as if it were still being checked
+            await self.clear(kind, subject)
+        else:
+            await self.take(wrong, subject, ENDLESS)
+        return right
+
+    async def _admit(self, kind: str, wrong: str, subject: bytes, most: int) -> None:
+        """As `take`, but try again for up to WAIT_S while fewer than `most` tries are counted as `wrong`."""
+        until_s, pause_s = self._env.now() + WAIT_S, 0.05
+        while True:
+            try:
+                return await self.take(kind, subject, most)
+            except Denied:
+                if self._env.now() >= until_s or await self.count(wrong, subject) >= most:
+                    raise
+            if self._waiting >= WAITING_MOST:
+                raise Unavailable(
+                    "too many people are signing in; try again in a few seconds", code="SlowDown"
+                )
+            self._waiting += 1
+            try:
+                await self._env.sleep(pause_s * (0.5 + self._env.rng.random()))
+            finally:
+                self._waiting -= 1
+            pause_s = min(2 * pause_s, 0.5)
+
+    async def proves(self, account: bytes, network: str, check: Callable[[], Awaitable[bool]]) -> bool:
+        """`guess` for a try of this network at the password of an account. A wrong one also counts towards pressure."""
+        if await self.guess("own", account + network.encode(), self._tries, check):
+            return True
+        await asyncio.gather(
+            self.take("account", account, ENDLESS), self.take("network", network.encode(), ENDLESS)
+        )
+        return False
 
     async def is_pressed(self, account: bytes, network: str) -> bool:
         """Whether the account or the network has had PRESSURE times `tries` wrong passwords in its running hour
@@ -84,16 +137,10 @@ class Throttles:
         counts = self.count("account", account), self.count("network", network.encode())
         return max(await asyncio.gather(*counts)) >= self._tries * PRESSURE
 
-    async def failed(self, account: bytes, network: str) -> None:
-        """Count a wrong password at this account and of this network, towards pressure."""
-        most = 1 << 31
-        await asyncio.gather(
-            self.take("account", account, most), self.take("network", network.encode(), most)
-        )
 
-    async def passed(self, account: bytes, network: str) -> None:
-        """Reset the tries of this network at this account, because the password was right."""
-        await self.clear("own", account + network.encode())
+def _one_less(known: Tries | None) -> Tries | None:
+    """A count without its last try."""
+    return known._replace(number=known.number - 1) if known is not None and known.number > 1 else None
 
 
 def _current(known: Tries | None, now_us: int) -> tuple[int, int]:
