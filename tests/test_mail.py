@@ -7,11 +7,11 @@ import email
 import email.policy
 import json
 import re
-import secrets
 import ssl
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from aiohttp import web
@@ -20,11 +20,16 @@ from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
 
 from peer.accounts.hook import CodeHook
 from peer.accounts.mails import Mail
+from peer.accounts.names import check_email
 from peer.accounts.records import USER, User
 from peer.accounts.smtp import Smtp
 from peer.errors import Invalid, Unavailable
+from peer.runtime.mail import carrier_of
+from peer.runtime.settings import PeerConfig
+from peer.status.journal import Journal
 from tests.certificates import new_authority, put_pair
-from tests.cluster_world import ClusterWorld
+from tests.cluster_world import Answer, ClusterWorld
+from tests.ports import free_port
 from tests.replication_world import error_of
 from tests.test_api_accounts import PASSWORD, get, post
 from tests.waiting import wait_until
@@ -38,9 +43,13 @@ class Receiver:
     def __init__(self) -> None:
         self.mails: list[tuple[str, str, str]] = []
         """Receiver, subject, text."""
+        self.senders: list[tuple[str, str, str]] = []
+        """The name in the greeting, the sender of the envelope, the From header."""
 
     async def handle_DATA(self, server: SMTP, session: Session, envelope: Envelope) -> str:  # noqa: N802
         message = email.message_from_bytes(envelope.content or b"", policy=email.policy.default)
+        assert len(envelope.rcpt_tos) == 1
+        self.senders.append((str(session.host_name), str(envelope.mail_from), str(message["From"])))
         part = message.get_body()  # type: ignore[attr-defined]
         self.mails.append(
             (envelope.rcpt_tos[0], str(message["Subject"]), part.get_content().replace("\r\n", "\n"))
@@ -50,20 +59,15 @@ class Receiver:
 
 def serving(receiver: Receiver, **options: object) -> Controller:
     """Start a mail server on a free local port."""
-    for _ in range(20):
-        controller = Controller(receiver, "127.0.0.1", 10_000 + secrets.randbelow(20_000), **options)
-        try:
-            controller.start()
-        except OSError:
-            continue
-        return controller
-    raise AssertionError("no free port")
+    controller = Controller(receiver, "127.0.0.1", free_port(), **options)
+    controller.start()
+    return controller
 
 
 @pytest.fixture
 def receiver() -> Iterator[tuple[Receiver, int]]:
     found = Receiver()
-    controller = serving(found)
+    controller = serving(found, enable_SMTPUTF8=False)
     yield found, controller.port
     controller.stop()
 
@@ -118,6 +122,117 @@ def test_an_invalid_mail_server_address_is_refused(url: str) -> None:
     """Goal: an invalid address of a mail server is refused, and the message names --smtp."""
     with pytest.raises(Invalid, match="--smtp"):
         Smtp(url, "", "")
+
+
+@pytest.mark.parametrize(
+    ("typed", "sent"),
+    [
+        ("cat@bücher.example", "cat@xn--bcher-kva.example"),
+        ("Cat@BÜCHER.example", "Cat@xn--bcher-kva.example"),
+        ("cat@straße.example", "cat@xn--strae-oqa.example"),
+        ("o'neil+a=b?c@Example.org", "o'neil+a=b?c@example.org"),
+    ],
+)
+def test_a_server_without_smtputf8_gets_the_idna_form_of_a_domain(
+    receiver: tuple[Receiver, int], typed: str, sent: str
+) -> None:
+    box, port = receiver
+    smtp = Smtp(f"smtp://127.0.0.1:{port}", "", '"Böhm, Files" <files@böhm.example>')
+    asyncio.run(smtp.send(check_email(typed), UTF8))
+    assert box.mails == [(sent, UTF8.subject, UTF8.text)]
+    assert box.senders[0][1:] == ("files@xn--bhm-sna.example", '"Böhm, Files" <files@xn--bhm-sna.example>')
+
+
+def test_a_mailbox_beyond_ascii_needs_a_server_with_smtputf8(receiver: tuple[Receiver, int]) -> None:
+    box, port = receiver
+    modern = serving(box, enable_SMTPUTF8=True)
+    try:
+        asyncio.run(Smtp(f"smtp://127.0.0.1:{modern.port}", "", "").send("zoë@example.org", UTF8))
+    finally:
+        modern.stop()
+    with pytest.raises(Unavailable, match="SMTPUTF8"):
+        asyncio.run(Smtp(f"smtp://127.0.0.1:{port}", "", "").send("zoë@example.org", UTF8))
+    assert [to for to, _, _ in box.mails] == ["zoë@example.org"]
+
+
+def test_an_address_that_could_reach_somebody_else_is_neither_accepted_nor_sent_to(
+    receiver: tuple[Receiver, int],
+) -> None:
+    """Goal: also if an earlier version has stored it."""
+    box, port = receiver
+    mailboxes = (
+        "=?utf-8?q?ann?=",
+        "=?x?q??=",
+        "a.=?utf-8?b?YW5u?=",
+        "ann\0",
+        "a\u200bnn",
+        "\udcff",
+        "a,b",
+        "",
+    )
+    domains = (
+        "=?utf-8?q?corp?=.example",
+        "corp..example",
+        "corp.example.",
+        "a/b.example",
+        "☃.example",
+        "corp",
+    )
+    too_long = f"{'a' * 200}@{'ü.' * 10}example"
+    for address in (
+        *(f"{one}@corp.example" for one in mailboxes),
+        *(f"ann@{one}" for one in domains),
+        too_long,
+    ):
+        with pytest.raises(Invalid, match="no e-mail address"):
+            check_email(address)
+        with pytest.raises(Invalid, match="no e-mail address"):
+            asyncio.run(Smtp(f"smtp://127.0.0.1:{port}", "", "").send(address, UTF8))
+    assert not box.mails
+
+
+@pytest.mark.parametrize(
+    ("options", "greeting"),
+    [
+        ({"public_url": "https://files.example.org:8443"}, "files.example.org"),
+        ({"advertise": "peer-1.example.org."}, "peer-1.example.org"),
+        ({"advertise": "192.0.2.1"}, "[192.0.2.1]"),
+        ({"public_url": "https://[2001:db8::1]"}, "[IPv6:2001:db8::1]"),
+    ],
+)
+def test_a_peer_greets_the_mail_server_with_its_public_name(
+    receiver: tuple[Receiver, int], tmp_path: Path, options: dict[str, Any], greeting: str
+) -> None:
+    box, port = receiver
+    config = PeerConfig(data=tmp_path, smtp=f"smtp://127.0.0.1:{port}", **options)
+    carrier = carrier_of(config, Journal(lambda: 0, 1))
+    assert carrier is not None
+    asyncio.run(carrier.send("ann@example.org", UTF8))
+    assert box.senders == [(greeting, "atoll@[127.0.0.1]", "atoll@[127.0.0.1]")]
+
+
+def test_registration_is_limited_to_its_domains_and_closed_without_a_mail_server(
+    tmp_path: Path, receiver: tuple[Receiver, int]
+) -> None:
+    box, port = receiver
+    options = ["--registration", "open", "--registration-domains", "xn--bcher-kva.example,strasse.example"]
+    with ClusterWorld(tmp_path, 1, replicas=1, options=options, environment={"ATOLL_SMTP": ""}) as world:
+
+        def register(address: str) -> Answer:
+            return post(world, "/v1/auth/register", {"user": "cat", "password": PASSWORD, "email": address})
+
+        refused = register("cat@strasse.example")
+        assert refused.code == "RegistrationClosed" and "mail server" in refused.message
+        assert post(world, "/v1/console", {}).json["registration"] == "off"
+        world.kill(0)
+        world.start(0, "--smtp", f"smtp://127.0.0.1:{port}")
+        world.wait_ready(0)
+        for other in ("cat@straße.example", "cat%b.example@strasse.example", "b.example!cat@strasse.example"):
+            assert register(other).code == "DomainNotAllowed"
+        assert register("=?utf-8?q?ann?=@strasse.example").code == "InvalidArgument"
+        assert register("cat@bücher.example").json["state"] == "new"
+        wait_until(lambda: box.mails, "the mail arrives")
+    assert [to for to, _, _ in box.mails] == ["cat@xn--bcher-kva.example"]
 
 
 def test_a_hook_gets_the_code_as_json_on_stdin_or_by_post(tmp_path: Path) -> None:

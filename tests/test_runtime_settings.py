@@ -46,6 +46,6 @@ def test_printable_options_are_remembered(tmp_path: Path) -> None:
 def test_domains_of_registration_without_a_mail_server_cause_a_warning(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, options: dict[str, Any], warned: bool
 ) -> None:
-    """Goal: an operator learns at the start that the domains keep no stranger out, because no address is confirmed."""
+    """Goal: an operator learns at the start that registrations are refused, because no address can be confirmed."""
     warn_of_options(PeerConfig(data=tmp_path, **options))
-    assert ("anyone can register" in caplog.text) == warned
+    assert ("nobody can register" in caplog.text) == warned

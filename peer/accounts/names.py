@@ -14,6 +14,8 @@ import unicodedata
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+import idna
+
 from peer.accounts.records import Reference
 from peer.accounts.tables import Table
 from peer.errors import Invalid, Unavailable
@@ -25,7 +27,8 @@ CLAIM: Final = "claim"
 """In `Reference.more`: random bytes that tell claims apart (NAME-2)."""
 _ALIKE: Final = frozenset(("LATIN", "CYRILLIC", "GREEK"))
 _NAME = re.compile(r"[\w](?:[\w .-]*[\w])?")
-_EMAIL = re.compile(r"[^\s@,;:<>()\[\]\\\"]+@[^\s@,;:<>()\[\]\\\"]+\.[^\s@,;:<>()\[\]\\\".]+")
+_MAILBOX = re.compile(r"[^\s@,;:<>()\[\]\\\"]+")
+_DOMAIN = re.compile(r"[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})+")
 _PHONE = re.compile(r"\+?[0-9][0-9 ()./-]{3,30}")
 
 
@@ -54,11 +57,34 @@ def check_name(name: str) -> str:
 def check_email(email: str) -> str:
     """Return an e-mail address without blanks around it; "" stays "". Raises Invalid if it cannot be one."""
     email = email.strip()
-    if email and (len(email.encode("utf-8", "replace")) > EMAIL_BYTES or not _EMAIL.fullmatch(email)):
-        raise Invalid(
-            f"{email[:80]!r} is no e-mail address; write it like name@example.org", code="InvalidArgument"
-        )
+    if email:
+        deliverable(email)
     return email
+
+
+def deliverable(email: str) -> str:
+    """An e-mail address as a mail server gets it: with the `ascii_domain`. Raises Invalid if it cannot be one.
+
+    `=?` begins an encoded word, which programs decode in a header: the mail could reach another address.
+    """
+    mailbox, _, domain = email.rpartition("@")
+    if email.isprintable() and len(email.encode()) <= EMAIL_BYTES and _MAILBOX.fullmatch(mailbox):
+        domain = ascii_domain(domain)
+        sent = f"{mailbox}@{domain}"
+        if "=?" not in mailbox and _DOMAIN.fullmatch(domain) and len(sent.encode()) <= EMAIL_BYTES:
+            return sent
+    raise Invalid(
+        f"{email[:80]!r} is no e-mail address; write it like name@example.org", code="InvalidArgument"
+    )
+
+
+def ascii_domain(domain: str) -> str:
+    """A domain in lower case and in its IDNA form; "" if it has none. Python's own codec would turn straße.example into
+    strasse.example, which is another domain."""
+    try:
+        return domain.lower() if domain.isascii() else idna.encode(domain, uts46=True).decode()
+    except UnicodeError:
+        return ""
 
 
 def check_phone(phone: str) -> str:

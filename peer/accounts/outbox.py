@@ -10,7 +10,7 @@ from typing import Any, Final, Protocol
 
 from peer.accounts.mails import Mail
 from peer.accounts.records import User
-from peer.errors import AtollError
+from peer.errors import AtollError, Invalid
 from peer.replication.env import Env
 
 WAITING_MOST: Final = 200
@@ -23,7 +23,7 @@ class Carrier(Protocol):
     """Sends mails to a mail server."""
 
     async def send(self, to: str, mail: Mail) -> None:
-        """Hand a mail for the address `to` to the mail server. Raises Unavailable."""
+        """Hand a mail for the address `to` to the mail server. Raises Unavailable, Invalid."""
 
 
 class Hook(Protocol):
@@ -94,13 +94,14 @@ class Outbox:
             self._waiting -= 1
 
     async def _send(self, what: str, send: Callable[[], Awaitable[None]]) -> None:
-        """Call `send`. While it raises AtollError, log that and try again after the next of PAUSES_S; then give up."""
+        """Call `send`. While it raises AtollError, log that and try again after the next of PAUSES_S; then give up.
+        Invalid is not tried again."""
         try:
             for pause_s in (*PAUSES_S, None):
                 try:
                     return await send()
                 except AtollError as error:
-                    if pause_s is None:
+                    if pause_s is None or isinstance(error, Invalid):
                         log.error("%s was not sent: %s", what, error)
                         return
                     log.warning("%s was not sent, trying again in %g s: %s", what, pause_s, error)

@@ -2,8 +2,8 @@
 
 OFF       only operators make accounts
 CONFIRM   anybody may make one, and has to confirm its e-mail address with a code that is mailed there
-OPEN      anybody may make one and use it at once, to try Atoll out. If only some domains are allowed, and mails can be
-          sent, the address has to be confirmed first
+OPEN      anybody may make one and use it at once, to try Atoll out. If only some domains are allowed, the address has
+          to be confirmed first; a peer that cannot send mails then refuses registrations
 
 REGISTER-1  A registration does not reveal whether an address has an account. It is answered before the address is looked
     up, and a mail goes to the address in either case: with a code, or with the note that there is an account. An address
@@ -18,7 +18,7 @@ from typing import Final
 
 from peer.accounts.audit import Audit
 from peer.accounts.mails import Mails
-from peer.accounts.names import check_email
+from peer.accounts.names import ascii_domain, check_email, deliverable
 from peer.accounts.networks import Origin
 from peer.accounts.outbox import Outbox
 from peer.accounts.passwords import check_password
@@ -50,8 +50,10 @@ class Registration:
         self._outbox = outbox
         self._mails = mails
         self._audit = audit
-        self.mode = mode
-        self.domains = {domain.casefold() for domain in domains}
+        self._lacks_mails = mode != OFF and bool(domains) and not outbox.mails
+        self.mode = OFF if self._lacks_mails else mode
+        self.domains = {domain.lower() for domain in domains}
+        self._ascii_domains = set(map(ascii_domain, domains))
 
     async def register(
         self, name: str, email: str, password: str, origin: Origin, operation: bytes = b""
@@ -63,9 +65,10 @@ class Registration:
         (RegistrationClosed, TooManyTries), Invalid, Conflict (NameTaken), Unavailable.
         """
         if self.mode == OFF:
-            raise Denied("only operators can make accounts here; ask one", code="RegistrationClosed")
+            why = ", because no mail server can confirm your address" if self._lacks_mails else ""
+            raise Denied(f"only operators can make accounts here{why}; ask one", code="RegistrationClosed")
         new = NewUser(name, self._allowed(email), password=check_password(password), operation=operation)
-        proves = self.mode == CONFIRM or (bool(self.domains) and self._outbox.mails)
+        proves = self.mode == CONFIRM or bool(self.domains)
         user = await (self._begin(new, origin) if proves else self._open(new, origin))
         await self._audit.note("user.register", user.name, user=user.id, network=origin.network)
         return user
@@ -132,7 +135,7 @@ class Registration:
     async def _mail(self, user: User, email: str) -> None:
         """Mail a code that confirms the address. If the address has an account that is not NEW, mail a note about that
         instead. Raises Denied after MAILS_MOST."""
-        await self._throttles.take("registered", email.casefold().encode(), MAILS_MOST)
+        await self._throttles.take("registered", deliverable(email).casefold().encode(), MAILS_MOST)
         owner = await self._users.of_login(email)
         if owner is not None and owner.state != NEW:
             return self._outbox.mail(email, self._mails.known(owner.name))
@@ -167,7 +170,9 @@ class Registration:
         email = check_email(email)
         if not email and (self.domains or self.mode == CONFIRM):
             raise Invalid("an account here needs an e-mail address", code="InvalidArgument")
-        if self.domains and email.rpartition("@")[2].casefold() not in self.domains:
+        mailbox, _, domain = email.rpartition("@")
+        # Mail servers pass ann%other.example@DOMAIN and other.example!ann@DOMAIN on to the other domain.
+        if self.domains and (ascii_domain(domain) not in self._ascii_domains or set(mailbox) & set("%!")):
             known = ", ".join(sorted(self.domains))
             raise Invalid(f"an account here needs an e-mail address at {known}", code="DomainNotAllowed")
         return email

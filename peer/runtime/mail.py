@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from urllib.parse import urlsplit
 
 from peer.accounts.hook import CodeHook
 from peer.accounts.mails import Mail
@@ -39,10 +40,11 @@ def carrier_of(config: PeerConfig, journal: Journal) -> Carrier | None:
     if config.smtp == SMTP_LOG:
         return LoggedMails(journal)
     password, file = config.smtp_password, config.smtp_password_file
+    own_host = urlsplit(config.links_url).hostname or config.advertised_host
     try:
         if file is not None and not password:
             password = read_text(file).strip()
-        return Smtp(config.smtp, password, config.mail_from)
+        return Smtp(config.smtp, password, config.mail_from, own_host=own_host)
     except (OSError, Invalid) as error:
         raise StartupError(f"mails cannot be sent: {error}") from None
 

@@ -66,7 +66,7 @@ def warn_of_options(config: PeerConfig) -> None:
         log.warning("%s", problem)
     if config.registration == "open" and config.registration_domains and not config.smtp:
         log.warning(
-            "without a mail server, anyone can register by typing an address of --registration-domains;"
+            "nobody can register, as no mail server can confirm an address of --registration-domains;"
             " name one with --smtp, or use --registration off"
         )
 
