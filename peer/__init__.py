@@ -13,7 +13,7 @@ Layers, upper ones import lower ones only (tests/test_layers.py keeps it so):
     replication                  registers, chunks, epochs, identity, copying, healing: a room each
     storage  rpc  membership  tls     one machine's disk | one connection | gossip on real sockets | certificates
     errors  failures  buffers  caches  etag  textfile     the base, for all rooms
-    durations  requestid  logs  times  remedies  accepting  addresses     the rest of the base
+    durations  requestid  logs  times  remedies  accepting  addresses  system     the rest of the base
 
 Beside the layers:
 

@@ -18,6 +18,7 @@ BASE = (
     *("peer.textfile", "peer.requestid", "peer.logs", "peer.times", "peer.remedies", "peer.caches"),
     "peer.accepting",
     "peer.addresses",
+    "peer.system",
 )
 """The modules directly in `peer/`: every room may import them, and they import no room."""
 
@@ -118,6 +119,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.errors",
         "peer.etag",
         "peer.runtime.settings",
+        "peer.system",
         "peer.textfile",
     ),
 }

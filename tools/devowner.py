@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Callable
 from pathlib import Path
+
+from peer.system import signal_if
 
 
 def owner_of(locked: Path, pid_file: Path) -> int | None:
@@ -22,30 +23,12 @@ def owner_of(locked: Path, pid_file: Path) -> int | None:
 def signal_owner(locked: Path, pid_file: Path, number: signal.Signals) -> int | None:
     """Send a signal to the process that `owner_of` returns. Returns its pid, or None if there is none."""
     pid = _pid_in(pid_file)
-    return pid if pid is not None and _signal(pid, number, lambda: _holds(pid, locked)) else None
+    return pid if pid is not None and signal_if(pid, number, lambda: _holds(pid, locked)) else None
 
 
 def signal_child(pid: int, number: signal.Signals) -> None:
     """Send a signal to a child of this process, unless it has ended."""
-    _signal(pid, number, lambda: _parent(pid) == os.getpid())
-
-
-def _signal(pid: int, number: signal.Signals, proven: Callable[[], bool]) -> bool:
-    """Send a signal if `proven()` returns True, and return whether it was sent. The process is held by a pidfd, so a new
-    process that gets the same pid after the check receives nothing."""
-    try:
-        handle = os.pidfd_open(pid)
-    except OSError:
-        return False
-    try:
-        if not proven():
-            return False
-        signal.pidfd_send_signal(handle, number)
-    except ProcessLookupError:
-        return False
-    finally:
-        os.close(handle)
-    return True
+    signal_if(pid, number, lambda: _parent(pid) == os.getpid())
 
 
 def _pid_in(file: Path) -> int | None:

@@ -6,11 +6,13 @@ import os
 import random
 from pathlib import Path
 
+from peer.system import SEEK_DATA
+
 
 def flip_bits(segments: Path, count: int, chance: random.Random) -> int:
     """Flip up to `count` random bits in the files of `segments`, a peer's directory of chunks, only in bytes that were
     written. Returns how many were flipped: 0 if nothing is stored. The peer may be running."""
-    files = [path for path in sorted(segments.iterdir()) if path.stat().st_size] if segments.is_dir() else []
+    files = [path for path in sorted(segments.glob("[0-9]*")) if path.stat().st_size]
     return sum(_flip(chance.choice(files), chance) for _ in range(count if files else 0))
 
 
@@ -37,7 +39,7 @@ def _flip(path: Path, chance: random.Random) -> bool:
         at = chance.randrange(os.fstat(fd).st_size)
         for start in (at, 0):
             try:
-                at = os.lseek(fd, start, os.SEEK_DATA)
+                at = os.lseek(fd, start, SEEK_DATA)
                 break
             except OSError:
                 continue  # nothing behind it

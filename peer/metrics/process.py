@@ -13,6 +13,7 @@ import time
 from functools import cache
 from pathlib import Path
 
+from peer import system
 from peer.metrics.families import Families, counter, gauge
 
 STAT = Path("/proc/self/stat")
@@ -46,5 +47,5 @@ def _stat() -> list[str]:
 def _started_at_s() -> float:
     """The start of this process as Unix time. Computed once, because the clocks drift against each other and alerts take a
     changed value for a restart."""
-    booted_at_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+    booted_at_s = time.time() - time.clock_gettime(system.CLOCK_BOOTTIME)
     return booted_at_s + int(_stat()[STARTED]) / os.sysconf("SC_CLK_TCK")

@@ -6,6 +6,7 @@ import asyncio
 import socket
 from collections.abc import Callable
 
+from peer import system
 from peer.addresses import address_text
 from peer.errors import AtollError, ProtocolError, Unavailable
 from peer.rpc.hello import Hello, Session, Steps, dial
@@ -26,7 +27,7 @@ def tune(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_COUNT)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, UNACKED_MS)
+    sock.setsockopt(socket.IPPROTO_TCP, system.TCP_USER_TIMEOUT, UNACKED_MS)
 
 
 class NotListening(Unavailable):

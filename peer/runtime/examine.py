@@ -15,6 +15,7 @@ import resource
 import socket
 import sqlite3
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -201,18 +202,12 @@ def _directory(data: Path) -> Iterator[Finding]:
 def _lacks(path: Path) -> str:
     """The first thing that peers need and the file system of `path` cannot do; "" if nothing is missing, or if that
     cannot be tested. The test uses a file without a name, which leaves nothing behind."""
-    try:
-        file = os.open(path, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600)
-    except OSError:
-        return ""
-    try:
+    with suppress(OSError), tempfile.TemporaryFile(dir=path) as file:
         for what, act in (("preallocate files", fallocate), ("punch holes into files", punch_hole)):
             try:
-                act(file, 0, TRIED_BYTES)
+                act(file.fileno(), 0, TRIED_BYTES)
             except OSError as error:
                 return what if error.errno == errno.EOPNOTSUPP else ""
-    finally:
-        os.close(file)
     return ""
 
 

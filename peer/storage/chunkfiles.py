@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
+from peer import system
 from peer.buffers import HEADER_BYTES, Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, StartupError, Unavailable
 from peer.storage.durable import end_process
@@ -403,17 +404,17 @@ class ChunkFiles:
             raise Corrupt(f"{extent} is larger than a chunk")
         try:
             with self._files.readable(extent.segment, direct) as fd:
-                got = os.preadv(fd, [buffer.record[:size]], extent.offset, os.RWF_NOWAIT if cached else 0)
+                if cached:
+                    return system.read_cached(fd, buffer.record[:size], extent.offset) == size
+                got = os.preadv(fd, [buffer.record[:size]], extent.offset)
         except OSError as error:
-            if cached:  # EAGAIN, or the file system has no such reads; another error comes again in the read that waits
+            if cached:  # the error comes again in the read that waits
                 return False
             if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
                 raise Unavailable(f"cannot read {extent} now: {error}") from error
             self._counts["corrupt"] += 1
             raise Corrupt(f"cannot read {extent}: {error}") from error
         if got != size:
-            if cached:  # only its first pages are in the page cache
-                return False
             self._counts["corrupt"] += 1
             raise Corrupt(f"{extent} ends after {got} of {size} bytes")
         return True

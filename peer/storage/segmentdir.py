@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from peer import system
 from peer.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
 from peer.errors import StartupError
 from peer.storage.durable import sync_directory
@@ -299,7 +300,7 @@ def records_in(
         found = None
         try:
             # A hole ends at a block boundary of the file system. Round up to the next possible record.
-            offset = -(-os.lseek(fd, offset, os.SEEK_DATA) // PAGE_BYTES) * PAGE_BYTES
+            offset = -(-os.lseek(fd, offset, system.SEEK_DATA) // PAGE_BYTES) * PAGE_BYTES
             found = _record_at(fd, segment, offset, size, buffer)
         except OSError as error:
             if error.errno == errno.ENXIO:  # no data behind here

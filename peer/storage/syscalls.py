@@ -12,6 +12,8 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from peer import system
+
 NO_ROOM_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 """Errors of a write that found no room: the disk is full, or the user's quota is used up."""
 
@@ -51,12 +53,12 @@ def data_end(fd: int) -> int:
     end = offset = 0
     while offset < size:
         try:
-            offset = os.lseek(fd, offset, os.SEEK_DATA)
+            offset = os.lseek(fd, offset, system.SEEK_DATA)
         except OSError as error:
             if error.errno == errno.ENXIO:  # no data from here on
                 break
             raise
-        offset = end = os.lseek(fd, offset, os.SEEK_HOLE)
+        offset = end = os.lseek(fd, offset, system.SEEK_HOLE)
     return end
 
 

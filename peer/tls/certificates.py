@@ -25,6 +25,7 @@ from typing import Any, NoReturn, Protocol
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
+from peer import system
 from peer.errors import Invalid, StartupError
 from peer.textfile import plain_bytes
 
@@ -248,15 +249,13 @@ def context_of(pair: Pair) -> tuple[ssl.SSLContext, x509.Certificate]:
     context.set_alpn_protocols(["http/1.1"])
     # OpenSSL reads certificates only from files. A file in memory holds exactly what was checked, and keeps the key off
     # the disk.
-    handle = os.memfd_create("tls", os.MFD_CLOEXEC)
     try:
-        with os.fdopen(os.dup(handle), "wb") as file:
+        with system.file_in_memory() as file:
             file.write(pair.key.rstrip() + b"\n" + pair.chain)
-        context.load_cert_chain(f"/proc/self/fd/{handle}")
+            file.flush()
+            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
     except ssl.SSLError as error:
         raise Unusable(f"the certificate cannot be used: {error.reason or error}") from None
-    finally:
-        os.close(handle)
     return context, leaf
 
 

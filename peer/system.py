@@ -1,0 +1,79 @@
+"""The calls and constants of Linux that some builds of Python lack, each with a fallback.
+
+A build has only what the C library and the kernel headers of its builder had. conda-forge builds against old ones on
+purpose, so its Python has no `os.RWF_NOWAIT` on any kernel. No other module uses the names that this one wraps.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import signal
+import socket
+import tempfile
+import time
+from collections.abc import Callable
+from typing import IO
+
+# These numbers are the same on every processor.
+SEEK_DATA: int = getattr(os, "SEEK_DATA", 3)
+SEEK_HOLE: int = getattr(os, "SEEK_HOLE", 4)
+CLOCK_BOOTTIME: int = getattr(time, "CLOCK_BOOTTIME", 7)
+TCP_USER_TIMEOUT: int = getattr(socket, "TCP_USER_TIMEOUT", 18)
+_RWF_NOWAIT, _MFD_CLOEXEC = 8, 1
+
+_libc = ctypes.CDLL(None)
+_preadv2 = getattr(_libc, "preadv64v2", None)
+_memfd_create = getattr(_libc, "memfd_create", None)
+
+
+class _IoVector(ctypes.Structure):
+    _fields_ = (("start", ctypes.c_void_p), ("size", ctypes.c_size_t))
+
+
+if _preadv2 is not None:
+    _preadv2.argtypes = (ctypes.c_int, ctypes.POINTER(_IoVector), ctypes.c_int, ctypes.c_int64, ctypes.c_int)
+    _preadv2.restype = ctypes.c_ssize_t
+
+
+def read_cached(fd: int, into: memoryview, offset: int) -> int:
+    """Read what the page cache has at `offset`, without waiting for the disk. Return the number of bytes: 0 also after
+    an error, or if the system has no such reads."""
+    if hasattr(os, "RWF_NOWAIT"):
+        try:
+            return os.preadv(fd, [into], offset, os.RWF_NOWAIT)
+        except OSError:
+            return 0
+    if _preadv2 is None:
+        return 0
+    vector = _IoVector(ctypes.addressof(ctypes.c_char.from_buffer(into)), len(into))
+    return max(0, int(_preadv2(fd, vector, 1, offset, _RWF_NOWAIT)))
+
+
+def file_in_memory() -> IO[bytes]:
+    """A new file that has no name and lies on no disk."""
+    if _memfd_create is not None and (fd := _memfd_create(b"atoll", _MFD_CLOEXEC)) >= 0:
+        return os.fdopen(fd, "w+b")
+    return tempfile.TemporaryFile(dir="/dev/shm")
+
+
+def signal_if(pid: int, number: signal.Signals, proven: Callable[[], bool]) -> bool:
+    """Send a signal if `proven()`, and return whether it was sent. Where Python and the kernel have pidfds, a process
+    that gets the same pid just after the proof receives nothing."""
+    try:
+        handle = os.pidfd_open(pid) if hasattr(signal, "pidfd_send_signal") else None
+    except (AttributeError, OSError):
+        handle = None
+    try:
+        if not proven():
+            return False
+        if handle is None:
+            os.kill(pid, number)
+        else:
+            signal.pidfd_send_signal(handle, number)
+    except ProcessLookupError:
+        return False
+    finally:
+        if handle is not None:
+            os.close(handle)
+    return True
