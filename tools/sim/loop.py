@@ -184,6 +184,10 @@ class VirtualLoop(EventLoop):
         """Stop the loop after the present turn; for use as a future's done callback."""
         self.stop()
 
+    def is_running(self) -> bool:
+        """Whether the caller runs on this loop. Tasks that start eagerly ask, from Python 3.12 on."""
+        return asyncio._get_running_loop() is self
+
     def stop(self) -> None:
         """End the run after the present turn."""
         self._stopping = True
