@@ -89,7 +89,7 @@ async def send_object(
     sender = _Sender(call, found, stop)
     try:
         try:
-            first, release = await anext(pieces, (None, _nothing))
+            first, release = await anext(pieces, None) or (None, _nothing)
             if permit is not None:
                 try:
                     await permit()
