@@ -3,6 +3,9 @@
 A chunk stays in one `Buffer` on its way from the socket to the segment file, and back: it is not copied in between. Each
 purpose has a pool of its own. The pool for chunks that other peers send never waits until a chunk has been sent, so peers
 that all send chunks to each other cannot deadlock.
+
+BUF-1  No exception keeps a buffer. If one skips the code that gives a buffer back, the pool notices that nothing refers
+    to the buffer any more, and makes another (`BufferPool.replace_lost`).
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import asyncio
 import ctypes
 import mmap
 import threading
+import weakref
 from collections import deque
 from dataclasses import dataclass
 
@@ -42,7 +46,7 @@ class Buffer:
     system page by page, when first touched.
     """
 
-    __slots__ = ("_map", "lent", "record")
+    __slots__ = ("__weakref__", "_map", "lent", "record")
 
     def __init__(self, chunk_bytes: int = DEFAULT_CHUNK_BYTES) -> None:
         """Raises ValueError unless `chunk_bytes` is a positive multiple of PAGE_BYTES."""
@@ -119,7 +123,8 @@ class BufferPool:
         self._lock = threading.Lock()
         self._free: list[Buffer] = []
         self._waiters: deque[_Waiter] = deque()
-        self._created = 0
+        self._made: list[weakref.ref[Buffer]] = []
+        self._given = False  # since the last `stands_still`
         self._idle_low = 0  # fewest free buffers since the last trim: those at the bottom were not used
         self._waits = 0
         self._timeouts = 0
@@ -174,6 +179,7 @@ class BufferPool:
         use views of it any more."""
         with self._lock:
             assert buffer.lent, "a buffer was given back twice"
+            self._given = True
             while self._waiters:
                 waiter = self._waiters.popleft()
                 if waiter.wake is not None:
@@ -204,6 +210,25 @@ class BufferPool:
             self._idle_low = len(self._free)
             return len(idle)
 
+    def stands_still(self) -> bool:
+        """Whether buffers are lent, and none was given back since the previous call."""
+        with self._lock:
+            given, self._given = self._given, False
+            return not given and len(self._free) < len(self._made)
+
+    def replace_lost(self) -> int:
+        """Make a new buffer for each lent one that nothing refers to any more, and return their number (BUF-1). A view
+        of a lost buffer stays valid, as its memory is not used again."""
+        with self._lock:
+            lost = [at for at, made in enumerate(self._made) if made() is None]
+            new = [Buffer(self.chunk_bytes) for _ in lost]
+            for at, buffer in zip(lost, new, strict=True):
+                self._made[at] = weakref.ref(buffer)
+        for buffer in new:
+            buffer.lent = True
+            self.give(buffer)
+        return len(new)
+
     @property
     def stats(self) -> BufferStats:
         """A snapshot of the pool's figures."""
@@ -211,8 +236,8 @@ class BufferPool:
             return BufferStats(
                 name=self.name,
                 bound=self.bound,
-                created=self._created,
-                lent=self._created - len(self._free),
+                created=len(self._made),
+                lent=len(self._made) - len(self._free),
                 waiting=len(self._waiters),
                 waits=self._waits,
                 timeouts=self._timeouts,
@@ -223,9 +248,9 @@ class BufferPool:
         if self._free:
             buffer = self._free.pop()
             self._idle_low = min(self._idle_low, len(self._free))
-        elif self._created < self.bound:
+        elif len(self._made) < self.bound:
             buffer = Buffer(self.chunk_bytes)
-            self._created += 1
+            self._made.append(weakref.ref(buffer))
             self._idle_low = 0
         else:
             return None

@@ -65,3 +65,20 @@ def test_a_result_for_a_cancelled_future_is_dropped() -> None:
             awaited.set_result(3)
 
     asyncio.run(story())
+
+
+def test_a_fault_in_a_cached_read_reaches_the_caller_as_an_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a read on the loop that raises unexpectedly still calls `done`, which gives the buffer back."""
+
+    async def story() -> None:
+        files = ChunkFiles(tmp_path)
+        monkeypatch.setattr(files, "read_cached", lambda *_: 1 // 0)
+        heard: list[int | AtollError] = []
+        DiskThreads(files, asyncio.get_running_loop()).read(
+            Extent(1, 0, 100), bytes(32), Buffer(), heard.append
+        )
+        assert "ZeroDivisionError" in str(heard[0])
+
+    asyncio.run(story())

@@ -1,13 +1,15 @@
-"""Checks every few seconds whether the disk has room, and returns memory to the system after a burst of requests."""
+"""Every few seconds: checks whether the disk has room, replaces lost buffers, and returns unused memory to the system."""
 
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 
 from peer.buffers import BufferPool, release_heap
+from peer.failures import FAILURES
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
 from peer.storage.sqlite import SqliteRows
@@ -29,8 +31,23 @@ async def do_housekeeping(
     while True:
         tell_full(await asyncio.to_thread(_is_full, directory, rows, files))
         await asyncio.sleep(EVERY_S)
+        replace_lost_buffers(pools)
         if sum(pool.trim() for pool in pools):
             await asyncio.to_thread(release_heap)
+
+
+def replace_lost_buffers(pools: Sequence[BufferPool]) -> None:
+    """Refill the pools after an exception has kept buffers from coming back (BUF-1), and report that as a fault."""
+    still = [pool for pool in pools if pool.stands_still()]
+    # A traceback holds a lost buffer in a cycle. The search for cycles stops the loop, so it needs a suspicion.
+    if still or (FAILURES.latest() and any(pool.stats.lent for pool in pools)):
+        gc.collect()
+    for pool in pools:
+        try:
+            if lost := pool.replace_lost():
+                raise BufferError(f"{lost} {pool.name} buffers were not given back; new ones replace them")
+        except BufferError as error:
+            FAILURES.caught("buffers were lost", error)
 
 
 def _is_full(directory: DataDir, rows: SqliteRows, files: ChunkFiles) -> bool:

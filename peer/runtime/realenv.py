@@ -140,12 +140,10 @@ class DiskThreads:
             if not group:
                 self._loop.call_soon_threadsafe(self._small_done, [], [])
                 return
-            results: list[Extent | AtollError]
-            try:
-                results = self._files.append_many([item[:3] for item in group])
-            except Exception as error:  # noqa: BLE001 - the callers wait for an answer whatever happens
-                caught("appending to chunk files failed", error)
-                results = [AtollError(f"a disk operation failed: {error!r}")] * len(group)
+            outcome = _outcome(partial(self._files.append_many, [item[:3] for item in group]))
+            results: list[Extent | AtollError] = (
+                [outcome] * len(group) if isinstance(outcome, AtollError) else outcome
+            )
             self._loop.call_soon_threadsafe(self._small_done, group, results)
 
     def _small_done(self, group: list[_Append], results: list[Extent | AtollError]) -> None:
@@ -167,10 +165,7 @@ class DiskThreads:
         """Read the record at `extent` into `buffer`, and verify it against `name`. `done` gets the payload's length, or
         NotFound, Corrupt or Unavailable. Up to SMALL_BYTES, `done` may be called before this returns."""
         if extent.length <= SMALL_BYTES:
-            try:
-                cached = self._files.read_cached(extent, name, buffer)
-            except AtollError as error:
-                return done(error)
+            cached = _outcome(partial(self._files.read_cached, extent, name, buffer))
             if cached is not None:
                 return done(cached)
         return self._run(lambda: self._files.read(extent, name, buffer), done)
@@ -228,21 +223,21 @@ class DiskThreads:
     ) -> None:
         """Run `work` in a thread, and pass its result, or an AtollError, to `done` on the loop. `threads` is the pool;
         by default the one that does no appends."""
-
-        def run() -> None:
-            """Call `work` and schedule `done`. An unexpected exception is logged and becomes an AtollError."""
-            try:
-                result: Any = work()
-            except AtollError as error:
-                result = error
-            except Exception as error:  # noqa: BLE001 - the caller waits for an answer whatever happens
-                caught("a disk operation failed", error)
-                result = AtollError(f"a disk operation failed: {error!r}")
-            self._loop.call_soon_threadsafe(done, result)
-
-        (threads or self._threads).submit(run)
+        (threads or self._threads).submit(lambda: self._loop.call_soon_threadsafe(done, _outcome(work)))
 
     def close(self) -> None:
         """Block until all running and queued operations have ended, and end the threads."""
         for threads in (self._threads, self._appending):
             threads.shutdown(wait=True)
+
+
+def _outcome(work: Callable[[], T]) -> T | AtollError:
+    """The result of a disk operation, or its error. An unexpected exception is logged and becomes an AtollError, as the
+    caller waits for an answer whatever happens."""
+    try:
+        return work()
+    except AtollError as error:
+        return error
+    except Exception as error:  # noqa: BLE001 - it is reported there
+        caught("a disk operation failed", error)
+        return AtollError(f"a disk operation failed: {error!r}")

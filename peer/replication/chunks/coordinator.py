@@ -11,10 +11,12 @@ Other rooms use `Chunks`. It makes puts with `put` and gets with `get`; each own
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections.abc import Callable, Iterable, Sequence
 
 from peer.buffers import Buffer, BufferPool
-from peer.errors import AtollError
+from peer.errors import AtollError, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.get import HEDGE_READ_S, Get
 from peer.replication.chunks.put import Put
@@ -25,6 +27,7 @@ from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env, Reply
 from peer.replication.messages import OK, REPAIR
 
+HASH_S = 60.0
 REPAIR_S = 10.0
 REPAIRS_MOST = 256
 
@@ -81,10 +84,13 @@ class Chunks:
 
         self.store.name_of(buffer, length, hashed)
         try:
-            name: bytes = await named
-        except BaseException:
+            async with contextlib.nullcontext() if named.done() else asyncio.timeout(HASH_S):
+                name: bytes = await named
+        except BaseException as error:
             if named.done() and not named.cancelled():  # after a cancelled wait, `hashed` releases it
                 release(buffer)
+            if isinstance(error, TimeoutError):
+                raise Unavailable(f"this peer did not hash a chunk within {HASH_S:g} s; try again") from None
             raise
         await Put(self._shared, name, attempt, back, buffer, length, release).run()
         return name

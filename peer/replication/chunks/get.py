@@ -194,8 +194,8 @@ class Get:
 
     def _waits_for_owners(self) -> int:
         """How many of the asked members must make progress, or else the `Watchdog` ends the get. It is 1, but 0 while
-        another member can still be asked or a request waits for a buffer."""
-        return int(not self._places and self._left == len(self._pending))
+        the get goes on, and another member can still be asked or a request waits for a buffer."""
+        return int(self._future.done() or (not self._places and self._left == len(self._pending)))
 
     def _give_up(self) -> None:
         """End the get, because the members that were asked are silent."""
