@@ -13,6 +13,7 @@ selftest        tests the installed packages
 examine         checks a machine and a data directory without a start: `atoll doctor`
 duplicate       refuses to start a copy of a running peer's directory
 segment_check   compares the rows of chunks with the files
+chunk_trial     stores and reads a small and a large chunk
 identity_files  the files with the cluster key, the options and the root key
 cluster_file    the file with the last known addresses of the other peers
 mail            makes what sends mails and codes, from the options
@@ -28,7 +29,7 @@ While it runs:
 realenv         the real clock, random source, tasks and disk threads
 dispatch        decodes messages from other peers
 bulkservice     receives chunks from other peers, and sends them
-housekeeping    watches the free space, and returns unused memory to the system
+housekeeping    watches the free space, replaces lost buffers, and returns unused memory to the system
 advertise       changes the advertised address when that of the machine has changed
 faults          simulates a cut network or a full disk for `atoll dev`
 notify          reports the state of the process to systemd, or another supervisor

@@ -22,6 +22,7 @@ from peer.replication.env import durable
 from peer.replication.healing.departure import Removed
 from peer.runtime import advertise, join, rejoin, tls_options
 from peer.runtime.assembly import Assembly
+from peer.runtime.chunk_trial import try_chunks
 from peer.runtime.cluster_file import joined_at
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
@@ -84,6 +85,7 @@ class Peer:
         self._adopting = await open_segments(
             parts.env, parts.files, self._directory.segments_path, parts.rows, parts.store
         )
+        await try_chunks(self._directory.segments_path)
         await parts.listener.start(config.host, config.peer_port)
         if before is not None:
             await self._check_membership(before)
