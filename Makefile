@@ -1,14 +1,18 @@
 # `make run` shows a live three-peer cluster; `make test` checks everything that fits 15 minutes.
-PYTHON ?= python3
+# The Pythons that Atoll is tested with. PYTHON is the first of them that works here and can make an environment.
+TESTED := 3.14 3.13 3.12 3.11
+USABLE := import ensurepip, sqlite3, ssl, sys, sysconfig; sys.exit(sysconfig.get_config_var("Py_GIL_DISABLED") or 0)
+PYTHON ?= $(shell for one in $(TESTED:%=python%); do $$one -c '$(USABLE)' 2>/dev/null && echo $$one && exit; done; echo python3)
 VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 DEV    := $(VENV)/.installed-dev
 TESTS  := -m pytest -n 4 --dist loadgroup --no-loadscope-reorder -m "not full"
+CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test compiled test-full test-newest test-oldest acceptance s3-tests test-deps clients lint types lock picture screens clean
+.PHONY: run test compiled test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients lint types lock picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
@@ -29,6 +33,17 @@ test-newest test-oldest: test-%: .venv-%/.installed
 	.venv-$*/bin/python -m pip list --format freeze --exclude-editable
 	.venv-$*/bin/python $(TESTS)
 
+# A short tour on conda-forge's Pythons and the system's, each installed as `make run` does it.
+PYTHONS ?= $(TESTED) system
+test-pythons: $(DEV)
+	@set -e; for one in $(PYTHONS); do \
+	  home=.venv-pythons/$$one; python=$$home/conda/bin/python; [ $$one != system ] || python=/usr/bin/python3; \
+	  [ -x $$python ] || $(CONDA) $$home/conda python=$$one; \
+	  $(MAKE) --silent VENV=$$home/venv PYTHON=$$python $$home/venv/.installed; \
+	  $$home/venv/bin/python -VV; \
+	  TOUR_VENV=$$home/venv $(BIN)/python -m pytest tests/test_pythons.py; \
+	done
+
 acceptance: $(DEV)
 	$(BIN)/python -m pytest -m full tests/test_cluster_*.py
 
@@ -44,13 +59,14 @@ s3-tests: $(DEV) .venv-s3-tests/bin/pytest
 test-deps:
 	tests/install-deps.sh
 
-# Large clients of S3, which only test-full runs. Those that are no Python packages come from conda-forge, by micromamba.
+# Large clients of S3, and the stores to import from, which only test-full runs.
+# Those that are no Python packages come from conda-forge, by micromamba.
 clients: .venv-clients/.installed
-.venv-clients/.installed: requirements-clients.txt | $(DEV)
+.venv-clients/.installed: requirements-clients.txt Makefile | $(DEV)
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python .venv-clients
 	$(BIN)/uv pip install --quiet --python .venv-clients --require-hashes --requirement requirements-clients.txt
-	if command -v micromamba >/dev/null; then micromamba create --yes --quiet --prefix .venv-clients/programs \
-	  --channel conda-forge duckdb-cli duckdb-extension-httpfs opentofu s3fs-fuse; fi
+	if command -v micromamba >/dev/null; then $(CONDA) .venv-clients/programs duckdb-cli duckdb-extension-httpfs \
+	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage; fi
 	@touch $@
 
 lint: $(DEV)
@@ -81,7 +97,7 @@ lock: $(DEV)
 
 $(VENV)/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-	  echo "Atoll needs Python 3.11 or newer; '$(PYTHON)' is $$($(PYTHON) -V). Try: make PYTHON=python3.12 $(MAKECMDGOALS)"; exit 1; }
+	  echo "Atoll needs Python 3.11 or newer; '$(PYTHON)' is $$($(PYTHON) -V). Try: make PYTHON=python3.14 $(MAKECMDGOALS)"; exit 1; }
 	$(PYTHON) -m venv $(VENV)
 
 # The locked versions, and nothing else: the project itself is added without looking at its dependencies.
@@ -111,4 +127,4 @@ $(DEV): $(VENV)/bin/python pyproject.toml requirements-dev.txt
 	$(BIN)/uv pip install --quiet --python .venv-oldest --editable '.[dev]'
 
 clean:
-	rm -rf $(VENV) .venv-clients .venv-newest .venv-oldest .venv-s3-tests .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info
+	rm -rf $(VENV) .venv-clients .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info
