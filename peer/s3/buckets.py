@@ -107,7 +107,9 @@ async def create(call: S3Call) -> web.StreamResponse:
     _, created = await tenants.create_bucket(buckets, call.bucket, operation=operation_id(call))
     if not created:
         raise S3Error("BucketAlreadyOwnedByYou", BucketName=call.bucket)
-    if with_locks:
+    if (
+        with_locks and Default.of(await buckets.find(call.bucket, fresh=True)) is None
+    ):  # a retry resets nothing
         await call.context.objects.buckets.set_versioning(call.bucket, ENABLED)
         await call.context.objects.set_locks(call.bucket, Default())
     if any(wished.values()):
@@ -120,7 +122,7 @@ async def create(call: S3Call) -> web.StreamResponse:
 async def head(call: S3Call) -> web.StreamResponse:
     """HeadBucket."""
     await call.context.objects.buckets.find(call.bucket, fresh=True)
-    return web.Response(headers={REGION_HEADER: REGION})
+    return web.Response(headers={REGION_HEADER: REGION, "x-amz-access-point-alias": "false"})
 
 
 async def location(call: S3Call) -> web.StreamResponse:

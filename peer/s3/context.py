@@ -56,6 +56,10 @@ class Where:
     """What is set there (`peer.s3.rights`)."""
     own: bool
     """Whether it belongs to the tenant that has signed the request."""
+    actions: tuple[str, ...] = ()
+    """The actions for which the request was admitted; () if there was nothing to check."""
+    by_acl: frozenset[bytes] = frozenset()
+    """The keys that only the bucket's ACL lets the sender write or delete (ACCESS-2)."""
 
 
 @dataclass(slots=True)
