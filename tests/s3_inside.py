@@ -87,7 +87,8 @@ class Wire(asyncio.Transport):
 class Inside:
     """A cluster of one peer, with its S3 port. Its event loop runs only during calls of its methods."""
 
-    def __init__(self) -> None:
+    def __init__(self, domain: str = "") -> None:
+        self._domain = domain
         self.world = World(1)
         self.loop = self.world.loop
         self.loop.run_in_executor = _at_once  # type: ignore[assignment,method-assign]
@@ -108,6 +109,7 @@ class Inside:
             targets=self._targets,
             replica=peer.replica,
             requests=Requests("s3", KINDS),
+            domain=self._domain,
         )
         server = S3Server(context)
         self._http = HttpServer(server.handle, server._refuse, access_log=None)

@@ -1,4 +1,5 @@
-"""`python -m tests.s3_operations` writes the table of S3 operations into docs/s3.md, according to the router of the S3 port.
+"""`python -m tests.s3_operations` writes the table of S3 operations into docs/s3.md, according to the router of the S3 port,
+and that of the members which are not served (`s3_members`).
 
 The names come from botocore's description of S3.
 """
@@ -8,10 +9,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from botocore.loaders import Loader
-
 from peer.s3 import unset
 from peer.s3.routes import BUCKET, OBJECT, SERVICE
+from tests.s3_members import MODEL, described
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "s3.md"
 BEGIN, END = "<!-- operations: python -m tests.s3_operations -->", "<!-- end of operations -->"
@@ -26,19 +26,24 @@ STATES = {
 }
 
 
-def table() -> str:
-    """The table, with the marks around it."""
+def by_state() -> dict[str, list[str]]:
+    """A key of STATES -> the names of its operations."""
     names: dict[str, list[str]] = {state: [] for state in STATES}
-    model = Loader().load_service_model("s3", "service-2")
-    for name, operation in sorted(model["operations"].items()):
+    for name, operation in sorted(MODEL["operations"].items()):
         if name not in OLD:
-            names[_state(operation, model["shapes"])].append(name)
+            names[_state(operation, MODEL["shapes"])].append(name)
+    return names
+
+
+def table() -> str:
+    """The tables, with the marks around them."""
+    names = by_state()
     rows = [f"| {says} | {', '.join(names[state])} |" for state, says in STATES.items()]
-    return "\n".join([BEGIN, "", "| | |", "|---|---|", *rows, "", END])
+    return "\n".join([BEGIN, "", "| | |", "|---|---|", *rows, "", *described(), "", END])
 
 
-def _state(operation: dict[str, Any], shapes: dict[str, Any]) -> str:
-    """How the router treats an operation's smallest valid request: a key of STATES."""
+def smallest_request(operation: dict[str, Any], shapes: dict[str, Any]) -> tuple[str, str, set[str]]:
+    """The method of an operation, its path with placeholders, and the parameters and headers that it needs."""
     path, _, query = operation["http"]["requestUri"].partition("?")
     asked = {name.partition("=")[0] for name in query.split("&") if name} - {"x-id"}
     shape = shapes.get(operation.get("input", {}).get("shape"), {})
@@ -46,8 +51,13 @@ def _state(operation: dict[str, Any], shapes: dict[str, Any]) -> str:
         member = shape["members"][name]
         if member.get("location") == "querystring" or member.get("locationName") == "x-amz-copy-source":
             asked.add(member["locationName"])
+    return operation["http"]["method"], path, asked
+
+
+def _state(operation: dict[str, Any], shapes: dict[str, Any]) -> str:
+    """How the router treats an operation's smallest valid request: a key of STATES."""
+    method, path, asked = smallest_request(operation, shapes)
     routes = OBJECT if "{Key+}" in path else BUCKET if "{Bucket}" in path else SERVICE
-    method = operation["http"]["method"]
     found = next((route for route in routes if route.method == method and route.needs <= asked), None)
     if found is None or not asked <= found.takes:
         return "no"

@@ -5,9 +5,11 @@ from __future__ import annotations
 import base64
 import hashlib
 import http.client
+import re
 import socket
 import zlib
 from collections.abc import Iterator
+from datetime import timedelta
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -22,7 +24,7 @@ from tests.s3_world import boto, code_of
 @pytest.fixture(scope="module")
 def port() -> Iterator[Inside]:
     """A port with the object `box/a`, which no test changes."""
-    with Inside() as inside:
+    with Inside("s3.test") as inside:
         assert inside.ask("PUT", "/box").status == inside.ask("PUT", "/box/a", body=b"hello").status == 200
         yield inside
 
@@ -217,6 +219,26 @@ def test_the_location_of_an_upload_is_a_url_of_its_object(
     connection.close()
 
 
+def test_the_location_keeps_a_bucket_in_the_host_name(port: Inside) -> None:
+    """Goal: the bucket is not named a second time, in the path."""
+    host = {"Host": "box.s3.test:7400"}
+    upload = re.findall("<UploadId>(.*)</UploadId>", port.ask("POST", "/b%20c?uploads", host).body.decode())[
+        0
+    ]
+    etag = port.ask("PUT", f"/b%20c?uploadId={upload}&partNumber=1", host, b"part").headers["etag"]
+    parts = f"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+    done = port.ask("POST", f"/b%20c?uploadId={upload}", host, parts.encode())
+    assert b"<Location>http://box.s3.test:7400/b%20c</Location>" in done.body
+
+
+def test_an_upload_of_one_empty_part_can_be_read(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: such an object has no chunks, and is not inline either."""
+    s3 = boto(cluster, retries={"total_max_attempts": 1})
+    upload = begun(s3, bucket, "empty")
+    completed(s3, upload, s3.upload_part(**upload, PartNumber=1, Body=b""))
+    assert s3.get_object(Bucket=bucket, Key="empty")["Body"].read() == b""
+
+
 @pytest.mark.parametrize("size", [0, 5, 200_000])
 def test_a_copy_computes_a_checksum_that_its_source_lacks(
     cluster: ClusterWorld, bucket: str, size: int
@@ -280,3 +302,20 @@ def test_a_lock_in_a_bucket_without_locks_is_refused_before_any_byte(port: Insid
     assert port.ask("POST", "/box/held?uploads", hold).code == "InvalidRequest"
     assert b"<Upload>" not in port.ask("GET", "/box?uploads").body
     assert port.ask("PUT", "/box/held", hold | {"Content-Length": "1000000"}).code == "InvalidRequest"
+
+
+def test_an_upload_tells_when_a_rule_aborts_it(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: the earliest rule for its key is named, with the midnight after its days; other uploads have no date."""
+    s3 = boto(cluster)
+    rules = [
+        {"ID": name, "Status": "Enabled", "Filter": {"Prefix": "tmp/"}}
+        | {"AbortIncompleteMultipartUpload": {"DaysAfterInitiation": days}}
+        for name, days in (("late", 9), ("tidy up", 2))
+    ]
+    s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules})
+    created = s3.create_multipart_upload(Bucket=bucket, Key="tmp/a")
+    (upload,) = s3.list_multipart_uploads(Bucket=bucket)["Uploads"]
+    due = upload["Initiated"].replace(hour=0, minute=0, second=0, microsecond=0) + timedelta(days=3)
+    for told in (created, s3.list_parts(Bucket=bucket, Key="tmp/a", UploadId=upload["UploadId"])):
+        assert (told["AbortRuleId"], told["AbortDate"]) == ("tidy up", due)
+    assert "AbortDate" not in s3.create_multipart_upload(Bucket=bucket, Key="kept")

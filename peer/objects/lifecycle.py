@@ -194,14 +194,20 @@ class Lifecycle:
             for rule in self.rules
         )
 
+    def abortion(self, key: bytes, begun_us: int) -> tuple[int, str] | None:
+        """Return when an unfinished upload that was begun at `begun_us` expires, and the id of the rule that expires it
+        first; None if it does not."""
+        times = [
+            (self._after(begun_us, rule.abort_days), rule.id)
+            for rule in self.rules
+            if rule.abort_days is not None and rule.covers(key)
+        ]
+        return min(times, default=None)
+
     def aborts(self, key: bytes, begun_us: int, now_us: int) -> bool:
         """Whether an unfinished upload that was begun at `begun_us` has expired."""
-        return any(
-            rule.abort_days is not None
-            and rule.covers(key)
-            and self._after(begun_us, rule.abort_days) <= now_us
-            for rule in self.rules
-        )
+        due = self.abortion(key, begun_us)
+        return due is not None and due[0] <= now_us
 
     def _after(self, since_us: int, days: int) -> int:
         """Return the first midnight that is at least `days` days after `since_us` (LIFE-1)."""

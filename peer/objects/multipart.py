@@ -88,12 +88,14 @@ class PartsPage:
 
 
 class UnfinishedUpload(NamedTuple):
-    """An upload that is not finished. `metadata`: as it was begun with; given only in a listing of one user's uploads."""
+    """An upload that is not finished. `metadata`: as it was begun with; given only in a listing of one user's uploads.
+    `more`: the optional fields of its record."""
 
     key: bytes
     id: str
     begun_us: int
     metadata: dict[str, str] | None = None
+    more: dict[str, Any] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -345,9 +347,9 @@ class Multipart:
                 if not shows(key):
                     hidden += 1
                     continue
-                one = UnfinishedUpload(key, version_at(upload), counter_of(upload))
+                record = UploadRecord.decode(payload)
+                one = UnfinishedUpload(key, version_at(upload), counter_of(upload), more=record.more)
                 if user is not None:
-                    record = UploadRecord.decode(payload)
                     if record.user != user:
                         continue
                     one = one._replace(metadata=record.metadata)
@@ -457,6 +459,11 @@ class Multipart:
                 self._dropping -= 1
 
         self._env.spawn(drop(), "parts")
+
+
+def begun_us(upload: str) -> int:
+    """Return when the upload with this id was begun, in microseconds since 1970. Raises NotFound if it is malformed."""
+    return counter_of(upload_in(upload))
 
 
 def _place_of(upload: str) -> bytes:

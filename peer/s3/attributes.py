@@ -7,11 +7,13 @@ from aiohttp import web
 from peer.etag import shown_etag
 from peer.http.headers import http_time
 from peer.objects.heads import Head
+from peer.objects.store import DeleteMarker
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.headers import part_sums, sum_elements
 from peer.s3.listing import MOST, limit_of
+from peer.s3.objects import marker_answer
 from peer.s3.versions import version_header, version_of
 from peer.s3.xml import Xml, element
 
@@ -26,7 +28,10 @@ async def get(call: S3Call) -> web.StreamResponse:
     asked = {name.strip() for line in call.headers.getall(ASKED, ()) for name in line.split(",")}
     if not asked or not asked <= set(ATTRIBUTES):
         raise S3Error("InvalidArgument", "Invalid attribute name specified.", ArgumentName=ASKED)
-    found = await call.context.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
+    try:
+        found = await call.context.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
+    except DeleteMarker as marker:
+        return marker_answer(call, marker)
     head = found.head
     sums = sum_elements(head)
     told = {

@@ -59,7 +59,7 @@ class Where:
     actions: tuple[str, ...] = ()
     """The actions for which the request was admitted; () if there was nothing to check."""
     by_acl: frozenset[bytes] = frozenset()
-    """The keys that only the bucket's ACL lets the sender write or delete (ACCESS-2)."""
+    """The keys that only the bucket's ACL lets the sender write or delete."""
 
 
 @dataclass(slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import string
 from functools import lru_cache
 from typing import Any
 from urllib.parse import quote
@@ -13,12 +14,14 @@ from aiohttp import web
 from peer.http.headers import http_time
 from peer.objects.heads import Head
 from peer.objects.lifecycle import SETTING, Lifecycle
+from peer.objects.multipart import begun_us
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.xml import Node, Xml, element, malformed
 
 _MIDNIGHT = re.compile(r"(\d{4}-\d\d-\d\d)(T00:00:00(\.0+)?(Z|\+00:00)?)?")
+_UNQUOTED = string.punctuation + " "
 EXPIRATION = "x-amz-expiration"
 SMALLEST_MOVED = "x-amz-transition-default-minimum-object-size"
 """A header for rules that move objects to other storage classes. It is kept and returned, because Terraform waits for
@@ -75,6 +78,16 @@ def expiration(call: S3Call, head: Head) -> dict[str, str]:
     if expiry is None:
         return {}
     return {EXPIRATION: f'expiry-date="{http_time(expiry[0])}", rule-id="{quote(expiry[1])}"'}
+
+
+def abortion(call: S3Call, upload: str) -> dict[str, str]:
+    """The headers that say when an unfinished upload of the request's key expires, and by which rule; {} in the same
+    cases as `expiration`."""
+    rules = "" if call.where is None else call.where.rights.get(SETTING, "")
+    due = _rules(rules).abortion(call.key, begun_us(upload)) if rules else None
+    if due is None:
+        return {}
+    return {"x-amz-abort-date": http_time(due[0]), "x-amz-abort-rule-id": quote(due[1], safe=_UNQUOTED)}
 
 
 @lru_cache(1000)

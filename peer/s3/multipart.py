@@ -20,6 +20,7 @@ from peer.http.ranges import Span
 from peer.objects.completion import PartsSeal, RequestedPart
 from peer.objects.heads import ACL, Found
 from peer.objects.locks import UNLOCKED
+from peer.objects.multipart import UnfinishedUpload
 from peer.objects.parts import PARTS_MOST, Part, UploadRecord
 from peer.objects.upload import Sealed
 from peer.s3 import encryption
@@ -47,7 +48,7 @@ from peer.s3.headers import (
     sums_of,
     write_conditions,
 )
-from peer.s3.lifecycle import expiration
+from peer.s3.lifecycle import abortion, expiration
 from peer.s3.listing import MOST, limit_of, prefixes
 from peer.s3.locks import lock_in
 from peer.s3.objects import body_of, need_locks
@@ -85,7 +86,7 @@ class Checksum(NamedTuple):
         return Checksum(found, found.type_of(kind))
 
     @staticmethod
-    def of(upload: UploadRecord) -> Checksum | None:
+    def of(upload: UploadRecord | UnfinishedUpload) -> Checksum | None:
         """The kind of checksum that an upload names; None if it names none."""
         kept = (upload.more or {}).get(CHECKSUM)
         return None if kept is None else Checksum(ALGORITHMS[kept[0]], kept[1])
@@ -117,7 +118,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
         element("Key", call.key.decode()),
         element("UploadId", upload),
     )
-    answer.headers.update(await _encrypted(call))
+    answer.headers.update(await _encrypted(call) | abortion(call, upload))
     if checksum is not None:
         answer.headers[f"{HEADER_PREFIX}algorithm"] = checksum.algorithm.label
         answer.headers[f"{HEADER_PREFIX}type"] = checksum.kind
@@ -252,7 +253,7 @@ async def list_parts(call: S3Call) -> web.StreamResponse:
         )
         for part in page.parts
     ]
-    return xml_answer(
+    answer = xml_answer(
         "ListPartsResult",
         element("Bucket", call.bucket),
         element("Key", call.key.decode()),
@@ -267,6 +268,8 @@ async def list_parts(call: S3Call) -> web.StreamResponse:
         *listed,
         *(checksum.elements() if checksum is not None else ()),
     )
+    answer.headers.update(abortion(call, upload))
+    return answer
 
 
 async def list_uploads(call: S3Call) -> web.StreamResponse:
@@ -293,6 +296,7 @@ async def list_uploads(call: S3Call) -> web.StreamResponse:
             owner(call),
             element("StorageClass", "STANDARD"),
             element("Initiated", time_of(upload.begun_us)),
+            *(checksum.elements() if (checksum := Checksum.of(upload)) else ()),
         )
         for upload in page.uploads
     ]

@@ -117,7 +117,7 @@ async def get(call: S3Call) -> web.StreamResponse:
     try:
         found = await call.context.objects.find(call.bucket, call.key, inline=reads, version=version)
     except DeleteMarker as marker:
-        return _deleted(call, marker)
+        return marker_answer(call, marker)
     head = found.head
     etag = shown_etag(head.etag)
     told = _describing(call, head, etag)
@@ -191,7 +191,7 @@ def _override(call: S3Call, name: str) -> str:
     return value
 
 
-def _deleted(call: S3Call, marker: DeleteMarker) -> web.StreamResponse:
+def marker_answer(call: S3Call, marker: DeleteMarker) -> web.StreamResponse:
     """Return the answer to a read that found a delete marker: 404 NoSuchKey, or 405 if the request names a version."""
     told = {DELETE_MARKER: "true", VERSION_ID: marker.head.version}
     error = S3Error("NoSuchKey", Key=call.key.decode())
