@@ -70,7 +70,7 @@ def settings(s3: Witness, box: dict[str, Any]) -> None:
     rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
     s3("PutBucketEncryption", **box, ServerSideEncryptionConfiguration=rules)
     s3("GetBucketEncryption", **box)
-    s3("DeleteBucketEncryption", Bucket="plain")
+    s3("DeleteBucketEncryption", **box)
 
 
 def acls(s3: Witness, box: dict[str, Any]) -> None:

@@ -24,7 +24,7 @@ def _ask_for_encryption(request: Any, **_: Any) -> None:
 
 def test_sse_s3_is_accepted_and_reported_only_in_an_encrypted_bucket(tmp_path: Path) -> None:
     """Goal: an encrypted bucket accepts requests for AES256, and its answers report the encryption. A bucket that is not
-    encrypted refuses them. Requests for KMS and for switching encryption off get 501."""
+    encrypted refuses them. Requests for KMS get 501. Deleting the setting succeeds, and the bucket stays encrypted."""
     key = tmp_path / "master"
     key.write_text(secrets.token_hex(32) + "\n")
     quick = {"ATOLL_ENCRYPTION_KEY_FILE": str(key)}
@@ -60,4 +60,5 @@ def test_sse_s3_is_accepted_and_reported_only_in_an_encrypted_bucket(tmp_path: P
         done = s3.complete_multipart_upload(**upload, MultipartUpload=parts)
         assert begun["ServerSideEncryption"] == done["ServerSideEncryption"] == AES256
         assert refused(s3.put_object, **put, ServerSideEncryption="aws:kms") == (501, "NotImplemented")
-        assert refused(s3.delete_bucket_encryption, **box) == (501, "NotImplemented")
+        s3.delete_bucket_encryption(**box)
+        assert s3.get_bucket_encryption(**box)["ServerSideEncryptionConfiguration"] == RULES

@@ -59,12 +59,8 @@ def test_every_member_is_served_or_an_exception(tmp_path: Path) -> None:
     with ClusterWorld(tmp_path / "peers", 1, replicas=1, environment=encrypting) as world, Hook() as hook:
         target = json.dumps({"name": TARGET, "url": hook.url, "local": True}).encode()
         assert world.call("POST", "/v1/targets", target).status == 201
+        assert world.call("POST", "/v1/cluster/encryption", b'{"new_buckets": true}').status == 200
         witness = Witness(boto(world, retries={"total_max_attempts": 1}))
-        for encrypted in (False, True):
-            setting = json.dumps({"new_buckets": encrypted}).encode()
-            assert world.call("POST", "/v1/cluster/encryption", setting).status == 200
-            if not encrypted:
-                witness.client.create_bucket(Bucket="plain")
         tour(witness)
     known = members(by_state()["yes"])
     excepted = treatments(known)

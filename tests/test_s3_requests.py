@@ -71,6 +71,13 @@ def test_a_read_ignores_parameters_that_are_no_subresource(port: Inside, target:
     assert port.ask("HEAD", f"/box/a?{extra}").status == port.ask("HEAD", f"/box?{extra}").status == 200
 
 
+@pytest.mark.parametrize("name", ["x-amz-tagging-directive", "x-amz-storage-class", "x-amz-unheard-of"])
+def test_a_read_ignores_headers_that_cannot_change_its_answer(port: Inside, name: str) -> None:
+    """Goal: `mc mirror -a`, which sends the first of them, restores files."""
+    assert port.ask("GET", "/box/a", {name: "ACCESS"}).body == b"hello"
+    assert port.ask("HEAD", "/box/a", {name: "ACCESS"}).status == 200
+
+
 def test_an_ignored_parameter_meets_no_condition_of_a_policy(port: Inside) -> None:
     """Goal: `?prefix=` on the read of an object does not open what a policy allows for that prefix only."""
     policy = (
@@ -105,7 +112,9 @@ def test_an_ignored_parameter_meets_no_condition_of_a_policy(port: Inside) -> No
         ("PUT", "/box/a?uploadId=1", {}, 400),
         ("PUT", "/box/a?versionId=null", {}, 400),
         ("DELETE", "/box?prefix=a", {}, 400),
-        ("GET", "/box/a", {"x-amz-tagging": "a=b"}, 400),
+        ("DELETE", "/box/a", {"x-amz-tagging": "a=b"}, 400),
+        ("GET", "/box/a", {"x-amz-copy-source": "box/a"}, 400),
+        ("GET", "/box/a", {"x-amz-server-side-encryption-customer-algorithm": "AES256"}, 501),
         ("DELETE", "/box/a", {"x-amz-copy-source": "box/a"}, 400),
         ("PUT", "/box/a", {"x-amz-storage-class": "standard"}, 400),
         ("PUT", "/box/a", {"x-amz-server-side-encryption": "yes"}, 400),

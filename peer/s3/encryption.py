@@ -47,12 +47,8 @@ async def put(call: S3Call) -> web.StreamResponse:
 
 
 async def delete(call: S3Call) -> web.StreamResponse:
-    """DeleteBucketEncryption. Succeeds if the bucket is not encrypted. Raises S3Error if it is, because that cannot be
-    undone."""
-    if (await _bucket(call)).key_number:
-        raise S3Error(
-            "NotImplemented", "A bucket cannot be decrypted; copy its objects to one that is not encrypted."
-        )
+    """DeleteBucketEncryption, which changes nothing. As in S3, an encrypted bucket goes on using AES256."""
+    await _bucket(call)
     return web.Response(status=NO_CONTENT)
 
 

@@ -50,6 +50,8 @@ OTHER_CLASSES = frozenset(
 """Storage classes of S3 that Atoll does not have."""
 PREFIXES = (METADATA, "x-amz-checksum-")
 """Headers that are ignored where they have no meaning: metadata, and the checksum of an empty body."""
+OF_READS = ("x-amz-server-side-encryption", "x-amz-copy-source")
+"""The beginnings of headers that not even a read ignores: they promise a key, or ask for another object."""
 _FREQUENT = ANYWHERE | USUAL_HEADERS | {"host", "x-amz-checksum-mode", "x-amz-checksum-crc32"}
 """Headers that every operation accepts. Most requests have no others."""
 
@@ -65,17 +67,19 @@ def is_argument(parameter: str, presigned: bool) -> bool:
     return parameter not in ("AWSAccessKeyId", "Signature", "Expires")
 
 
-def check_headers(headers: Headers, taken: Iterable[str], known: Container[str] = ()) -> None:
+def check_headers(
+    headers: Headers, taken: Iterable[str], known: Container[str] = (), *, reads: bool = False
+) -> None:
     """Raise S3Error for an `x-amz-` header that is not in `taken`, the lower-case names that the operation accepts: 400
     if it is `known` to belong to other operations, else 501. The headers in ANYWHERE and PREFIXES are accepted, too;
-    those in HARMLESS only with the values listed there."""
+    those in HARMLESS only with the values listed there. A request that `reads` may have any but OF_READS."""
     if _FREQUENT.issuperset(map(str.lower, headers)):
         return
     for name, value in headers.items():
         lower = name.lower()
         if lower[:6] != "x-amz-" or lower in ANYWHERE or lower in taken or lower.startswith(PREFIXES):
             continue
-        if value in HARMLESS.get(lower, ()):
+        if value in HARMLESS.get(lower, ()) or (reads and not lower.startswith(OF_READS)):
             continue
         if lower == "x-amz-storage-class" and value not in OTHER_CLASSES:
             raise S3Error("InvalidStorageClass", StorageClassRequested=value[:80])

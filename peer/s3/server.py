@@ -19,7 +19,7 @@ from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
 from peer.s3.headers import check_headers
 from peer.s3.rights import hides
-from peer.s3.routes import TAKEN, Operation, operation_of, query_of
+from peer.s3.routes import READS, TAKEN, Operation, operation_of, query_of
 from peer.s3.senders import known_sender
 from peer.s3.signature import authenticate
 from peer.times import SECOND_US
@@ -93,7 +93,7 @@ async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
     missing (ACCESS-1)."""
     await check_access(call, operation)
     headers = call.headers
-    check_headers(headers, operation.takes, TAKEN)
+    check_headers(headers, operation.takes, TAKEN, reads=call.method in READS)
     if EXPECTED_OWNER in headers and headers[EXPECTED_OWNER] != call.owner:
         raise S3Error("AccessDenied")
     try:
