@@ -205,6 +205,8 @@ def test_policies_judge_the_client_and_warn_of_a_proxy_that_is_not_trusted(peer:
     assert unsigned(peer, PROXY, "GET", *schemes, ("/tls/a", {})) == [200, 403, 403]
     assert unsigned(peer, STRANGER, "GET", ("/near/a", {})) == [403] and not warnings()
     assert unsigned(peer, STRANGER, "GET", *clients, *schemes) == [403] * 6
+    (warning,) = warnings()
+    assert STRANGER in warning and "aws:SourceIp" in warning and warning in peer.place(0).log.read_text()
 
 
 def test_events_name_the_client_of_each_request_on_a_proxys_connection(peer: ClusterWorld) -> None:
