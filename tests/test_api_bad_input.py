@@ -9,10 +9,12 @@ import struct
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 
 from tests.cluster_world import ClusterWorld
+from tests.s3_world import boto
 from tests.waiting import wait_until
 
 CHUNK = 64 * 1024  # of the shared cluster
@@ -105,6 +107,35 @@ def test_a_truncated_or_malformed_chunked_body_stores_nothing(
         connection.shutdown(socket.SHUT_WR)
         status, error = answer_of(connection)
     assert (status, error["error"]["code"]) in ((400, "IncompleteBody"), (400, "BadRequest"))
+    nothing_stored(cluster, bucket)
+    buffers_are_back(cluster)
+
+
+@pytest.mark.parametrize("port", ["api", "s3"])
+@pytest.mark.parametrize(
+    ("sent", "rest"), [(5, b"zz\r\n"), (3 * CHUNK, b"-1\r\n"), (5, b"2\r\ntoo long\r\n")]
+)
+def test_a_malformed_chunk_in_mid_upload_is_refused_while_the_client_waits(
+    cluster: ClusterWorld, bucket: str, port: str, sent: int, rest: bytes
+) -> None:
+    """Goal: the client gets its 400 although it keeps the connection open, and the handler has begun to read."""
+    more = "Transfer-Encoding: chunked", "Expect: 100-continue"
+    head, place = head_of(cluster, "PUT", f"/v1/buckets/{bucket}/objects/k", *more), cluster.place(0)
+    if port == "s3":
+        signer = boto(cluster, signature_version="s3v4")
+        url = urlsplit(signer.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "k"}))
+        head = "\r\n".join(
+            [f"PUT {url.path}?{url.query} HTTP/1.1", f"Host: {url.netloc}", *more, "", ""]
+        ).encode()
+    address = "127.0.0.1", place.port if port == "s3" else place.api_port
+    with socket.create_connection(address, WAIT_S) as connection:
+        connection.sendall(head)
+        assert connection.recv(4096) == b"HTTP/1.1 100 Continue\r\n\r\n"
+        connection.sendall(b"%x\r\n%b\r\n%b" % (sent, b"x" * sent, rest))
+        reply = b"".join(iter(lambda: connection.recv(65536), b""))
+    assert (
+        reply.startswith(b"HTTP/1.1 400") and reply.count(b"HTTP/1.1 400") == 1 and b"IncompleteBody" in reply
+    )
     nothing_stored(cluster, bucket)
     buffers_are_back(cluster)
 

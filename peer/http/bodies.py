@@ -182,7 +182,7 @@ class Body(Transfer):
 
         With `few`, return at most 4 KiB: for callers that only want to know whether more follows.
         """
-        if self._expected:
+        if self._expected and self.size != 0:
             self.ask()
         self.waits()
         try:

@@ -2,6 +2,7 @@
 
 - Bytes that are no HTTP request are refused with an error in the surface's own format.
 - A client that closes its sending side too early (a short body) still gets its answer.
+- A body whose chunks are malformed fails at once. aiohttp would wait for its rest.
 - Bodies are not decompressed, whatever their Content-Encoding is.
 - A server that stops announces it on open connections, and still reads the bodies of the requests that it answers.
 """
@@ -14,9 +15,11 @@ from contextlib import suppress
 from typing import Any
 
 from aiohttp import StreamReader, web
+from aiohttp.http import RawRequestMessage
 from aiohttp.http_exceptions import LineTooLong
 from aiohttp.web_protocol import RequestHandler
 
+from peer.failures import caught, in_short
 from peer.objects.callers import ADDRESS
 
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
@@ -137,11 +140,22 @@ class Connection(RequestHandler):
         known = len(self._messages)
         self._parse(data)
         if len(self._messages) > known:
-            self._newest, self._head_bytes = self._messages[-1][1], 0
+            message, content = self._messages[-1]
+            if self._newest is not None and not isinstance(message, RawRequestMessage):
+                self._fail(self._newest, message.exc)
+            self._newest, self._head_bytes = content, 0
         elif in_head and not self._messages:
             self._head_bytes += len(data)
             if self._head_bytes > MAX_HEAD_BYTES:
                 self._end_head()
+
+    def _fail(self, content: StreamReader, error: BaseException) -> None:
+        """End a body that will not come completely: a handler that reads it gets `error`. Does nothing if it is complete."""
+        if content.is_eof():
+            return
+        if content is self.owed or any(content is queued for _, queued in self._messages):
+            content.set_exception(error)  # otherwise its request is answered, and aiohttp only skips the rest
+        content.feed_eof()
 
     def _end_head(self) -> None:
         """Close the connection of a request whose line and headers are too long together. First send a refusal, unless
@@ -175,9 +189,7 @@ class Connection(RequestHandler):
         if self.owed is not None:
             contents.append(self.owed)
         for content in contents:
-            if not content.is_eof():
-                content.set_exception(ConnectionResetError("the body ended before its time"))
-                content.feed_eof()  # a handler that waits for the body continues
+            self._fail(content, ConnectionResetError("the body ended before its time"))
         half_open = self.transport is not None and self.transport.get_extra_info("sslcontext") is None
         self._ended = bool(contents) and half_open  # a TLS connection cannot stay half open
         return self._ended
@@ -199,14 +211,19 @@ class Connection(RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Return a refusal that closes the connection: 431 for too long a line or too many headers, else 400.
+        """Return a refusal that closes the connection: 431 for too long a line or too many headers, 500 for an error that
+        a handler raises, else 400.
 
-        aiohttp calls this for bytes that are no HTTP/1.1 request, and for an error that a handler raises. `status` is
-        ignored. Raises ConnectionError if an answer has already begun.
+        aiohttp calls this for bytes that are no HTTP/1.1 request, and for such an error. Raises ConnectionError if an
+        answer has already begun.
         """
         if request.writer.output_size > 0:
             raise ConnectionError("the answer had begun already")
-        if isinstance(exc, LineTooLong):
+        if status >= 500 and exc is not None and not isinstance(exc, ConnectionError):
+            caught("a request failed outside its handler", exc)
+            told = f"the peer had an internal error ({in_short(exc)}); its log has the details"
+            response = self._refuse(500, "InternalError", told)
+        elif isinstance(exc, LineTooLong):
             response = self._refuse(
                 *TOO_LARGE,
                 f"the request line and each header may have {self.max_line_size} bytes; shorten them",
