@@ -11,6 +11,7 @@ from typing import Final
 
 REMEDIES: Final[Mapping[str, str]] = {
     "no_quorum": "Start the peers that are down. They find each other, even at new addresses.",
+    "requests_failing": "Read the log of {peers}, then restart it. If requests fail again, go back a version.",
     "peer_down": "Start {peers} again. If a peer is lost for good, remove it from the ring.",
     "disk_full": "Free space on {peers}, or add a peer.",
     "disk_read_only": "Check the disk of {peers} and its mount. Writes resume by themselves.",

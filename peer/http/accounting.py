@@ -86,6 +86,12 @@ class Requests:
                     found[f"status {code}"] = found.get(f"status {code}", 0) + count
         return {kind: count for kind, count in found.items() if count}
 
+    def answered(self, code: int) -> dict[str, int]:
+        """Return how many requests of each operation have ended with this status, also if the answer had begun and was
+        broken off. Zeros and health probes are left out."""
+        found = {name: one.codes.get(code, 0) for name, one in self.operations.items() if name != HEALTH}
+        return {name: count for name, count in found.items() if count}
+
     def traffic(self) -> dict[str, int]:
         """Return the bytes of bodies received and sent, not counting event streams."""
         return {"bytes_in": self.body_bytes_in, "bytes_out": self.body_bytes_out - self.stream_bytes_out}
@@ -109,6 +115,10 @@ class AllPorts:
     def summary(self) -> dict[str, int]:
         """The sum of `Requests.summary`."""
         return _sum(port.summary() for port in self.ports)
+
+    def answered(self, code: int) -> dict[str, int]:
+        """The sum of `Requests.answered`."""
+        return _sum(port.answered(code) for port in self.ports)
 
     def traffic(self) -> dict[str, int]:
         """The sum of `Requests.traffic`."""

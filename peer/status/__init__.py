@@ -8,6 +8,7 @@ infos            asks the members what they report about themselves
 health           the verdict: healthy, degraded or unavailable, and why
 answers          the cluster's state in words: four questions with answers, and what to do
 reasons          a sentence for each fault of a peer
+service          whether clients' requests keep failing by Atoll's own fault
 redundancy       whether every object has its copies
 endpoints        where clients reach the members
 ringview         the owners of every partition

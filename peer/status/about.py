@@ -21,8 +21,8 @@ def about(sources: Sources) -> dict[str, Any]:
     ring.
 
     Peers of older versions may lack these keys: `traffic`, `durations`, `pending`, `believes`, `heard_s`, `called_at`,
-    `forgetful`, `journal`, `wall_us`, `encryption`, `failing` (`peer.failures`), `network` (`interface`) and
-    `notifications`.
+    `forgetful`, `journal`, `wall_us`, `encryption`, `failing` (`peer.failures`), `network` (`interface`),
+    `notifications` and `service` (`Service.look`).
 
     `pending` is a bitmap of the partitions that still move here. `forgetful` has the members that lost their databases
     and asked to be admitted anew. `journal` is the mark of the last entry. Three maps describe the members not believed
@@ -32,13 +32,17 @@ def about(sources: Sources) -> dict[str, Any]:
     files, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
     chunks, healing = sources.chunks, sources.healing
     pending, doubts = healing.pending, not_alive(sources)
+    requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     return {
         "process": _process(running.started_s),
         "storage": {**files, **rows.stats, "sequence": rows.sequence},
-        "requests": sources.requests.summary(),
-        "traffic": sources.requests.traffic(),
-        "durations": sources.requests.durations(),
-        "buffers": {pool.name: asdict(pool.stats) for pool in sources.pools},
+        "requests": requests.summary(),
+        "traffic": requests.traffic(),
+        "durations": requests.durations(),
+        "buffers": {pool.name: asdict(pool) for pool in pools},
+        "service": running.service.look(
+            time.monotonic(), requests.answered(500), requests.answered(503), pools
+        ),
         "replication": {
             **replica.registers.counts,
             **replica.scans.counts,

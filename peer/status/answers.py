@@ -98,6 +98,11 @@ def _stuck(cluster: Cluster) -> list[str]:
     return [node["name"] for node in cluster["nodes"] if NO_WRITES.intersection(node["flags"])]
 
 
+def _failing(cluster: Cluster) -> list[Mapping[str, str]]:
+    """The reasons that say that requests keep failing."""
+    return [reason for reason in cluster["reasons"] if reason["code"] == "requests_failing"]
+
+
 def _spare(cluster: Cluster) -> int:
     """How many more peers may fail while all writes still succeed; below 0 if some writes may fail now. A write needs a
     majority of its owners. The worst case is assumed: one partition has all the owners that are down or take no writes.
@@ -125,10 +130,12 @@ def _title(cluster: Cluster, work: str) -> tuple[str, str]:
 
 
 def _subtitle(cluster: Cluster) -> str:
-    """The sentence below the title. It names the peers that are down, if there are some and every partition still has a
-    majority. Otherwise it is the first reason, else the first warning, else the state of redundancy."""
-    down = _down(cluster)
-    if down and not cluster["partitions"]["unavailable"]:
+    """The sentence below the title. While every partition has a majority, it says why requests fail, or else names the
+    peers that are down. Otherwise it is the first reason, else the first warning, else the state of redundancy."""
+    down, majority = _down(cluster), not cluster["partitions"]["unavailable"]
+    if majority and (failing := _failing(cluster)):
+        return f"{failing[0]['message']}."
+    if majority and down:
         left = len(cluster["nodes"]) - len(down)
         others = "the other one" if left == 1 else f"the other {left:,}"
         verb = "is" if len(down) == 1 else "are"
@@ -151,7 +158,8 @@ def _answer(question: str, answer: str, because: str, look: str) -> dict[str, st
 
 
 def _work(cluster: Cluster) -> dict[str, str]:
-    """The answer to "Can people work?", from the partitions without a majority and the peers that take no writes."""
+    """The answer to "Can people work?", from the partitions without a majority, the peers that take no writes, and the
+    requests that fail."""
     question, total, out = (
         "Can people work?",
         cluster["partitions"]["total"],
@@ -164,6 +172,9 @@ def _work(cluster: Cluster) -> dict[str, str]:
         return _answer(
             question, "Only read", f"{names(stuck)} {'takes' if len(stuck) == 1 else 'take'} no writes", ACT
         )
+    if failing := _failing(cluster):
+        at = names([reason["node"] for reason in failing])
+        return _answer(question, "Not all", f"requests keep failing because of {at}", ACT)
     return _answer(question, "Yes", f"all {total:,} partitions answer", FINE)
 
 
@@ -196,7 +207,10 @@ def _another(cluster: Cluster) -> dict[str, str]:
             return _answer(question, "Only to read", f"{names(stuck)} {takes} no writes", MIND)
     if tolerates > 0:
         some = "one" if tolerates == 1 else f"{tolerates}"
-        return _answer(question, f"Yes, {some}", "people would go on working", FINE)
+        because = (
+            "every partition would keep a majority" if _failing(cluster) else "people would go on working"
+        )
+        return _answer(question, f"Yes, {some}", because, FINE)
     if len(cluster["nodes"]) == 1:
         return _answer(question, "No", "there is only one peer", MIND)
     return _answer(question, "Not now", "some data would be out of reach", ACT)
@@ -205,7 +219,7 @@ def _another(cluster: Cluster) -> dict[str, str]:
 def _whole(cluster: Cluster) -> dict[str, str]:
     """The answer to "When is it whole again?": "Now", the estimated time, or "Not yet" with what the cluster waits for."""
     question, redundancy, down = "When is it whole again?", cluster["redundancy"], _down(cluster)
-    if redundancy["whole"] and not cluster["reasons"]:
+    if redundancy["whole"] and cluster["reasons"] == _failing(cluster):
         return _answer(question, "Now", "nothing waits for repair", FINE)
     if redundancy["left_s"] is not None:
         return _answer(question, f"In {_span(redundancy['left_s'])}", "copies are being made", MIND)

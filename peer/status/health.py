@@ -1,8 +1,8 @@
 """The verdict about a cluster: healthy, degraded or unavailable, with reasons, warnings, and how many failures it tolerates.
 
-A **reason** is a fault because of which copies may be missing. A **warning** is a fault that only costs time. The
-verdict never claims more health than is known: a partition counts as full only if no owner has a fault of the first
-kind (`Snapshot.lacking`).
+A **reason** is a fault because of which copies may be missing, or requests fail. A **warning** is a fault that only costs
+time. The verdict never claims more health than is known: a partition counts as full only if no owner may lack copies
+(`Snapshot.lacking`).
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from peer.addresses import address_text
 from peer.replication.quorum import Owners
 from peer.status.members import LIVING, SKEW_S, Snapshot
 from peer.status.reasons import Sentence, counted, reasons_of, warnings_of
+from peer.status.service import failing_requests
 from ring.epoch import Epoch
 
 WORDS = {"left": "stopped"}
@@ -90,6 +91,7 @@ def verdict(snapshot: Snapshot, counts: dict[str, int], not_ready: Iterable[str]
     reasons = _down(snapshot) + _outdated(snapshot)
     if counts["unavailable"]:
         reasons.append(_no_quorum(snapshot, counts["unavailable"]))
+    reasons += failing_requests(snapshot.reports)
     epoch = snapshot.epoch
     if epoch.table.width < epoch.replicas:
         missing = epoch.replicas - epoch.table.width

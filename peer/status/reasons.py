@@ -3,7 +3,7 @@
 **Reasons** make a cluster degraded, because copies may be missing: a peer that does not vote yet, a damaged database, a
 disk that is full or read-only. **Warnings** are faults that the other peers make up for, at the cost of time: a slow
 disk, an event loop that was blocked, a certificate about to expire (clients then use other peers). A fault of the
-software is a warning, too. If it makes copies go missing, a reason of its own reports these.
+software is a warning, too. If it makes copies go missing or requests fail, a reason of its own reports that.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.replica import Replica
 from peer.status.journal import Journal
+from peer.status.service import Service
 from peer.status.vitals import Vitals
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
@@ -27,6 +28,9 @@ class ClientCounts(Protocol):
     def summary(self) -> dict[str, int]:
         """Counts of ended requests by kind, of errors by status, and of cut connections. Answers to health probes do
         not count as errors. Zeros are left out."""
+
+    def answered(self, code: int) -> dict[str, int]:
+        """Counts of the requests that ended with this status, by operation."""
 
     def traffic(self) -> dict[str, int]:
         """Body bytes received (`bytes_in`) and sent (`bytes_out`), not counting event streams."""
@@ -51,6 +55,7 @@ class Running:
     """Returns, by target of notifications, how many events wait here and since when the target refuses them."""
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted anew."""
+    service: Service = field(default_factory=Service)
     started_s: float = field(default_factory=time.monotonic)
 
 
