@@ -26,7 +26,7 @@ from peer.recovery.export import Export
 from peer.recovery.override import Override, plan, write_ring
 from peer.replication import meta
 from peer.replication.keys import partition_in
-from ring.changes import joint_of
+from ring.changes import drained, joint_of
 from ring.epoch import Epoch
 from ring.placement import place
 from tests.cli_runner import Atoll
@@ -280,6 +280,15 @@ def test_a_plan_does_not_count_a_member_being_replaced_as_a_survivor(
     override = planned(tmp_path, joint, *lost)
     assert (override.in_doubt, override.gone) == (override.total, 0)
     assert override.new.members == (member(1), member(4))
+
+
+@pytest.mark.parametrize("leave", [False, True])
+def test_a_drained_survivor_gets_partitions_only_if_no_other_survives(tmp_path: Path, leave: bool) -> None:
+    ring = drained(ring_of(*map(member, (1, 2, 3, 4))), member(1).id, leave=leave)
+    new = planned(tmp_path, ring, "p3", "p4").new
+    assert new.table.member_ids == (member(2).id,) and new.members == ring.members[:2]
+    alone = planned(tmp_path, ring, "p2", "p3", "p4").new
+    assert alone.table.member_ids == (member(1).id,) and alone.members == (member(1),)
 
 
 def test_recover_epoch_lets_two_survivors_of_five_serve_their_data(tmp_path: Path) -> None:

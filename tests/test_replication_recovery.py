@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 
 from peer.errors import Unavailable
 from peer.replication.healing.recovery import Recovery
+from peer.replication.healing.transition import Transition
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.messages import BALLOT, NO_GATE, NOT_OWNER
 from peer.replication.workers import Workers
@@ -70,6 +72,27 @@ def test_after_an_override_reads_fail_until_the_survivors_have_merged() -> None:
             assert peer.holds() == b"kept"
         found = await others[1].replica.registers.read(KEY, want_side=True)
         assert found.side == b"inline"
+
+    simulate(scenario, peers=7)
+
+
+def test_a_survivor_keeps_rows_that_it_no_longer_owns_until_the_others_have_merged() -> None:
+    """Goal (OVERRIDE-4): the only copy is on a survivor that gets no partitions, and the others start late."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        holder, others, epoch = await lose_most(world, *peers)
+        epoch = replace(epoch, table=override(holder.replica.epoch, *others).table)
+        for peer in (holder, *others):
+            transition = Transition(peer.replica, peer.rows, lambda gone, peer=peer: peer.replica.recovering)
+            Workers(peer.env, peer.rows, peer.replica.throttle).add(transition)
+            await peer.replica.epochs.install(epoch)
+        recovering(holder)
+        await asyncio.sleep(60)
+        for peer in others:
+            recovering(peer)
+        await until(lambda: not any(peer.replica.recovering for peer in others), 120)
+        assert await others[0].get() == b"kept"
+        await until(lambda: holder.rows.get("rows", KEY) is None, 120)
 
     simulate(scenario, peers=7)
 

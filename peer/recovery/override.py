@@ -22,7 +22,7 @@ from peer.replication.env import Write
 from peer.storage.datadir import DataDir
 from peer.storage.sqlite import SqliteRows
 from ring.epoch import Epoch
-from ring.members import Member
+from ring.members import ACTIVE, Member
 from ring.placement import place
 
 
@@ -42,7 +42,8 @@ class Override:
 
 def plan(disk: Path, lost: Sequence[str]) -> Override:
     """Plan the override: the ring that the survivor with this data directory knows, without the members in `lost`
-    (names or ids). Draining and leaving survivors get partitions, too. Changes nothing.
+    (names or ids). Draining and leaving survivors get no partitions, unless no other survives: then all become active.
+    Changes nothing.
 
     Raises Invalid if `lost` is empty, has a wrong name or names the survivor, NotFound if `disk` is no data directory,
     Conflict (code NotNeeded) if every partition and the voters keep a majority, Corrupt if the survivor does not know
@@ -74,7 +75,10 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
             " remove the lost peers from the running cluster",
             code="NotNeeded",
         )
-    table = place(epoch.table, members, epoch.replicas, epoch.partition_power)
+    if not any(member.state == ACTIVE for member in members):
+        members = tuple(replace(member, state=ACTIVE) for member in members)
+    active = [member for member in members if member.state == ACTIVE]
+    table = place(epoch.table, active, epoch.replicas, epoch.partition_power)
     new = replace(
         epoch, generation=epoch.generation + 1, number=epoch.number + 1, kind="final", members=members, table=table,
         previous=None, previous_members=(),

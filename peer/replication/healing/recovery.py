@@ -8,6 +8,8 @@ OVERRIDE-2  A peer has merged when it has pulled every partition that it owns fr
     epoch. If a member is out of reach, the merge waits until the member is started, or is given up by another override.
 OVERRIDE-3  Pulled rows are stored even if their ballots are below promises. Those promises were made to coordinators of
     an older generation. No member of this generation takes their accepts (MSG-1), and this peer does not vote yet.
+OVERRIDE-4  A survivor deletes rows that it no longer owns only when all other members have merged. It may hold the only
+    copies.
 """
 
 from __future__ import annotations
@@ -39,6 +41,11 @@ class Recovery(Worker):
         """How many comparisons are left, each of one partition with one member."""
         return sum(len(partitions) for _, _, partitions in self._left)
 
+    @property
+    def unfinished(self) -> bool:
+        """Whether this peer still has to pull rows or chunks from the other survivors."""
+        return self._replica.recovering or bool(self._left)
+
     def oldest_s(self) -> float | None:
         """Seconds since the recovery was planned for the present epoch; None if no comparisons are left."""
         return self.env.now() - self._since_s if self._left else None
@@ -48,7 +55,7 @@ class Recovery(Worker):
         pulls begin anew. Return False if there is nothing to recover. The error of a failed pull is raised, and that
         pull moves to the end of the queue."""
         replica = self._replica
-        if replica.epochs.current is None or not (replica.recovering or self._left):
+        if replica.epochs.current is None or not self.unfinished:
             return False
         if self._tag != replica.tag:
             self._begin()

@@ -74,6 +74,7 @@ class Transition(Worker):
         self._shunned: dict[str, float] = {}  # old owner that failed -> until when others are preferred
         self._unbalanced = False
         self._left_over: int | None = 0  # where the search for rows not owned continues; None: ended
+        self._recovered = 0  # the last generation that all other members are known to have merged
         self._unmerged = "final_before_merged" in unsafe
         self._one_source = "merge_one_source" in unsafe
         self._keep_former = "keep_former_rows" in unsafe
@@ -378,6 +379,12 @@ class Transition(Worker):
         self._unfinished = {member for member in members if left[member]}
         return sum(left.values())
 
+    async def _note_recovered(self, epoch: Epoch) -> bool:
+        """Ask whether all other members have merged after the last override (OVERRIDE-4), and remember it if so."""
+        if not await self._left([member.id for member in epoch.members if member.id != self._replica.me]):
+            self._recovered = epoch.generation
+        return self._recovered == epoch.generation
+
     async def _discard_leftovers(self) -> bool:
         """Delete a slice of the registers that this peer no longer owns, and drop the digests of their partitions.
         Return whether there may be more."""
@@ -390,6 +397,8 @@ class Transition(Worker):
         for partition in some:
             if self._replica.me in epoch.table.owners(partition):
                 continue
+            if partition in held and epoch.generation > self._recovered:
+                return await self._note_recovered(epoch)
             if partition in held and await self._discard(partition):
                 self._left_over = partition
                 return True
