@@ -34,7 +34,7 @@ from tests.replication_chunks import (
     owners_first,
     simulate_stores,
 )
-from tests.replication_world import KEY, POWER, Peer, World, simulate
+from tests.replication_world import KEY, POWER, Peer, World, ring_of, simulate
 from tests.waiting import until
 
 
@@ -648,3 +648,21 @@ def test_a_merge_reports_its_bytes() -> None:
         assert c.holds() == bytes(500) and 500 < pulled.bytes < 1000
 
     simulate(scenario)
+
+
+def test_a_peer_that_has_gained_nothing_has_nothing_to_fetch_before_its_first_step() -> None:
+    """Goal: neither a founder nor a restarted member reports `chunks_moving`."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        a = stores[0].peer
+        for ring in (ring_of(a.member), a.replica.epoch):
+            assert (
+                AntiEntropy(a.env, a.id, a.replica.copies, lambda ring=ring: ring, lambda _: True).fetching
+                == 0
+            )
+        lost = AntiEntropy(
+            a.env, a.id, a.replica.copies, lambda: a.replica.epoch, lambda _: True, lambda _: ["b"]
+        )
+        assert lost.fetching == 1, "a former owner may still have chunks"
+
+    simulate_stores(scenario)

@@ -99,6 +99,23 @@ def test_an_owner_pulls_the_registers_it_missed() -> None:
     simulate_stores(scenario)
 
 
+@pytest.mark.parametrize("event", ["start", "ring"])
+def test_a_write_missed_just_after_a_start_or_a_change_of_the_ring_is_fetched_soon(event: str) -> None:
+    """Goal: the owner has just asked in vain when the hint is written, as in a new cluster. Time is virtual."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        healers = Healers(world, a, b, c)
+        if event == "ring":
+            await asyncio.sleep(100)
+            healers.workers[c].ring_changed()
+        await asyncio.sleep(1.1)
+        a.chunks.hints.missed(c.peer.id, KEY, (await a.peer.put(b"missed")).ballot)
+        assert healers.kept == 1
+        await until(lambda: a.chunks.hints.counts["delivered"], 2.5)
+
+    simulate_stores(scenario)
+
+
 def test_without_a_fault_no_hint_is_written() -> None:
     """Goal: while all owners answer, no hint is written."""
 

@@ -252,7 +252,7 @@ class AntiEntropy(Worker):
                 continue
             for member in self._former(partition):
                 wanted.setdefault(member, []).append(partition)
-            old = self._old_owners(epoch, partition) or (before.table.owners(partition) if before else owners)
+            old = self._owners_before(epoch, before, partition)
             for member in owners:
                 if member != self._me and (self._me not in old or (member, partition) in still):
                     gained.setdefault(member, []).append(partition)
@@ -280,6 +280,10 @@ class AntiEntropy(Worker):
         """The owners of a partition before the change that a joint epoch makes; empty in a final epoch."""
         return () if epoch.previous is None else epoch.previous.owners(partition)
 
+    def _owners_before(self, epoch: Epoch, before: Epoch | None, partition: int) -> Sequence[str]:
+        """The owners of a partition before `epoch`; the present ones if neither it nor the epoch `before` tells."""
+        return self._old_owners(epoch, partition) or (before or epoch).table.owners(partition)
+
     def to_fetch(self, gone: Collection[str]) -> int:
         """How many comparisons of chunks with former owners are left, each of one partition; 1 while that is unknown.
         At 0 this peer needs nothing more from former owners.
@@ -300,7 +304,15 @@ class AntiEntropy(Worker):
         only when all comparisons for that change are done."""
         left = self._comparisons_left()
         about = ceil(self._partitions_at_first * left / self._comparisons_at_first) if left else 0
-        return about if self._epoch() is self._seen else max(1, about)
+        epoch = self._epoch()
+        return about or int(epoch is not None and epoch is not self._seen and self._may_gain(epoch))
+
+    def _may_gain(self, epoch: Epoch) -> bool:
+        """Whether `_plan_fetches` may find chunks to fetch in this epoch, for which it has not run yet."""
+        if len(epoch.everybody) == 1:
+            return False
+        mine = (p for p in range(1 << epoch.partition_power) if self._me in epoch.table.owners(p))
+        return any(self._former(p) or self._me not in self._owners_before(epoch, self._seen, p) for p in mine)
 
     @property
     def pending(self) -> set[int]:

@@ -2,8 +2,8 @@
 
 `hints` keeps them; this worker works at both ends:
 
-- The owner asks every other member for hints about itself: when the owner starts, when the other member comes back, and
-  every few seconds. It fetches what it lacks, and tells the keeper, which then deletes those hints.
+- The owner asks every other member for hints about itself: when the owner starts, when the other member comes back, when
+  the ring changes, and every few seconds. It fetches what it lacks, and tells the keeper, which then deletes those hints.
 - The keeper redirects hints. If the target no longer owns the item, the present owners become the targets. If the
   keeper itself is leaving the ring and the target is dead, another member becomes the keeper.
 """
@@ -28,9 +28,10 @@ from peer.replication.replica import Replica
 from peer.replication.workers import Worker
 from ring.epoch import Epoch
 
-ASK_EVERY_S, ASK_SELDOM_S = 5.0, 20.0
-"""Pause between two requests to one member. It is the first value after the member had hints, and doubles up to the
-second while it has none."""
+ASK_SOON_S, ASK_EVERY_S, ASK_SELDOM_S = 0.25, 5.0, 20.0
+"""Pause between two requests to one member. It begins with the first value when either peer has started or returned, or the
+ring has changed, because hints for the writes of that moment are still to come. It doubles up to the second value while the
+member has hints, and up to the third while it has none."""
 ASK_S = 5.0  # deadline of one request
 RETRY_S, RETRY_MOST_S = 0.5, 30.0  # back-off after failed requests; it doubles up to the second value
 FULL_BACKOFF_S = 10.0  # back-off while this peer's disk is full
@@ -74,6 +75,12 @@ class Handoff(Worker):
             self._failures.pop(member, None)
             self._pause_s.pop(member, None)
             self.wake()
+
+    def ring_changed(self) -> None:
+        """Have all members asked for hints at once. A peer misses the writes of an epoch that it learns of late."""
+        self._pause_s.clear()
+        self.try_again()
+        self.wake()
 
     def try_again(self) -> None:
         """End all back-offs and make all members due, because requests that failed may succeed. Does not wake the
@@ -176,8 +183,8 @@ class Handoff(Worker):
         elif len(items) < PAGE:  # the last page; hints that remain wait for the next round
             self._after.pop(member, None)
             self._left[member] = len(items) - len(done)
-            seldom_s = min(ASK_SELDOM_S, 2 * self._pause_s.get(member, ASK_EVERY_S))
-            self._pause_s[member] = ASK_EVERY_S if found else seldom_s
+            doubled_s = max(ASK_SOON_S, 2 * self._pause_s.get(member, 0.0))
+            self._pause_s[member] = min(doubled_s, ASK_EVERY_S if found else ASK_SELDOM_S)
             self._due_s[member] = self.env.now() + self._pause_s[member]
         else:
             self._after[member] = items[-1][0] + b"\0"

@@ -146,8 +146,9 @@ class Healing:
         log.info(
             "epoch %d.%d (%s): %d members", epoch.generation, epoch.number, epoch.kind, len(epoch.members)
         )
-        for worker in (self.recovery, self.transition, self.handoff, self.anti_entropy):
+        for worker in (self.recovery, self.transition, self.anti_entropy):
             worker.wake()
+        self.handoff.ring_changed()
         self.departure.ring_changed(epoch)
 
     def heard(self, member: str, state: str, boot: int) -> None:
@@ -184,13 +185,13 @@ class Healing:
         Comparisons with the members `gone` do not count. If there are such members, the chunks and rows that are
         missing or damaged here are added, as those members may have them. If this peer owns no partition in the present
         table, the hints that it keeps are added. It has to hand them over first, because they may be the only record of
-        where bytes are.
+        where bytes are. An unfinished recovery adds 1 (OVERRIDE-4).
         """
         epoch = self._replica.epochs.current
         leaving = epoch is not None and epoch.table.partitions_of(self._replica.me) == 0
         hints = self._chunks.hints.total if leaving else 0
         lacking = self._lacking if gone else 0
-        return self.anti_entropy.to_fetch(gone) + hints + lacking
+        return self.anti_entropy.to_fetch(gone) + hints + lacking + self.recovery.unfinished
 
     @property
     def behind(self) -> bool:
@@ -232,7 +233,7 @@ class Healing:
             "behind": self.behind,
             "recovering": self._replica.recovering,
             "merging": self.transition.queue(),
-            "fetching": self.anti_entropy.fetching,
+            "fetching": max(self.anti_entropy.fetching, int(self.recovery.unfinished)),
             "compared_s": self.anti_entropy.compared_s,
             "hints": self.handoff.owing,
             "dropped_s": None if dropped_at_s is None else self._replica.env.now() - dropped_at_s,
