@@ -7,7 +7,6 @@
 name: atoll
 
 x-container: &container
-  build: .
   image: atoll
   read_only: true
   tmpfs: ["/tmp"]
@@ -25,6 +24,8 @@ x-environment: &environment
 
 x-peer: &peer
   <<: *container
+  # Only `init` builds the image: builds that export one tag at the same time fail. No registry has it.
+  pull_policy: never
   command: ["peer"]
   # Not unless-stopped: a peer that was removed from the ring ends with 0, and is to stay out of it.
   restart: on-failure
@@ -49,6 +50,7 @@ x-joining: &joining
 services:
   init:
     <<: *container
+    build: .
     command: ["init", "--secrets", "/secrets", "--other", "/others/peer-2", "--other", "/others/peer-3"]
     restart: "no"
     hostname: peer-1
