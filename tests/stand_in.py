@@ -2,7 +2,8 @@
 storage.
 
 Run it with `python -m tests.stand_in DIR PORT MODE`. MODE `stubborn` ignores SIGTERM, `broken` exits at once, `late` is
-ready only when DIR/go exists, and `good` does none of this. It imports nothing of Atoll, so that it starts fast.
+ready only when DIR/go exists, `unadmitted` exits as a peer that could not join until DIR/go exists, and
+`good` does none of this. It imports nothing of Atoll, so that it starts fast.
 """
 
 from __future__ import annotations
@@ -38,6 +39,9 @@ def be_peer(directory: Path, port: int, mode: str) -> None:
     """Behave like a peer as far as `atoll dev` can see. `mode` is one of its faults, or empty."""
     if mode == "broken":
         sys.exit("atoll: no space left for a peer")
+    if mode == "unadmitted" and not (directory / "go").exists():
+        print("atoll: no seed admitted this peer")
+        sys.exit(5)
     signal.signal(signal.SIGTERM, signal.SIG_IGN if mode == "stubborn" else lambda *_: os._exit(0))
     directory.mkdir(exist_ok=True)
     fcntl.flock(os.open(directory, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)  # the lock that a peer takes

@@ -75,6 +75,7 @@ def dev(
 
     Peers are peer-1, peer-2, ... in DATA/peer-1, ...; their data stays when they stop. A peer that dies stays dead
     until `atoll dev start PEER`. Creates or replaces the profile "dev", the default while the cluster runs.
+    The ATOLL_ variables of `atoll peer` apply to every peer, except those for names, addresses and the first user.
     """
     if context.invoked_subcommand is not None:
         for name in ("peers", "port", "replicas", "tls", "plain"):

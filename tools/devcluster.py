@@ -1,7 +1,8 @@
 """Runs the processes of a dev cluster: starts, watches, adopts and stops them.
 
-A peer that dies stays dead. If another process starts a peer on its directory (`atoll dev start`, `atoll peer --data`), this
-one finds it by its pid file and adopts it: it is shown, and stopped with the rest.
+A peer that dies stays dead, unless it only gave up waiting for its turn to join. If another process starts a peer on its
+directory (`atoll dev start`, `atoll peer --data`), this one finds it by its pid file and adopts it: it is shown, and stopped
+with the rest.
 """
 
 from __future__ import annotations
@@ -14,11 +15,12 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import aiohttp
 
 from peer.client.trust import Trust
+from tools.cli.exits import UNAVAILABLE
 from tools.devlayout import (
     DevError,
     Layout,
@@ -35,19 +37,26 @@ from tools.devlayout import (
 from tools.devowner import signal_child
 
 STARTING_POLL_S = 0.05
+FORMING_POLL_S = 0.2
 WATCH_POLL_S = 0.5
 ANSWER_S = 2.0
 STOP_S = 15.0
 KILL_S = 5.0
 LAUNCH_S = 30.0
+JOINS_MOST = 20
+"""How often a new peer is started while it is not admitted. The ring admits one at a time, and each start waits 30 s."""
 LAUNCHER = Path(__file__).with_name("launch.py")
+FORMING = frozenset(
+    {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "not_ready", "peer_down", "silent"}
+)
+"""The health codes that a new cluster has for a moment after a join."""
 
 
 @dataclass(slots=True)
 class Peer:
     """One peer as seen from outside: its process, and the answers of its `/ready`.
 
-    state: starting, ready, unready (runs, but not ready), dead, stopped.
+    state: starting, waiting (to be started again), ready, unready (runs, but not ready), dead, stopped.
     """
 
     place: Place
@@ -57,6 +66,8 @@ class Peer:
     """Whether it is unready only because its disk is full."""
     process: asyncio.subprocess.Process | None = None
     pid: int | None = None
+    joins: int = 0
+    """How often it has ended because it was not admitted in time."""
 
     @property
     def running(self) -> bool:
@@ -87,6 +98,7 @@ class DevCluster:
             ready peer that becomes unready for a moment is not reported.
         command: returns the command line of a peer.
         founder: additional environment variables of the peer that founds the cluster.
+        settings: additional environment variables of all peers.
     """
 
     def __init__(
@@ -96,10 +108,12 @@ class DevCluster:
         command: Command = peer_command,
         *,
         founder: Mapping[str, str] | None = None,
+        settings: Mapping[str, str] | None = None,
     ) -> None:
         """List the peers of `layout` in the state "stopped". Starts no process."""
         self.layout = layout
         self._founder = dict(founder or {})
+        self._settings = dict(settings or {})
         self._command = command
         self.peers = [Peer(place) for place in layout.places]
         self._on_change = on_change
@@ -113,15 +127,17 @@ class DevCluster:
         """Save the layout and start every peer. Returns when each is ready, dead, or unready only for a full disk.
 
         Raises:
-            DevError: the founder or every peer died, or not all were ready within the deadline. Peers may still be running:
-                `stop` ends them.
+            DevError: the founder or every peer died, or for `deadline_s` seconds no further one became ready or asked anew
+                to be admitted. Peers may still be running: `stop` ends them.
         """
         self.layout.data.mkdir(parents=True, exist_ok=True)
         self.layout.save()
         try:
-            async with asyncio.timeout(deadline_s):
+            async with asyncio.timeout(deadline_s) as limit:
                 await self._start_all()
-                await self._all_ready()
+                await self._all_ready(
+                    lambda: limit.reschedule(asyncio.get_running_loop().time() + deadline_s)
+                )
             self._started = True
         except TimeoutError:
             waiting = [f"{peer.place.name}: {peer.detail}" for peer in self.peers if peer.state != "ready"]
@@ -142,11 +158,15 @@ class DevCluster:
             await self._spawn(first)
         await asyncio.gather(*(self._spawn(peer) for peer in others))
 
-    async def _all_ready(self) -> None:
-        """Update the peers' states until each is ready, dead, or unready only for a full disk. Has no deadline. Raises
-        DevError if all are dead."""
+    async def _all_ready(self, progress: Callable[[], None] = lambda: None) -> None:
+        """Update the peers' states until each is ready, dead, or unready only for a full disk. Has no deadline. Calls
+        `progress` when a peer is ready for the first time, or is started again to join. Raises DevError if all are dead."""
+        steps = 0
         while True:
             await asyncio.gather(*(self._update(peer) for peer in self.peers))
+            if (now := len(self._reported) + sum(peer.joins for peer in self.peers)) > steps:
+                steps = now
+                progress()
             if all(peer.state == "dead" for peer in self.peers):
                 raise DevError(
                     "; ".join(f"{peer.place.name} could not start: {peer.detail}" for peer in self.peers)
@@ -154,6 +174,20 @@ class DevCluster:
             if all(peer.state in ("ready", "dead") or peer.only_full for peer in self.peers):
                 return
             await asyncio.sleep(STARTING_POLL_S)
+
+    async def formed(self, deadline_s: float) -> None:
+        """Wait until a new cluster has finished the moves and comparisons that follow its joins. Returns without an error
+        after `deadline_s` seconds, or when a peer is dead."""
+        with suppress(TimeoutError, DevError):
+            async with asyncio.timeout(deadline_s):
+                root = {"Authorization": "Bearer {}:{}".format(*self.layout.credentials())}
+                while all(peer.running for peer in self.peers):
+                    status, told = await self._get(self.peers[0], "/v1/cluster", root)
+                    reasons = cast("list[dict[str, str]]", told.get("reasons", []))
+                    if status == 200 and FORMING.isdisjoint(reason["code"] for reason in reasons):
+                        return
+                    await asyncio.sleep(FORMING_POLL_S)
+                    await asyncio.gather(*(self._update(peer) for peer in self.peers))
 
     async def watch(self) -> None:
         """Follow the peers' states, and adopt peers that were started or added by other processes. Runs until cancelled."""
@@ -277,7 +311,7 @@ class DevCluster:
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env=peer_environment(self.layout.data) | (self._founder if founds else {}),
+                env=peer_environment(self.layout.data) | self._settings | (self._founder if founds else {}),
                 start_new_session=True,
             )
         peer.pid = peer.process.pid
@@ -286,6 +320,10 @@ class DevCluster:
     async def _update(self, peer: Peer) -> None:
         """Update the peer's state from its process and the answer of `/ready`. If no process is known, adopts one that
         runs in its directory."""
+        if self._not_admitted(peer):
+            peer.joins += 1
+            self._set(peer, "waiting", "the ring has not admitted it yet; it asks again")
+            await self._spawn(peer)
         self._reap(peer)
         if peer.pid is None:
             adopted = live_pid(peer.place)
@@ -294,6 +332,8 @@ class DevCluster:
             peer.pid = adopted
             self._set(peer, "starting", f"back, pid {adopted}")
         ready, detail, only_full = await self._ready(peer)
+        if self._not_admitted(peer):
+            return
         self._reap(peer)
         if peer.pid is None:
             return
@@ -306,6 +346,12 @@ class DevCluster:
             self._set(peer, "unready", detail)
         else:
             peer.state, peer.detail = "starting", detail
+
+    def _not_admitted(self, peer: Peer) -> bool:
+        """Whether a new peer has ended because no seed admitted it in time, and may try again: a member runs."""
+        gave_up = peer.process is not None and peer.process.returncode == UNAVAILABLE
+        again = gave_up and not peer.place.initialised and peer.joins + 1 < JOINS_MOST
+        return again and any(one.running and one.place.initialised for one in self.peers)
 
     def _reap(self, peer: Peer) -> None:
         """If the process has ended, forget it, and set the peer's state to dead, with how it ended as the detail."""
@@ -353,7 +399,9 @@ class DevCluster:
         only_full = document.get("disk_full") is True and len(reasons) == 1
         return Readiness(False, "; ".join(reasons) or f"/ready answers {status}", only_full)
 
-    async def _get(self, peer: Peer, path: str) -> tuple[int, dict[str, object]]:
+    async def _get(
+        self, peer: Peer, path: str, headers: Mapping[str, str] | None = None
+    ) -> tuple[int, dict[str, object]]:
         """GET `path` from the peer's API, and return the status and the JSON object. Returns (0, {}) if there is no
         connection, no answer within ANSWER_S, or a body that is not JSON; with TLS also while the cluster's certificate
         authority does not exist yet."""
@@ -364,7 +412,9 @@ class DevCluster:
             if self._trust is None:
                 return 0, {}  # the first peer has not made the certificates yet
         try:
-            async with self._session.get(peer.place.api_url + path, ssl=self._trust or True) as answer:
+            async with self._session.get(
+                peer.place.api_url + path, headers=headers, ssl=self._trust or True
+            ) as answer:
                 document = await answer.json(content_type=None)
                 return answer.status, document if isinstance(document, dict) else {}
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError):

@@ -33,8 +33,8 @@ BLOCK_PORTS = 100
 MAX_PEERS = 100
 LOG_KEEP_BYTES = 1 << 20
 
-# These variables are meant for the peers. The other ATOLL_ variables configure `atoll dev` itself and are not
-# passed on.
+# Benchmarks and tests start peers, too, and the user's other settings must not change their results. `atoll dev` adds
+# those (`tools.devsettings`).
 PASSED_ON = frozenset({"ATOLL_ROOT_ACCESS_KEY", "ATOLL_ROOT_SECRET_KEY_FILE", "ATOLL_LOG_LEVEL"})
 
 

@@ -23,12 +23,12 @@ Keys = tuple[str, str]
 
 def root_keys(layout: Layout) -> Keys | None:
     """The root access key and secret. For an existing cluster they are read; None if that fails. For a new one they are
-    generated, but not saved; None if ATOLL_ROOT_ACCESS_KEY or ATOLL_ROOT_SECRET_KEY_FILE is set."""
+    generated, but not saved; None if a variable sets either."""
     if layout.places[0].initialised or layout.credentials_file.exists():
         with suppress(DevError):
             return layout.credentials()
         return None
-    if os.environ.get("ATOLL_ROOT_ACCESS_KEY") or os.environ.get("ATOLL_ROOT_SECRET_KEY_FILE"):
+    if any(os.environ.get(f"ATOLL_ROOT_{name}") for name in ("ACCESS_KEY", "SECRET_KEY", "SECRET_KEY_FILE")):
         return None
     return "AK" + secrets.token_hex(9).upper(), secrets.token_urlsafe(30)
 

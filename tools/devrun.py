@@ -8,23 +8,26 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from peer.errors import AtollError
 from tools.devcluster import DevCluster, Peer
 from tools.devlayout import (
     DevError,
     Layout,
     Place,
     check_ports,
+    dev_socket,
     give_up_lock,
     last_words,
     live_pid,
+    load,
     open_log,
     peer_command,
     peer_environment,
@@ -34,7 +37,8 @@ from tools.devlayout import (
 )
 from tools.devlink import FIRST_S, make_link
 from tools.devprofile import dev_profile, for_founder, root_keys
-from tools.devserver import serving
+from tools.devserver import ask, serving
+from tools.devsettings import notices, peer_settings
 from tools.devview import PlainView, panel_lines
 
 if TYPE_CHECKING:
@@ -42,6 +46,8 @@ if TYPE_CHECKING:
     from tui.app import TopApp
 
 START_DEADLINE_S = 60.0
+FORMED_S = 30.0
+"""A new cluster is shown when it is healthy, or this long after its peers are ready."""
 LINK_AGAIN_S = 60.0
 """Pause before the next attempt if no link could be created."""
 END_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -77,17 +83,17 @@ async def _plain(layout: Layout) -> None:
     """Run the cluster and print a line for each change of a peer, until a signal comes. Then stop every peer."""
     view = PlainView(layout)
     keys = root_keys(layout)
-    cluster = DevCluster(layout, view.changed, founder=for_founder(keys, layout))
+    cluster = DevCluster(layout, view.changed, founder=for_founder(keys, layout), settings=peer_settings())
     ended = asyncio.Event()
 
     async def serve() -> None:
         """Set up the profile and the socket, start the peers, print how to reach them, and watch them until cancelled."""
         with dev_profile(layout, keys, view.say) as confirm:
             async with serving(cluster):
-                await cluster.start(START_DEADLINE_S)
-                confirm()
+                await _start(cluster, confirm, view.say)
                 view.ready(cluster.peers, await _link(layout))
-                await cluster.watch()
+                async with _beside(_say_mails(layout, view), "mails"):
+                    await cluster.watch()
 
     with signals(ended.set):
         await _until(ended, serve(), cluster)
@@ -102,6 +108,7 @@ async def _live(layout: Layout) -> None:
     ended = asyncio.Event()
 
     link: SignInLink | None = None
+    forming = not layout.places[0].initialised
 
     def show_panel() -> None:
         """Redraw the panel with the dead peers, the addresses and the latest sign-in link."""
@@ -125,27 +132,26 @@ async def _live(layout: Layout) -> None:
             await asyncio.sleep(max(left_s, LINK_AGAIN_S))
 
     keys = root_keys(layout)
-    cluster = DevCluster(layout, changed, founder=for_founder(keys, layout))
+    cluster = DevCluster(layout, changed, founder=for_founder(keys, layout), settings=peer_settings())
 
     def credentials() -> tuple[str, str] | None:
-        """The root keys; None until the founder has written them and, with TLS, the authority's certificate."""
+        """The root keys; None while a new cluster forms, and until the founder has written them and, with TLS, the
+        authority's certificate."""
         there = layout.credentials_file.exists() and (layout.ca_file is None or layout.ca_file.exists())
-        return layout.credentials() if there else None
+        return layout.credentials() if there and not forming else None
 
     source = Live([place.api_url for place in layout.places], credentials, tls=layout.trust)
     app = TopApp(source, title="atoll dev", unicode=can_unicode(), panel=panel_lines(layout, []))
 
     async def serve() -> None:
         """Set up the profile and the socket, and start the peers. Then watch them and renew the link until cancelled."""
+        nonlocal forming
         with dev_profile(layout, keys, app.say) as confirm:
             async with serving(cluster):
-                await cluster.start(START_DEADLINE_S)
-                confirm()
-                linking = asyncio.create_task(keep_link(), name="sign-in link")
-                try:
+                await _start(cluster, confirm, app.say)
+                forming = False
+                async with _beside(keep_link(), "sign-in link"):
                     await cluster.watch()
-                finally:
-                    linking.cancel()
 
     with signals(ended.set):
         screen = asyncio.create_task(_show(app, ended), name="screen")
@@ -155,6 +161,46 @@ async def _live(layout: Layout) -> None:
         finally:
             await _leave(app, screen)
             await source.close()
+
+
+async def _start(cluster: DevCluster, confirm: Callable[[], None], say: Callable[[str], None]) -> None:
+    """Start the peers, and `confirm` the profile. Wait until a new cluster has formed. Raises as `DevCluster.start`."""
+    new = not cluster.layout.places[0].initialised
+    for notice in notices():
+        say(notice)
+    await cluster.start(START_DEADLINE_S)
+    confirm()
+    if new:
+        await cluster.formed(FORMED_S)
+
+
+@asynccontextmanager
+async def _beside(work: Coroutine[None, None, None], name: str) -> AsyncIterator[None]:
+    """Run `work` as a task during the block."""
+    task = asyncio.create_task(work, name=name)
+    try:
+        yield
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+
+
+async def _say_mails(layout: Layout, view: PlainView) -> None:
+    """Print each mail that a peer writes to its journal instead of sending it, until cancelled."""
+    from peer.client import AsyncClient
+
+    try:
+        access, secret = layout.credentials()
+        urls = [place.api_url for place in layout.places]
+        async with (
+            AsyncClient(urls, access_key=access, secret_key=secret, tls=layout.trust()) as client,
+            aclosing(client.events(["log"])) as events,  # type: ignore[type-var]
+        ):
+            async for event in events:
+                if event.kind == "log" and event.data["code"] == "mail":
+                    view.mail(event.data)
+    except (AtollError, DevError) as error:
+        view.say(f"mails are only in the peers' logs: {error}")
 
 
 async def _link(layout: Layout) -> SignInLink | None:
@@ -276,11 +322,17 @@ def start_one(layout: Layout, place: Place, deadline_s: float = 30.0) -> int:
 
 def add_one(layout: Layout) -> tuple[Place, int]:
     """Add one peer for an `atoll dev` that runs in another process. Returns its place and pid. The peer joins the ring
-    by itself.
+    by itself. It is started by that process if it has a socket, and so gets the settings of the other peers.
 
     Raises:
         DevError: `room_for_one` refuses, or the peer did not start; then the layout is unchanged.
     """
+    if dev_socket(layout.data) is not None:
+        name = ask(layout, "add").partition(" ")[0]
+        place = (load(layout.data) or layout).place(name)
+        if (pid := live_pid(place)) is None:
+            raise DevError(f"{place.name} ended right after its start: see {place.log}")
+        return place, pid
     with room_for_one(layout) as grown:
         place = grown.places[-1]
         return place, start_one(grown, place)

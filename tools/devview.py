@@ -5,11 +5,14 @@ from __future__ import annotations
 import shutil
 import sys
 import time
+from collections.abc import Mapping
+from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
+from tools.cli.output import clean
 from tools.devcluster import Peer
 from tools.devlayout import Layout, Place
 from tools.devlink import ADMIN
@@ -105,6 +108,8 @@ class PlainView:
         """Note the present time, from which `ready` measures how long the start took."""
         self.layout = layout
         self.started = time.monotonic()
+        self._began = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        self._mailed: dict[str, str] = {}  # peer -> the time of its last mail that was printed
 
     def say(self, words: str) -> None:
         """Print a line that begins with the local time of day."""
@@ -118,6 +123,13 @@ class PlainView:
         if peer.state == "dead":
             words += f" (log {peer.place.log}; bring it back: {start_command(atoll_command(), self.layout, peer.place)})"
         self.say(words)
+
+    def mail(self, entry: Mapping[str, Any]) -> None:
+        """Print the mail in a journal's entry, once: each new stream of events repeats old entries."""
+        peer = entry["node"]["id"]
+        if entry["time"] > self._mailed.get(peer, self._began):
+            self._mailed[peer] = entry["time"]
+            self.say(clean(entry["message"]))
 
     def ready(self, peers: list[Peer], link: SignInLink | None) -> None:
         """Print how many peers are ready and after what time, then the `heading_lines`."""
