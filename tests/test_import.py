@@ -6,15 +6,11 @@ import json
 import os
 import threading
 from collections.abc import Iterator
-from datetime import UTC, datetime
-from io import BytesIO
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import boto3
 import pytest
-from botocore.response import StreamingBody
 from moto.server import ThreadedMotoServer
 
 from peer.errors import Unavailable
@@ -26,8 +22,6 @@ from tests.waiting import wait_until
 from tools.cli import import_command
 from tools.cli.profiles import write_profile
 from tools.importing import taking
-from tools.importing.copying import Copier
-from tools.importing.histories import Version
 
 
 @pytest.fixture
@@ -186,26 +180,6 @@ def test_follow_imports_later_changes_and_deletions_and_keeps_local_objects(
     changing.join()
     found = {one["Key"]: one["Size"] for one in s3.list_objects_v2(Bucket="followed")["Contents"]}
     assert found == {"changes": 3, "comes": 4, "ours": 4, "stays": 5}
-
-
-def test_an_object_is_copied_whole_if_the_source_reports_no_number_of_parts() -> None:
-    """Goal: an object is copied whole if the source does not report its number of parts."""
-    stored = []
-
-    def source(operation: str, **asked: Any) -> Any:
-        content = b"ab" if "PartNumber" in asked else b"abcd"
-        return {"Body": StreamingBody(BytesIO(content), len(content)), "ContentLength": len(content)}
-
-    def target(operation: str, **asked: Any) -> Any:
-        asked["Body"].seek(0)
-        stored.append((operation, asked["Body"].read()))
-        return {"ETag": '"e"'}
-
-    places: Any = [SimpleNamespace(ask=ask, check=lambda: None) for ask in (source, target)]
-    Copier(*places, "from", "into").copy(
-        Version("key", "0" * 32 + "-2", 4, datetime.now(UTC)), "", lambda size: None
-    )
-    assert stored == [("put_object", b"abcd")]
 
 
 def test_wrong_keys_a_missing_bucket_and_the_own_cluster_are_refused_as_source(

@@ -6,125 +6,25 @@ import asyncio
 import json
 import os
 import re
-import threading
-from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from io import BytesIO
 from typing import Any
-from unittest.mock import Mock
-from urllib.parse import urlsplit
 
 import pytest
-from botocore.awsrequest import AWSResponse
 from botocore.exceptions import EndpointConnectionError
-from urllib3 import HTTPResponse
 
 from peer.errors import AtollError, Invalid, Unavailable
-from tests.s3_inside import ACCESS_KEY, SECRET_KEY, Inside
+from tests.import_world import MIB, Store, both, moved, new, old
+from tests.s3_inside import ACCESS_KEY, SECRET_KEY
 from tools.cli.import_command import Import, Wanted
-from tools.importing import places
-from tools.importing.copying import ETAG
+from tools.importing.descriptions import ETAG
 from tools.importing.histories import Version, histories
 from tools.importing.places import Json, Place
 from tools.importing.plan import buckets_of, plan
-from tools.importing.settings import take_settings
+from tools.importing.settings import renamed
 
-MIB = 1 << 20
-RENEWED = ("authorization", "content-length", "expect", "host", "x-amz-date")
-"""Headers of boto3 that a new signature replaces."""
-Meddle = Callable[[str, str], Any]
-
-
-class Store:
-    """A store with its own S3 port, and the `Place` through which `atoll import` uses it."""
-
-    def __init__(self, place: Place) -> None:
-        self.port = Inside()
-        self.place = place
-        self.ask = self.place.ask
-        self.meddle: Meddle = lambda method, path: None
-        """Called before each request: may raise what boto3 would, change something, or return (status, XML)."""
-        self.copied = 0
-        """Requests that stored an object or a part."""
-        self._lock = threading.RLock()
-        for client in self.place._clients:
-            client.meta.events.register("before-send", self._send)
-
-    def close(self) -> None:
-        for client in self.place._clients:
-            client.meta.events.unregister("before-send", self._send)
-        self.port.close()
-
-    def create(self, *buckets: str) -> None:
-        for bucket in buckets:
-            self.port.run(self.port.objects.buckets.create(bucket, 4))
-
-    def put(self, bucket: str, key: str, body: bytes = b"bytes", **options: Any) -> None:
-        self.ask("put_object", Bucket=bucket, Key=key, Body=BytesIO(body), **options)
-
-    def keys(self, bucket: str) -> dict[str, int]:
-        """The objects of a bucket: key -> size."""
-        found = self.ask("list_objects_v2", Bucket=bucket).get("Contents", ())
-        return {one["Key"]: one["Size"] for one in found}
-
-    def _send(self, request: Any, **_: Any) -> AWSResponse:
-        """Answer a request of boto3. It is signed again, as the port has its own time."""
-        url = urlsplit(request.url)
-        target = url.path + (f"?{url.query}" if url.query else "")
-        with self._lock:
-            answer = self.meddle(request.method, target)
-            if answer is None:
-                headers = {
-                    name: _text(value)
-                    for name, value in request.headers.items()
-                    if name.lower() not in RENEWED
-                }
-                body = request.body or b""
-                body = body if isinstance(body, bytes | bytearray) else body.read()
-                self.copied += request.method == "PUT" and url.path.count("/") > 1
-                found = self.port.ask(request.method, target, headers, bytes(body))
-                answer = found.status, found.body, found.headers
-            status, content, told = (*answer, {})[:3]
-        raw = HTTPResponse(
-            BytesIO(content), told, status, preload_content=False, request_method=request.method
-        )
-        return AWSResponse(request.url, status, raw.headers, raw)
-
-
-def _text(value: Any) -> str:
-    return value.decode() if isinstance(value, bytes) else str(value)
-
-
-@pytest.fixture(scope="module")
-def both() -> list[Place]:
-    """Two places that all tests share, as creating clients of boto3 is slow."""
-    return [Place(["http://inside.invalid"], ACCESS_KEY, SECRET_KEY, jobs=2) for _ in range(2)]
-
-
-@pytest.fixture
-def old(both: list[Place], monkeypatch: pytest.MonkeyPatch) -> Iterator[Store]:
-    """The source. Requests to it are repeated without a pause."""
-    monkeypatch.setattr("botocore.retries.standard.ExponentialBackoff.delay_amount", lambda *_: 0.0)
-    monkeypatch.setattr(places, "PAUSE_S", 0.0)
-    with closing(Store(both[0])) as store:
-        yield store
-
-
-@pytest.fixture
-def new(both: list[Place]) -> Iterator[Store]:
-    with closing(Store(both[1])) as store:
-        yield store
-
-
-def moved(old: Store, new: Store, *buckets: str, versions: bool | None = None) -> int:
-    """Run the import once; return its exit code."""
-    wanted: Wanted = [(name, name, "") for name in buckets or buckets_of(old.place)]
-    work = Import(old.place, new.place, 2, versions)
-    try:
-        return work.run(wanted, plan(old.place, new.place, wanted, 2))
-    finally:
-        work.close()
+__all__ = ["both", "new", "old"]
 
 
 def test_all_buckets_are_imported_and_a_second_run_copies_nothing(
@@ -158,7 +58,7 @@ def test_all_buckets_are_imported_and_a_second_run_copies_nothing(
 
 
 def test_a_later_run_keeps_a_policy_that_was_changed_at_the_target(old: Store, new: Store) -> None:
-    """Goal: a later run does not overwrite a policy that was changed here."""
+    """Goal: a later run does not overwrite a policy that was changed here, and reports it."""
     old.create("box")
     policies = [
         json.dumps({"Version": "2012-10-17", "Statement": [
@@ -169,7 +69,7 @@ def test_a_later_run_keeps_a_policy_that_was_changed_at_the_target(old: Store, n
     assert moved(old, new, "box") == 0
     assert "Allow" in new.ask("get_bucket_policy", Bucket="box")["Policy"]
     new.ask("put_bucket_policy", Bucket="box", Policy=policies[1])
-    assert moved(old, new, "box") == 0
+    assert moved(old, new, "box") == 7
     assert "Deny" in new.ask("get_bucket_policy", Bucket="box")["Policy"]
 
 
@@ -283,7 +183,7 @@ def test_new_versions_are_imported_although_the_source_has_removed_old_ones(old:
     for one in found[1:]:
         old.ask("delete_object", Bucket="box", Key="k", VersionId=one["VersionId"])
     old.put("box", "k", b"4444")
-    assert moved(old, new, "box") == 0
+    assert moved(old, new, "box") == 7  # the old ones are kept, and reported
     found = new.ask("list_object_versions", Bucket="box")["Versions"]
     assert [one["Size"] for one in found] == [4, 3, 2, 1]
 
@@ -303,24 +203,24 @@ def _history(store: Store) -> list[Version]:
 
 
 @pytest.mark.parametrize(
-    ("first", "kept", "added", "of_client", "follow", "code", "expected"),
+    ("first", "kept", "added", "of_client", "follow", "expected"),
     [
-        ("12", 1, "", "", True, 0, "121"),
-        ("12", 0, "1", "", True, 0, "121"),
-        ("1-2", 0, "-", "", True, 0, "1-2-"),
-        ("1-", 1, "", "", True, 0, "1-1"),
-        ("12", 1, "", "3", True, 0, "123"),
-        ("12", 1, "", "-", True, 0, "12-"),
-        ("12", 2, "", "2", True, 0, "122"),
-        ("12", 0, "1", "", False, 0, "121"),
-        ("12", 1, "", "", False, 7, "12"),
+        ("12", 1, "", "", True, "121"),
+        ("12", 0, "1", "", True, "121"),
+        ("1-2", 0, "-", "", True, "1-2-"),
+        ("1-", 1, "", "", True, "1-1"),
+        ("12", 1, "", "3", True, "123"),
+        ("12", 1, "", "-", True, "12-"),
+        ("12", 2, "", "2", True, "122"),
+        ("12", 0, "1", "", False, "121"),
+        ("12", 1, "", "", False, "12"),
     ],
 )
 def test_a_rollback_at_the_source_is_imported_once_unless_a_client_may_have_written(
-    old: Store, new: Store, first: str, kept: int, added: str, of_client: str, follow: bool, code: int, expected: str
+    old: Store, new: Store, first: str, kept: int, added: str, of_client: str, follow: bool, expected: str
 ) -> None:  # fmt: skip
     """Goal: if the source returns to an earlier state, that state is added here, once. A client's version stays current.
-    If it is unknown which side has changed, the key is reported."""
+    No version is removed, so the key is reported."""
     old.create("box")
     old.ask("put_bucket_versioning", Bucket="box", VersioningConfiguration={"Status": "Enabled"})
     old.put("box", "other")
@@ -335,7 +235,7 @@ def test_a_rollback_at_the_source_is_imported_once_unless_a_client_may_have_writ
         new.port.run(asyncio.sleep(20))
         _write(new, of_client)
         for _ in range(2):
-            assert (work.run([("box", "box", "")]) if follow else moved(old, new, "box")) == code
+            assert (work.run([("box", "box", "")]) if follow else moved(old, new, "box")) == 7
             assert "".join("-" if one.marker else str(one.size) for one in _history(new)) == expected
 
 
@@ -372,7 +272,7 @@ def test_after_the_source_failed_the_next_run_copies_only_missing_objects(old: S
     left = iter(range(14))
 
     def dies(method: str, path: str) -> None:
-        if next(left, None) is None:
+        if path.startswith("/box/") and next(left, None) is None:
             raise EndpointConnectionError(endpoint_url="http://old")
 
     old.meddle = dies
@@ -451,6 +351,16 @@ def test_an_object_in_parts_keeps_its_etag_and_checksum(old: Store, new: Store) 
     assert moved(old, new, "box") == 0 and _known(new) == known
 
 
+def test_an_object_is_copied_whole_if_the_source_reports_no_number_of_parts(old: Store, new: Store) -> None:
+    """Goal: an object is copied whole if the source does not report its number of parts."""
+    old.create("box")
+    _large(old)
+    old.meddle = lambda method, path: (200, b"", {"content-length": "2"}) if "partNumber" in path else None
+    assert moved(old, new, "box") == 0
+    bodies = [store.ask("get_object", Bucket="box", Key="large")["Body"].read() for store in (old, new)]
+    assert bodies[0] == bodies[1]
+
+
 def test_an_object_with_a_nonstandard_etag_is_imported_and_later_recognised(old: Store, new: Store) -> None:
     """Goal: an object whose ETag the source made by its own rule is imported, and recognised in the next run."""
     old.create("box")
@@ -466,7 +376,8 @@ def test_an_object_with_a_nonstandard_etag_is_imported_and_later_recognised(old:
             if len(answer.body) < MIB
             else answer.body
         )
-        told["content-length"] = str(len(listed)) if method != "HEAD" else told["content-length"]
+        if method != "HEAD":
+            told["content-length"] = str(len(listed))
         return answer._replace(headers=told, body=listed)
 
     old.port.ask = odd  # type: ignore[method-assign]
@@ -528,8 +439,9 @@ def test_unexpired_retention_legal_holds_and_default_retention_are_imported(
     assert "ObjectLockMode" not in heads["over"] and "ObjectLockMode" not in heads["held"]
     assert new.ask("get_object_lock_configuration", Bucket="box")["ObjectLockConfiguration"] == rule
     new.create("plain")
+    new.put("plain", "own")
     work = Import(old.place, new.place, 2, None)
-    assert work.run([("box", "plain", "")], []) == 7 and len(new.keys("plain")) == 3
+    assert work.run([("box", "plain", "")], []) == 7 and len(new.keys("plain")) == 4
     work.close()
     assert "retention and legal holds: plain has no object lock" in capsys.readouterr().err
 
@@ -622,14 +534,9 @@ def test_an_interrupted_copy_in_parts_leaves_no_unfinished_upload(old: Store, ne
 def test_only_the_imported_bucket_is_renamed_in_its_policy() -> None:
     """Goal: a policy's ARNs of other buckets stay as they are, even if their names begin with that of the imported one."""
 
-    def policy(*names: str) -> str:
-        return json.dumps({"Statement": [{"Resource": [f"arn:aws:s3:::{name}" for name in names]}]})
+    def policy(*names: str) -> list[Json]:
+        return [{"Resource": [f"arn:aws:s3:::{name}" for name in names]}]
 
     others = ("photos-backup/*", "photos.old", "photos2", "other/arn:aws:s3:::photos")
-    source, target = Mock(), Mock()
-    source.ask.return_value = {"Policy": policy("photos", "photos/*", "photos*", *others)}
-    target.ask.return_value = {}
-    assert take_settings(source, target, "photos", "pics") == []
-    target.ask.assert_called_with(
-        "put_bucket_policy", Bucket="pics", Policy=policy("pics", "pics/*", "pics*", *others)
-    )
+    found = renamed(policy("photos", "photos/*", "photos*", *others), "photos", "pics")
+    assert found == policy("pics", "pics/*", "pics*", *others)

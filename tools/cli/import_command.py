@@ -21,9 +21,10 @@ from tools.cli.progress import Transfers
 from tools.cli.session import keys_in, note, split_target
 
 if TYPE_CHECKING:
+    from tools.importing.passes import Passes
     from tools.importing.places import Place
     from tools.importing.plan import Planned
-    from tools.importing.taking import Taking
+    from tools.importing.report import Report
 
 EVERY_S = 10.0
 SAID_MOST = 10_000
@@ -45,7 +46,7 @@ SAID_MOST = 10_000
     default=None,
     help="Copy all versions, or only the latest ones.  [all, if the bucket keeps them]",
 )
-@click.option("--dry-run", is_flag=True, help="Only show what would be copied.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be copied, and what would not.")
 @click.option("--follow", is_flag=True, help="Keep copying changes until Ctrl-C.")
 @click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects at a time.")
 @connects
@@ -62,12 +63,12 @@ def import_(
       atoll import --from http://minio:9000 --follow    # until all clients have moved
       atoll import photos pictures --from http://minio:9000
 
-    The data is verified as far as the source's ETags and checksums allow. Metadata, tags, versions, times (as the
-    metadata entry mtime) and retention are copied, too, and so are settings that the bucket here lacks. What Atoll does
-    not support is listed. If you run it again, it copies only what is missing or has changed; a change of only tags or
-    retention is not noticed. --follow also deletes the copies of objects that are deleted at the source meanwhile.
-    Objects that clients have stored here are kept. Users and their access keys are not copied. This command needs an
-    access key of this cluster; `atoll login` is not enough.
+    The data is verified as far as the source's ETags and checksums allow. Metadata, tags, ACLs, versions, locks and times
+    (as the metadata entry mtime) are copied, too, and so are the bucket's settings unless it holds other objects here.
+    The exit code is 0 only if the bucket here equals the source; each difference is listed. If you run it again, it
+    copies only what is missing or has changed. --follow also deletes the copies of objects that are deleted at the source
+    meanwhile. Objects that clients have stored here are kept. Users and their access keys are not copied. This command
+    needs an access key of this cluster; `atoll login` is not enough.
     """
     from tools.importing.places import Place
     from tools.importing.plan import need_another, plan
@@ -82,8 +83,9 @@ def import_(
         need_another(there, here, wanted)
         planned = plan(there, here, wanted, jobs)
         if dry_run:
-            emit([_row(one) for one in planned], COLUMNS, lambda row: str(row["bucket"]))
-            return PARTLY if any(one.problem for one in planned) else DONE
+            rows = [_row(one, work.look(bucket, one)) for bucket, one in zip(wanted, planned, strict=True)]
+            emit(rows, COLUMNS, lambda row: str(row["bucket"]))
+            return PARTLY if any(row["problem"] or row["differs"] for row in rows) else DONE
         code = work.run(wanted, planned)
         silent = False
         while follow:
@@ -139,11 +141,10 @@ class Import:
         self._here = here
         self._jobs = jobs
         self._versions = versions
-        self._takings: dict[str, Taking] = {}
-        self._retention_due: set[str] = set()
-        """Buckets whose default retention is still to be copied."""
-        self._left = False
-        """Whether anything of a bucket, such as a setting, could not be copied."""
+        self._passes: dict[str, Passes] = {}
+        self._reports: list[Report] = []
+        self._transfers: Transfers | None = None
+        """The progress of the present pass."""
         self._refused: set[str] = set()
         """Buckets that cannot be copied."""
         self._said: set[str] = set()
@@ -153,6 +154,22 @@ class Import:
     def close(self) -> None:
         """Discard the temporary files that record which keys the passes have seen and copied."""
         self._open.close()
+
+    def look(self, bucket: tuple[str, str, str], planned: Planned) -> bool:
+        """Print what an import would leave different about a bucket, and return whether there is any. Changes nothing."""
+        from tools.importing.passes import Passes
+        from tools.importing.report import Report
+
+        if planned.problem:
+            return False
+        report = Report(planned.name, lambda text: note(clean(text)))
+        try:
+            Passes(
+                self._there, self._here, bucket, report, jobs=self._jobs, versions=self._versions, dry=True
+            ).look()
+        except AtollError as error:
+            report.left(str(error))
+        return report.differs
 
     def run(self, wanted: Wanted, planned: Sequence[Planned] | None = None) -> int:
         """Run one pass over all buckets and return the exit code. The pass ends early if it gives up (`Tally.count`).
@@ -167,8 +184,8 @@ class Import:
             planned is not None and all(amount.whole for amount in amounts.values()) and not self._versions
         )
         with Transfers("imported") as transfers:
-            said_before = len(self._said)
-            tally = Tally(self._jobs, lambda text: self._say(transfers, text))
+            self._transfers, said_before = transfers, len(self._said)
+            tally = Tally(self._jobs, self._say)
             if counted:
                 for amount in amounts.values():
                     transfers.expect(amount.objects, amount.size)
@@ -177,7 +194,7 @@ class Import:
                     continue
                 done, same = transfers.done, transfers.same
                 try:
-                    going_on = self._take(name, into, prefix, transfers, tally, counted=counted)
+                    going_on = self._passes_of((name, into, prefix)).run(transfers, tally, counted=counted)
                 except AtollError as error:
                     if error.code == "NoSuchBucket":  # the source has no such bucket
                         error = NotFound(f"{error}; run this with --dry-run and no bucket to list all")
@@ -196,56 +213,37 @@ class Import:
             same_text = f", {count_text(transfers.same, 'object')} there already" if transfers.same else ""
             if transfers.done or len(self._said) > said_before or planned is not None:
                 transfers.summary(tally.failed, same_text)
-            return tally.exit_code(partly=transfers.same > 0) or (PARTLY if self._left else DONE)
+            differs = any(report.differs for report in self._reports)
+            return tally.exit_code(partly=transfers.same > 0) or (PARTLY if differs else DONE)
 
-    def _say(self, transfers: Transfers, text: str) -> None:
+    def _say(self, text: str) -> None:
         """Print a problem unless it was printed before. At most SAID_MOST problems are remembered."""
+        assert self._transfers is not None, "a pass is running"
         if text not in self._said:
             if len(self._said) < SAID_MOST:
                 self._said.add(text)
-            transfers.say(text)
+            self._transfers.say(text)
 
-    def _take(
-        self, name: str, into: str, prefix: str, transfers: Transfers, tally: Tally, *, counted: bool
-    ) -> bool:
-        """Run one pass over the source's bucket `name`. Returns False if a store has stopped answering. Raises
-        AtollError. `counted`: the totals of `transfers` include the bucket's current objects already.
+    def _passes_of(self, bucket: tuple[str, str, str]) -> Passes:
+        """The import of a bucket, which its first pass begins."""
+        from tools.importing.passes import Passes
+        from tools.importing.report import Report
 
-        The first pass also creates `into` if it is missing, copies the settings, and prints those that cannot be
-        copied. Each complete pass ends with copying the default retention, until that has succeeded.
-        """
-        from tools.importing.settings import prepare, take_retention, take_settings
-        from tools.importing.taking import Bucket, Taking
-
-        if name not in self._takings:
-            prepared = prepare(self._there, self._here, name, into, versions=self._versions)
-            left = prepared.left + take_settings(self._there, self._here, name, into)
-            self._not_copied(transfers, name, left)
-            bucket = Bucket(name, into, prefix, prepared.versions, prepared.locks)
-            taking = Taking(self._there, self._here, bucket, self._jobs)
-            self._takings[name] = self._open.enter_context(closing(taking))
-            if prepared.locks:
-                self._retention_due.add(name)
-        going_on = self._takings[name].run(transfers, tally, counted=counted)
-        if going_on and name in self._retention_due:
-            if left := take_retention(self._there, self._here, name, into):
-                self._not_copied(transfers, name, left)
-            else:
-                self._retention_due.remove(name)
-        return going_on
-
-    def _not_copied(self, transfers: Transfers, name: str, problems: Sequence[str]) -> None:
-        """Print what could not be copied of a bucket, and remember it for the exit code."""
-        for problem in problems:
-            self._say(transfers, f"{name}: not copied: {problem}")
-            self._left = True
+        name = bucket[0]
+        if name not in self._passes:
+            report = Report(name, self._say)
+            self._reports.append(report)
+            passes = Passes(self._there, self._here, bucket, report, jobs=self._jobs, versions=self._versions)
+            self._passes[name] = self._open.enter_context(closing(passes))
+        return self._passes[name]
 
 
-def _row(one: Planned) -> dict[str, Any]:
-    """The plan for one bucket as JSON."""
+def _row(one: Planned, differs: bool) -> dict[str, Any]:
+    """The plan for one bucket as JSON. `differs`: whether the copy would not equal the source."""
     return {
         "bucket": one.name, "into": one.into, "objects": one.amount.objects, "bytes": one.amount.size,
         "counted": one.amount.whole and not one.problem, "exists": one.exists, "problem": one.problem or None,
+        "differs": differs,
     }  # fmt: skip
 
 
@@ -253,7 +251,8 @@ def _state(row: Any) -> str:
     """What will happen to a bucket, in words."""
     if row["problem"]:
         return f"not copied: {row['problem']}"
-    return "exists already: what is missing is added" if row["exists"] else "new"
+    state = "exists already: what is missing is added" if row["exists"] else "new"
+    return f"{state}; it will differ, see above" if row["differs"] else state
 
 
 COLUMNS = (

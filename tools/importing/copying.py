@@ -1,234 +1,330 @@
-"""Copies one version from another store: its bytes, verified, with its headers, metadata, tags and lock."""
+"""Copies one version from another store: its bytes, verified, with all that it carries."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
-from contextlib import suppress
-from datetime import UTC, datetime
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from hashlib import md5
+from itertools import accumulate
 from tempfile import SpooledTemporaryFile
-from typing import IO
-from urllib.parse import urlencode
+from typing import IO, NamedTuple
+from urllib.parse import quote, urlencode
 
 from botocore.exceptions import BotoCoreError
 
-from peer.errors import AtollError, Corrupt, Unavailable
-from tools.cli.filetimes import MTIME, with_entry
+from peer.errors import AtollError, Corrupt, Invalid, Unavailable
+from tools.importing.descriptions import (
+    CANNED,
+    ENCRYPTION,
+    PRIVATE,
+    REDIRECT,
+    Attributes,
+    Description,
+    Reader,
+    Retention,
+    canned,
+)
 from tools.importing.histories import Version
-from tools.importing.places import Json, Place
+from tools.importing.places import UNSUPPORTED, Json
+from tools.importing.report import Report
 
-DESCRIBING = (
-    "CacheControl", "ContentDisposition", "ContentEncoding", "ContentLanguage", "ContentType", "Expires",
-    "WebsiteRedirectLocation",
-)  # fmt: skip
-"""Fields that a GetObject response and a PutObject request have in common."""
-SUMS = ("CRC64NVME", "CRC32", "CRC32C", "SHA1", "SHA256")
-"""Kinds of checksums that a store may keep of an object. boto3 verifies them during the transfer."""
-ETAG = "imported-etag"
-"""The metadata entry with the source object's ETag. By it, the next run recognises objects that an import stored, and the
-version that each was copied from."""
 IN_MEMORY = 16 << 20
 """Bytes of a body that are kept in memory. A larger body goes to a temporary file."""
+LEAST_PART, LARGEST_PUT, PARTS_MOST = 5 << 20, 5 << 30, 10_000
+"""The limits of S3, and of Atoll."""
 BLOCK = 1 << 20
 _MD5 = re.compile("[0-9a-f]{32}")
+_SUM = re.compile("Checksum([A-Z0-9]+)")
 
 Progress = Callable[[int], None]
 
 
-class Copier:
-    """Copies versions from a bucket of one store into a bucket of the other."""
+class Terms(NamedTuple):
+    """What copies get in one pass."""
 
-    def __init__(self, source: Place, target: Place, bucket: str, into: str, *, locks: bool = False) -> None:
-        """`locks`: copy retention and legal holds, too. The target bucket must have object lock."""
-        self._source = source
-        self._target = target
-        self._bucket = bucket
-        self._into = into
-        self._locks = locks
+    opens: bool = True
+    """Whether ACLs may grant access (IMPORT-2)."""
+    retains: bool = False
+    """Whether the target gives new versions a retention by default."""
+    encrypts: bool = False
+    whole_sums: bool = False
+    """Whether a CRC without a type and without a number of parts covers the whole object, as in MinIO, not in Garage."""
+
+
+class Copier:
+    """Copies versions from a bucket of one store into a bucket of the other. The methods raise AtollError."""
+
+    def __init__(self, source: Reader, target: Reader, terms: Terms, report: Report) -> None:
+        self.source = source
+        self.target = target
+        self._terms = terms
+        self._report = report
 
     def copy(self, version: Version, replaces: str, progress: Progress) -> str:
         """Store the version as the current one of its key. A delete marker deletes the key. Returns the ETag of the new
-        version, "" after a deletion. Raises AtollError. If the parts of an object do not give the source's ETag, they
-        are read again, and then stored whatever ETag they give.
+        version, "" after a deletion.
 
         `replaces`: the ETag of the target's current version, "" if there is none. If the key has another ETag by now,
-        nothing is stored, and the error's code is one of `CHANGED` in `taking`. A deletion with `replaces` "" is
-        unconditional. `progress` is called with each number of bytes read, and with a negative one if the copy starts
-        again.
+        nothing is stored, and the error's code is one of `CHANGED` in `keys`. A deletion with `replaces` "" is
+        unconditional. `progress` is called with each number of bytes read.
         """
-        into = {"Bucket": self._into, "Key": version.key}
+        new = version._replace(id=None)
         if version.marker:
-            self._target.ask("delete_object", **into, **({"IfMatch": replaces} if replaces else {}))
+            self.target.ask("delete_object", new, **({"IfMatch": replaces} if replaces else {}))
             return ""
         condition = {"IfMatch": replaces} if replaces else {"IfNoneMatch": "*"}
-        first = self._read(version, 1 if "-" in version.etag else None)
-        if "PartsCount" not in first and first["ContentLength"] != version.size:
-            first["Body"].close()  # only part 1: the store does not say how many there are
-            first = self._read(version, None)
-        with self._body(first, version, progress) as body:
-            described = self._described(first, version, body)
-            if "PartsCount" not in first:
-                stored = self._target.ask(
-                    "put_object", **into, **described, **_sum_in(first), **condition, Body=body.file
+        sizes = self._sizes(version)
+        asked = _unchanged(version) | {"ChecksumMode": "ENABLED"}
+        if sizes:
+            answer = self.source.ask("head_object", version, **asked)
+            description, wanted = self._carried(version, answer)
+            told = self._arguments(version, description, wanted) | self._kind_of_sum(answer)
+            stored = self._copy_parts(version, sizes, answer, told, condition, progress)
+        else:
+            # boto3 would verify a checksum of checksums as one of the bytes.
+            answer = self.source.ask(
+                "get_object", version, **(_unchanged(version) if "-" in version.etag else asked)
+            )
+            with self._body(answer, version.size, progress) as body:
+                _verify(version, answer, body.md5)
+                description, wanted = self._carried(version, answer)
+                told = self._arguments(version, description, wanted) | _sums_in(answer) | condition
+                stored = self._begin("put_object", new, told | {"Body": body.file})
+        if self._terms.retains and wanted.retention == Retention():
+            self._report.key(version.key, "differs: the bucket's default has given the copy a retention")
+        return str(stored["ETag"]).strip('"')
+
+    def look(self, version: Version) -> None:
+        """Report what a copy of the version would lack."""
+        if not version.marker:
+            self._carried(version, self.source.ask("head_object", version))
+
+    def align(self, source: Version, described: Description, target: Version, found: Description) -> Json:
+        """Compare what may change about a version and its copy. Returns the requests that make the copy equal, as
+        operation -> arguments, and reports what stays different."""
+        key = source.key
+        wanted = self._wanted(source, described)
+        has = self.target.attributes(
+            target, found, lambda name, error: self._report.key(key, f"not compared: {name}", str(error))
+        )
+        if REDIRECT in described.headers and REDIRECT not in found.headers:
+            self._report.key(key, "not copied: its website redirect")
+        requests: Json = {}
+        if wanted.tags is not None and has.tags not in (None, wanted.tags):
+            tags = [{"Key": name, "Value": value} for name, value in wanted.tags.items()]
+            requests["put_object_tagging"] = {"Tagging": {"TagSet": tags}}
+        acl = self._acl(wanted)
+        if wanted.grants is not None and has.grants not in (None, CANNED[acl]):
+            requests["put_object_acl"] = {"ACL": acl}
+        if wanted.held and not has.held:
+            requests["put_object_legal_hold"] = {"LegalHold": {"Status": "ON"}}
+        elif has.held and wanted.held is False:
+            self._report.key(key, "differs: the copy has a legal hold, which an import never lifts")
+        if wanted.retention is not None and has.retention is not None:
+            requests |= self._retaining(key, wanted.retention, has.retention)
+        return requests
+
+    # --- what a version carries
+
+    def _retaining(self, key: str, wanted: Retention, has: Retention) -> Json:
+        """The request that makes a retention at least as strict as `wanted`, if any. A stricter one is reported."""
+        mode = "COMPLIANCE" if "COMPLIANCE" in (wanted.mode, has.mode) else wanted.mode or has.mode
+        strictest = Retention(mode, max(wanted.until, has.until))
+        if strictest != wanted:
+            self._report.key(key, "differs: the copy has a stricter retention, which an import never weakens")
+        if strictest == has:
+            return {}
+        bypass = {"BypassGovernanceRetention": True} if has.mode not in ("", mode) else {}
+        retention = {"Mode": mode, "RetainUntilDate": _time_text(strictest)}
+        return {"put_object_retention": {"Retention": retention} | bypass}
+
+    def _carried(self, version: Version, answer: Json) -> tuple[Description, Attributes]:
+        """All that a version carries. `answer`: the response to its GetObject or HeadObject."""
+        description = Description.of(answer)
+        return description, self._wanted(version, description)
+
+    def _wanted(self, version: Version, description: Description) -> Attributes:
+        """Read the attributes of the source's version, and report all that its copy cannot have."""
+
+        def lost(what: str, detail: object = "") -> None:
+            self._report.key(version.key, f"not copied: {what}", str(detail))
+
+        wanted = self.source.attributes(version, description, lambda name, error: lost(f"its {name}", error))
+        for what in description.lost:
+            lost(what)
+        if description.encrypted and not self._terms.encrypts:
+            lost(f"its encryption; `atoll bucket set {self.target.bucket} --encrypt` switches that on")
+        if others := (wanted.grants or frozenset()) - CANNED[self._acl(wanted)]:
+            lost("grants of its ACL", ", ".join(sorted(others)))
+        return wanted
+
+    def _acl(self, wanted: Attributes) -> str:
+        """The ACL of a copy."""
+        return canned(wanted.grants) if wanted.grants and self._terms.opens else PRIVATE
+
+    def _arguments(self, version: Version, description: Description, wanted: Attributes) -> Json:
+        """The arguments that give a new object all that the version carries."""
+        headers = description.of_copy(version)
+        if description.encrypted and self._terms.encrypts:
+            headers[ENCRYPTION] = "AES256"  # a policy may ask for it
+        if wanted.tags:
+            headers["x-amz-tagging"] = urlencode(wanted.tags, quote_via=quote)
+        if (acl := self._acl(wanted)) != PRIVATE:
+            headers["x-amz-acl"] = acl
+        if wanted.held:
+            headers["x-amz-object-lock-legal-hold"] = "ON"
+        if wanted.retention is not None and wanted.retention.mode:
+            headers["x-amz-object-lock-mode"] = wanted.retention.mode
+            headers["x-amz-object-lock-retain-until-date"] = _time_text(wanted.retention)
+        return {"Headers": headers}
+
+    def _begin(self, operation: str, new: Version, told: Json) -> Json:
+        """Put an object or begin its upload; without its website redirect if the target refuses that."""
+        try:
+            return self.target.ask(operation, new, **told)
+        except Invalid as error:
+            if error.code not in UNSUPPORTED or REDIRECT not in told["Headers"]:
+                raise
+        self._report.key(new.key, "not copied: its website redirect")
+        headers = {name: value for name, value in told["Headers"].items() if name != REDIRECT}
+        return self.target.ask(operation, new, **told | {"Headers": headers})
+
+    def _kind_of_sum(self, answer: Json) -> Json:
+        """The arguments that make an upload keep the same kind of checksum as the source; {} if that has none."""
+        for field, value in _sums_in(answer).items():
+            name = field.removeprefix("Checksum")
+            whole = "-" not in value and (self._terms.whole_sums or "-" not in answer["ETag"])
+            kind = answer.get("ChecksumType") or ("FULL_OBJECT" if whole else "COMPOSITE")
+            if name == "CRC64NVME" or not name.startswith("CRC"):  # these have one type in parts
+                kind = "FULL_OBJECT" if name == "CRC64NVME" else "COMPOSITE"
+            return {"ChecksumAlgorithm": name, "ChecksumType": kind}
+        return {}
+
+    # --- bytes
+
+    def _sizes(self, version: Version) -> list[int]:
+        """The sizes of the parts in which to store a version; [] for a single put. They are those at the source, which
+        give the same ETag, unless Atoll would refuse them or the source does not tell them."""
+        sizes = self._parts_at_source(version) if "-" in version.etag else []
+        if sizes and min(sizes[:-1], default=LEAST_PART) >= LEAST_PART and max(sizes) <= LARGEST_PUT:
+            return sizes
+        if version.size <= (IN_MEMORY if "-" in version.etag else LARGEST_PUT):
+            return []
+        part = max(IN_MEMORY, -(-version.size // PARTS_MOST))
+        return [min(part, version.size - start) for start in range(0, version.size, part)]
+
+    def _parts_at_source(self, version: Version) -> list[int]:
+        """The sizes of a version's parts; [] if they are unknown. MinIO refuses numbers that the upload has skipped, and
+        an empty part. Such a part is taken to be as large as the one before it."""
+        sizes: list[int] = []
+        count, left = 1, version.size
+        while len(sizes) < count:
+            try:
+                part = self.source.ask(
+                    "head_object", version, PartNumber=len(sizes) + 1, **_unchanged(version)
                 )
-                return str(stored["ETag"]).strip('"')
-            etag = self._copy_parts(version, into, described, body, first, condition, progress)
-            if not etag:
-                progress(-version.size)
-                with self._body(self._read(version, 1), version, progress) as again:
-                    etag = self._copy_parts(
-                        version, into, described, again, first, condition, progress, any_etag=True
-                    )
-            return etag
+                count, size = min(part.get("PartsCount", 0), PARTS_MOST), part["ContentLength"]
+            except Invalid as error:
+                if error.code in ("412", "PreconditionFailed"):
+                    raise
+                size = sizes[-1] if sizes else left
+            sizes.append(left if len(sizes) + 1 == count else min(size, left))
+            left -= sizes[-1]
+        return sizes if count else []
 
     def _copy_parts(
-        self, version: Version, into: Json, described: Json, body: _Body, first: Json, condition: Json, progress: Progress,
-        *, any_etag: bool = False,
-    ) -> str:  # fmt: skip
-        """Store an object in the same parts as at the source, which gives it the same ETag, and return that ETag.
-
-        If the ETag would differ, store nothing and return "". Either the source computes ETags in its own way, or bytes
-        were damaged. `any_etag`: store the object even then.
-
-        `first` is the source's response for part 1, and `body` its bytes. `into` (bucket and key), `described` (see
-        `_described`) and `condition` (IfMatch or IfNoneMatch) are arguments for the target. After an error it tries to
-        abort the upload, even if the target is stopped; if the target does not answer, the parts stay.
-        """
-        algorithm = _sum_in(first)
-        if algorithm:
-            known = self._source.ask("head_object", **_named(self._bucket, version), ChecksumMode="ENABLED")
-            value = known.get(f"Checksum{algorithm['ChecksumAlgorithm']}", "")
-            described = (
-                described | algorithm | {"ChecksumType": "COMPOSITE" if "-" in value else "FULL_OBJECT"}
-            )
-        upload = self._target.ask("create_multipart_upload", **into, **described)["UploadId"]
+        self, version: Version, sizes: list[int], answer: Json, told: Json, condition: Json, progress: Progress
+    ) -> Json:  # fmt: skip
+        """Store a version in parts of these sizes, and return the response to the completion. If no ETag proves the
+        bytes, they are read a second time and compared. After an error it tries to abort the upload, even if the target
+        is stopped."""
+        new = version._replace(id=None)
+        spans = list(zip(accumulate(sizes, initial=0), sizes, strict=False))
+        algorithm = {name: told[name] for name in ("ChecksumAlgorithm",) if name in told}
+        upload = {"UploadId": self._begin("create_multipart_upload", new, told)["UploadId"]}
         try:
-            stored = [self._store_part(into, upload, 1, body, algorithm)]
-            for number in range(2, int(first["PartsCount"]) + 1):
-                with self._body(self._read(version, number), version, progress) as part:
-                    stored.append(self._store_part(into, upload, number, part, algorithm))
-            etag = _etag_of(stored)
-            if not any_etag and etag != version.etag:
-                self._target.ask("abort_multipart_upload", **into, UploadId=upload)
-                return ""
-            parts = {"Parts": stored}
-            self._target.ask(
-                "complete_multipart_upload", **into, **condition, UploadId=upload, MultipartUpload=parts
+            stored, whole = [], md5(usedforsecurity=False)
+            for number, span in enumerate(spans, 1):
+                with self._span(version, *span, progress) as body:
+                    stored.append(self._store_part(new, upload | algorithm, number, body))
+                    if _MD5.fullmatch(version.etag):
+                        body.file.seek(0)
+                        while block := body.file.read(BLOCK):
+                            whole.update(block)
+            if not _verify(version, answer, whole.hexdigest()) and _etag_of(stored) != version.etag:
+                for span, part in zip(spans, stored, strict=True):
+                    with self._span(version, *span, lambda _: None) as body:
+                        if body.md5 != part["ETag"].strip('"'):
+                            raise Corrupt(
+                                "the source sent other bytes the second time; run the command again"
+                            )
+            return self.target.ask(
+                "complete_multipart_upload", new, **upload, **condition, MultipartUpload={"Parts": stored}
             )
         except BaseException:
             with suppress(AtollError):  # a lifecycle rule can remove the parts later
-                self._target.clean_up("abort_multipart_upload", **into, UploadId=upload)
+                into = {"Bucket": self.target.bucket, "Key": version.key}
+                self.target.place.clean_up("abort_multipart_upload", **into, **upload)
             raise
-        return etag
 
-    def is_copy(self, target: Version, etag: str) -> bool:
-        """Whether the target's version is a copy of the source's version with this ETag: it has the same ETag, or has
-        that one in its metadata entry ETAG. Asks the target if the ETags differ. Raises AtollError."""
-        if target.etag == etag:
-            return True
-        metadata = self._target.ask("head_object", **_named(self._into, target))["Metadata"]
-        return bool(metadata.get(ETAG) == etag)
-
-    def is_same(self, source: Version, target: Version) -> bool:
-        """Whether the target's version is an up-to-date copy of the source's, or both are delete markers.
-
-        The sizes must be equal. With equal ETags, it is enough that the target's is newer. Otherwise both stores are
-        asked, and the source's ETag, user metadata (except the entries ETAG and MTIME) and content type must match.
-        Tags and locks are not compared. Raises AtollError.
-        """
-        if (source.marker, source.size) != (target.marker, target.size) or source.marker:
-            return source.marker and target.marker
-        if source.etag == target.etag and source.modified < target.modified:
-            return True
-        source_head = self._source.ask("head_object", **_named(self._bucket, source))
-        target_head = self._target.ask("head_object", **_named(self._into, target))
-        kept = target_head["Metadata"].pop(ETAG, target_head["ETag"].strip('"'))
-        source_head["Metadata"].pop(ETAG, None)  # written by an import into the source
-        target_head["Metadata"].pop(MTIME, None)
-        source_head["Metadata"].pop(MTIME, None)
-        same = all(source_head.get(name) == target_head.get(name) for name in ("Metadata", "ContentType"))
-        return same and kept == source.etag
-
-    def is_taken_over(self, target: Version) -> bool:
-        """Whether the target's version was stored by an import: it has the metadata entry ETAG. False for a delete
-        marker, and for a copy whose metadata had no room for the entry. Raises AtollError."""
-        return (
-            not target.marker
-            and ETAG in self._target.ask("head_object", **_named(self._into, target))["Metadata"]
-        )
-
-    # --- one body
-
-    def _read(self, version: Version, part: int | None) -> Json:
-        """Request a version or one part of it from the source, provided that it still has the same ETag. `part` counts
-        from 1; None: the whole object. The response's body is not read yet. Raises AtollError."""
-        asked = {"PartNumber": part} if part else {}
-        return self._source.ask("get_object", **_named(self._bucket, version), **asked, IfMatch=version.etag)
-
-    def _body(self, answer: Json, version: Version, progress: Progress) -> _Body:
-        """Read the body of a response into a `_Body`, which the caller must close. Raises Corrupt if its length is not
-        the announced one, Unavailable if boto3 fails while reading or the source was stopped."""
-        body = _Body()
-        try:
-            for block in answer["Body"].iter_chunks(BLOCK):
-                self._source.check()
-                body.add(block)
-                progress(len(block))
-            if body.size != answer["ContentLength"]:
-                raise Corrupt(
-                    f"only {body.size:,} of {answer['ContentLength']:,} bytes arrived; run the command again"
-                )
-        except BotoCoreError as error:
-            body.close()
-            raise Unavailable(f"the connection to the source broke: {error}") from error
-        except BaseException:
-            body.close()
-            raise
-        return body
-
-    def _described(self, answer: Json, version: Version, body: _Body) -> Json:
-        """The headers, metadata, tags and, if locks are copied, the lock for the request that stores the version.
-        `answer`: the source's response to GetObject. Fetches the tags from the source. Adds the metadata entries ETAG
-        and MTIME if there is room; an existing MTIME is kept. Raises Corrupt if the ETag should be the MD5 of `body`
-        and is not."""
-        fields = {name: answer[name] for name in DESCRIBING if name in answer}
-        metadata = dict(answer.get("Metadata") or {})
-        if "PartsCount" not in answer and body.md5 != version.etag:
-            plain = (
-                answer.get("ServerSideEncryption", "AES256") == "AES256"
-                and "SSECustomerAlgorithm" not in answer
-            )
-            if plain and _MD5.fullmatch(version.etag):
-                raise Corrupt("the received bytes do not match their ETag; run the command again")
-        metadata.pop(ETAG, None)  # written by an import into the source
-        metadata = with_entry(metadata, ETAG, version.etag)
-        metadata = with_entry(metadata, MTIME, f"{version.modified.timestamp():.6f}")
-        if answer.get("TagCount"):
-            tags = self._source.ask("get_object_tagging", **_named(self._bucket, version))["TagSet"]
-            fields["Tagging"] = urlencode([(tag["Key"], tag["Value"]) for tag in tags])
-        if self._locks:
-            fields |= _lock_in(answer)
-        return fields | {"Metadata": metadata}
-
-    def _store_part(self, into: Json, upload: str, number: int, body: _Body, algorithm: Json) -> Json:
+    def _store_part(self, new: Version, upload: Json, number: int, body: _Body) -> Json:
         """Upload one part and return its entry for the completion of the upload. Raises Corrupt if the target received
         other bytes."""
-        stored = self._target.ask(
-            "upload_part", **into, **algorithm, UploadId=upload, PartNumber=number, Body=body.file
-        )
+        stored = self.target.ask("upload_part", new, **upload, PartNumber=number, Body=body.file)
         if stored["ETag"].strip('"') != body.md5:
             raise Corrupt(f"part {number} arrived damaged; run the command again")
-        sums = {f"Checksum{name}" for name in algorithm.values()}
-        return {"PartNumber": number, "ETag": stored["ETag"]} | {
-            name: stored[name] for name in sums if name in stored
-        }
+        sums = _sums_in(stored) if "ChecksumAlgorithm" in upload else {}
+        return {"PartNumber": number, "ETag": stored["ETag"]} | sums
+
+    @contextmanager
+    def _span(self, version: Version, start: int, size: int, progress: Progress) -> Iterator[_Body]:
+        """Read a range of a version, provided that it still has the same ETag."""
+        if not size:
+            with closing(_Body()) as body:
+                yield body
+            return
+        span = f"bytes={start}-{start + size - 1}"
+        answer = self.source.ask("get_object", version, Range=span, **_unchanged(version))
+        with self._body(answer, size, progress) as body:
+            yield body
+
+    @contextmanager
+    def _body(self, answer: Json, size: int, progress: Progress) -> Iterator[_Body]:
+        """Read the body of a response. Raises Corrupt unless it has this size, Unavailable if boto3 fails while reading or
+        the source was stopped."""
+        with closing(_Body()) as body:
+            try:
+                with closing(answer["Body"]):
+                    for block in answer["Body"].iter_chunks(BLOCK):
+                        self.source.place.check()
+                        body.add(block)
+                        progress(len(block))
+                        if body.size > size:
+                            break
+            except BotoCoreError as error:
+                raise Unavailable(f"the connection to the source broke: {error}") from error
+            if body.size != size:
+                raise Corrupt(f"{body.size:,} bytes arrived instead of {size:,}; run the command again")
+            yield body
 
 
-def _sum_in(answer: Json) -> Json:
-    """The argument that makes the target keep the same kind of checksum as the source; {} if the source has none."""
-    found = next((name for name in SUMS if f"Checksum{name}" in answer), None)
-    return {} if found is None else {"ChecksumAlgorithm": found}
+def _unchanged(version: Version) -> Json:
+    """The condition that the source still has this version."""
+    return {"IfMatch": f'"{version.etag}"'}
+
+
+def _verify(version: Version, answer: Json, digest: str) -> bool:
+    """Whether a version's ETag proves that its bytes have this MD5. Raises Corrupt if it proves that they do not."""
+    plain = answer.get("ServerSideEncryption", "AES256") == "AES256" and "SSECustomerAlgorithm" not in answer
+    if digest != version.etag and plain and _MD5.fullmatch(version.etag):
+        raise Corrupt("the received bytes do not match their ETag; run the command again")
+    return digest == version.etag
+
+
+def _sums_in(answer: Json) -> Json:
+    """A checksum in a response, as an argument; {} if it has none."""
+    return next(({name: value} for name, value in answer.items() if _SUM.fullmatch(name)), {})
 
 
 def _etag_of(stored: list[Json]) -> str:
@@ -237,18 +333,9 @@ def _etag_of(stored: list[Json]) -> str:
     return f"{md5(digests, usedforsecurity=False).hexdigest()}-{len(stored)}"
 
 
-def _lock_in(answer: Json) -> Json:
-    """The arguments that give a copy the legal hold in the source's response, and the retention if that has not ended."""
-    fields = {name: answer[name] for name in ("ObjectLockLegalHoldStatus",) if name in answer}
-    until = answer.get("ObjectLockRetainUntilDate")
-    if until is not None and until > datetime.now(UTC):
-        fields |= {"ObjectLockRetainUntilDate": until, "ObjectLockMode": answer["ObjectLockMode"]}
-    return fields
-
-
-def _named(bucket: str, version: Version) -> Json:
-    """The arguments that select a version."""
-    return {"Bucket": bucket, "Key": version.key} | ({"VersionId": version.id} if version.id else {})
+def _time_text(retention: Retention) -> str:
+    """The end of a retention in ISO 8601."""
+    return retention.until.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 class _Body:
@@ -259,13 +346,6 @@ class _Body:
         self.file: IO[bytes] = SpooledTemporaryFile(IN_MEMORY)  # noqa: SIM115
         self.size = 0
         self._md5 = md5(usedforsecurity=False)
-
-    def __enter__(self) -> _Body:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Discard the bytes."""
-        self.close()
 
     @property
     def md5(self) -> str:

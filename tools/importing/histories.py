@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator
 from datetime import datetime
 from itertools import groupby
 from typing import Any, NamedTuple
+from xml.etree import ElementTree
 
 from peer.errors import Invalid
 from tools.importing.places import Json, Place
@@ -38,9 +40,30 @@ def histories(place: Place, bucket: str, prefix: str, *, versions: bool) -> Iter
                 f"{place.urls[0]} lists the keys of {bucket} in another order than S3 does: {key!r:.80}"
             )
         before = key
-        from_oldest = list(several)
-        from_oldest.reverse()
-        yield key, sorted(from_oldest, key=lambda one: (one.modified, one.latest))
+        yield key, _from_oldest(list(several))
+
+
+def history(place: Place, bucket: str, key: str, *, versions: bool) -> list[Version]:
+    """The versions of one key, as `histories` gives them; [] if it is not listed."""
+    first, found = next(histories(place, bucket, key, versions=versions), ("", []))
+    return found if first == key else []
+
+
+def _from_oldest(listed: list[Version]) -> list[Version]:
+    """The versions of a key, oldest first. `listed`: in the order of the listing, which is newest first.
+
+    Some stores list all versions before all markers. Unless the listing mixes the two, times decide between a version and
+    a marker. `latest` outranks both.
+    """
+    runs = [deque(run) for _, run in groupby(listed, lambda one: one.marker)]
+    if len(runs) == 2:
+        first, second = runs
+        listed = []
+        while first and second:
+            listed.append((second if second[0].modified > first[0].modified else first).popleft())
+        listed += [*first, *second]
+    listed.reverse()
+    return sorted(listed, key=lambda one: one.latest)
 
 
 def _objects(place: Place, bucket: str, prefix: str) -> Iterator[Version]:
@@ -51,25 +74,23 @@ def _objects(place: Place, bucket: str, prefix: str) -> Iterator[Version]:
 
 
 def _versions(place: Place, bucket: str, prefix: str) -> Iterator[Version]:
-    """Versions and delete markers, ordered by key. Within a page, the versions of a key come first, then its markers, each
-    newest first. The caller sorts them by time; this order decides between equal times, as some stores give whole seconds.
-    """
+    """Versions and delete markers, ordered by key; those of one key in the order of the listing."""
     for page in _pages(place, "list_object_versions", Bucket=bucket, Prefix=prefix):
-        found = [
-            Version(
-                one["Key"],
-                one["ETag"].strip('"'),
-                one["Size"],
-                one["LastModified"],
-                one["VersionId"],
-                latest=one["IsLatest"],
-            )
-            for one in page.get("Versions", ())
-        ]
-        found += [
-            Version(one["Key"], "", 0, one["LastModified"], one["VersionId"], True, one["IsLatest"])
-            for one in page.get("DeleteMarkers", ())
-        ]
+        entries = {
+            "Version": iter(page.get("Versions", ())),
+            "DeleteMarker": iter(page.get("DeleteMarkers", ())),
+        }
+        found = []
+        for element in ElementTree.fromstring(page["Xml"]):
+            kind = element.tag.rpartition("}")[2]
+            if kind in entries:
+                one, marker = next(entries[kind]), kind == "DeleteMarker"
+                etag, size = ("", 0) if marker else (one["ETag"].strip('"'), one["Size"])
+                found.append(
+                    Version(
+                        one["Key"], etag, size, one["LastModified"], one["VersionId"], marker, one["IsLatest"]
+                    )
+                )
         yield from sorted(found, key=lambda one: one.key)
 
 
@@ -85,4 +106,7 @@ def _pages(place: Place, operation: str, **asked: Any) -> Iterator[Json]:
         page: Json = place.ask(operation, **asked)
         yield page
         more = bool(page.get("IsTruncated"))
-        asked |= {name: page[marker] for name, marker in follow.items() if marker in page}
+        rest = {name: page[marker] for name, marker in follow.items() if page.get(marker)}
+        if more and rest in ({}, {name: asked[name] for name in follow if name in asked}):
+            raise Invalid(f"{place.urls[0]} does not say where its listing of {asked['Bucket']} goes on")
+        asked = {name: value for name, value in asked.items() if name not in follow} | rest

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import random
+import re
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import boto3
@@ -28,6 +29,10 @@ THROTTLED = frozenset(
 """Error codes by which a store asks for fewer requests."""
 PAUSE_S, PATIENCE_S = 2.0, 120.0
 """How long a throttled request waits, in seconds: before its first retry, doubled for each further one; and in total."""
+UNSUPPORTED = frozenset(("NotImplemented", "MethodNotAllowed", "501"))
+"""Error codes by which a store says that it does not have an operation."""
+WITH_XML = ("ListObjectVersions", "GetBucketLifecycleConfiguration", "GetBucketVersioning")
+"""Operations whose response also has its bytes, as `Xml`: boto3 drops elements that it does not know, and their order."""
 
 
 class Place:
@@ -40,19 +45,36 @@ class Place:
         """`urls`: the store's S3 addresses, in the order in which they are tried. `access_key` None: boto3 reads the
         keys from its usual environment variables and files. `jobs`: how many threads will use it, for the size of the
         connection pool. `name`: the prefix of this store's error messages. Sends no request to the store."""
-        config = Config(
+        self._config = Config(
             connect_timeout=CONNECT_S, read_timeout=READ_S, max_pool_connections=2 * jobs, signature_version="s3v4",
             retries={"mode": "standard", "total_max_attempts": 5}, s3={"addressing_style": "path"},
+            response_checksum_validation="when_required",
         )  # fmt: skip
-        session = boto3.Session(access_key, secret_key)
-        region = session.region_name or REGION
         self.urls = tuple(urls)
+        self.when_denied: Callable[[], bool] = lambda: False
+        """Called when a request is denied. If it returns True, the request is sent once more."""
+        self._session = boto3.Session(access_key, secret_key)
+        self._ca_file = ca_file
         self._name = name
         self._stopped = threading.Event()
-        self._clients = [
-            session.client("s3", endpoint_url=url, region_name=region, config=config, verify=ca_file)
-            for url in urls
-        ]
+        self._connecting = threading.Lock()
+        self._connect(self._session.region_name or REGION)
+
+    def _connect(self, region: str) -> None:
+        """Make the clients, which sign for this region."""
+        with self._connecting:
+            clients = [
+                self._session.client(
+                    "s3", endpoint_url=url, region_name=region, config=self._config, verify=self._ca_file
+                )
+                for url in self.urls
+            ]
+            for client in clients:
+                client.meta.events.register("provide-client-params.s3.*", _take_headers)
+                client.meta.events.register("before-call.s3.*", _add_headers)
+                for operation in WITH_XML:
+                    client.meta.events.register(f"after-call.s3.{operation}", _keep_xml)
+            self._clients = clients
 
     def stop(self) -> None:
         """Make `ask` and `check` raise Unavailable until `go_on`, and end any back-off. A request that boto3 is already
@@ -69,8 +91,32 @@ class Place:
             raise Unavailable("interrupted")
 
     def ask(self, operation: str, **arguments: Any) -> Json:
-        """Call an operation of boto3's S3 client and return its response. Retries with back-off while the store
-        throttles, for up to about PATIENCE_S. Raises AtollError; after `stop`, Unavailable."""
+        """Call an operation of boto3's S3 client and return its response. The argument `Headers` adds headers, which
+        are sent in UTF-8. Raises AtollError; after `stop`, Unavailable."""
+        try:
+            return self.call(operation, arguments)
+        except Denied:
+            if not self.when_denied():
+                raise
+        except Invalid as error:
+            region = _region_in(error)
+            if not region:
+                raise
+            self._connect(region)
+        return self.call(operation, arguments)
+
+    def find(self, operation: str, bucket: str) -> Json:
+        """Read a setting of a bucket. Returns {} if it has none, or the store has no such settings. Raises AtollError,
+        also if the bucket is missing."""
+        try:
+            return self.ask(operation, Bucket=bucket)
+        except AtollError as error:
+            if error.code == "NoSuchBucket" or (error.status != 404 and error.code not in UNSUPPORTED):
+                raise
+        return {}
+
+    def call(self, operation: str, arguments: Json) -> Json:
+        """As `ask`, but a refusal is final. Retries with back-off while the store throttles, up to about PATIENCE_S."""
         pause_s, left_s = PAUSE_S, PATIENCE_S
         while True:
             self.check()
@@ -115,14 +161,37 @@ class Place:
         raise Unavailable(f"{', '.join(self.urls)}: {problem}") from problem
 
 
+def _take_headers(params: Json, context: Json, **_: Any) -> None:
+    """Move the argument `Headers`, which boto3 would refuse, to the request's context."""
+    context["atoll_headers"] = params.pop("Headers", {})
+
+
+def _add_headers(params: Json, context: Json, **_: Any) -> None:
+    """Add the headers from `_take_headers` to the request, before it is signed."""
+    params["headers"].update(context.get("atoll_headers", {}))
+
+
+def _keep_xml(http_response: Any, parsed: Json, **_: Any) -> None:
+    """Add the bytes of a response to what boto3 has read from them."""
+    parsed["Xml"] = http_response.content
+
+
+def _region_in(error: AtollError) -> str:
+    """The region that a store names when it refuses a signature for another one; "" for other errors."""
+    if error.code != "AuthorizationHeaderMalformed" or not isinstance(error.__cause__, ClientError):
+        return ""
+    region = str(error.__cause__.response["Error"].get("Region") or "")
+    return region if re.fullmatch(r"[A-Za-z][A-Za-z0-9-]{0,61}[A-Za-z0-9]", region) else ""
+
+
 def translated(error: ClientError, name: str = "") -> AtollError:
     """The AtollError for an error response of S3, with S3's code: Unavailable for 5xx, Denied for 401 and 403, NotFound
-    for 404, and Invalid for the rest, including 409 and 412. `name`: the store's name, to begin the message with."""
+    for 404, and Invalid for the rest, including 409, 412 and 501. `name`: the store's name, to begin the message with."""
     details = error.response.get("Error", {})
     status = int(error.response.get("ResponseMetadata", {}).get("HTTPStatusCode") or 0)
     code, message = str(details.get("Code") or status), str(details.get("Message") or error)
     kind: type[AtollError] = Invalid
-    if status >= 500:
+    if status >= 500 and status != 501:
         kind = Unavailable
     elif status in (401, 403):
         kind = Denied

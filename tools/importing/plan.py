@@ -12,6 +12,8 @@ from tools.importing.places import Place
 
 PAGES_MOST = 10
 """Pages of a bucket's listing that are counted, 1,000 objects each. The limit keeps planning fast for large buckets."""
+MINIO = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4"
+"""The owner that every MinIO names."""
 
 
 class Amount(NamedTuple):
@@ -47,20 +49,29 @@ def buckets_of(source: Place) -> list[str]:
 
 def need_another(source: Place, target: Place, buckets: Sequence[tuple[str, str, str]]) -> None:
     """Raises Invalid if a bucket would be copied into itself, because source and target are the same store. `buckets`:
-    (name, into, prefix) of each. The stores count as the same if `_owner` gives the same id for both."""
-    if any(name == into for name, into, _ in buckets) and _owner(source) == _owner(target) != "":
+    (name, into, prefix) of each. The stores count as the same if `owner_of` gives the same id for both."""
+    if any(name == into for name, into, _ in buckets) and owner_of(source) == owner_of(target) != "":
         raise Invalid(
             "--from is the address of this cluster itself; name another store, or another bucket as INTO"
         )
 
 
-def _owner(place: Place) -> str:
+def owner_of(place: Place) -> str:
     """The id of the account that owns the buckets; "" if the store does not tell, or the request fails. Two addresses
     with the same id are assumed to belong to the same store."""
     try:
         return str(place.ask("list_buckets").get("Owner", {}).get("ID", ""))
     except AtollError:
         return ""
+
+
+def is_minio(source: Place, bucket: str) -> bool:
+    """Whether the store is MinIO, also behind a proxy that replaces the header Server. Raises AtollError."""
+    page = source.ask("list_objects_v2", Bucket=bucket, MaxKeys=1, FetchOwner=True)
+    server = page["ResponseMetadata"]["HTTPHeaders"].get("server", "")
+    return server.startswith("MinIO") or any(
+        one.get("Owner", {}).get("ID") == MINIO for one in page.get("Contents", ())
+    )
 
 
 def plan(source: Place, target: Place, buckets: Sequence[tuple[str, str, str]], jobs: int) -> list[Planned]:

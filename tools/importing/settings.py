@@ -1,139 +1,258 @@
-"""Copies a bucket's settings from the source, as far as Atoll supports them."""
+"""The settings of a bucket: how each is read, compared and written. `setup` decides when."""
 
 from __future__ import annotations
 
+import json
 import re
-from typing import NamedTuple
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from typing import Any, NamedTuple
+from xml.etree import ElementTree
 
-from peer.errors import AtollError
+from peer.errors import Invalid
+from tools.importing.descriptions import CANNED, canned, grants_in
+from tools.importing.marks import TAG
 from tools.importing.places import Json, Place
-from tools.importing.plan import count, is_there
+
+Parts = list[Any]
+"""The value of a setting: its rules, statements, tags, switches or grants; [] if it is not set."""
 
 
 class Setting(NamedTuple):
-    """A setting: the field of the response that has its value, and the argument that sets it."""
+    """A setting that Atoll has."""
 
     name: str
-    """The name in boto3's operations, after get_bucket_ and put_bucket_."""
-    field: str
-    argument: str = ""
-    """The argument that wraps the field; "" if the field itself is the argument."""
+    operation: str
+    """The name of boto3's operations, after get_ and put_."""
+    parts: Callable[[Json], Parts]
+    """Reads the response."""
+    arguments: Callable[[Parts], Json]
+    remover: str = ""
+    """The operation that removes it; "" if it is set to nothing instead."""
+    normal: Callable[[Any], Any] = lambda part: part
+    """Gives parts that mean the same one form."""
+
+    def form(self, parts: Parts) -> list[str]:
+        """The normal form of a value, by which values are compared."""
+        return sorted({json.dumps(_sorted(self.normal(part)), sort_keys=True) for part in parts})
+
+    def read(self, place: Place, bucket: str) -> tuple[Parts, Json]:
+        """The value, and the response that has it. Raises AtollError."""
+        answer = place.find(f"get_{self.operation}", bucket)
+        return (sorted(grants_in(answer, place)) if self is ACL else self.parts(answer)), answer
 
 
-SETTINGS = (
-    Setting("lifecycle_configuration", "Rules", "LifecycleConfiguration"),
-    Setting("cors", "CORSRules", "CORSConfiguration"),
-    Setting("tagging", "TagSet", "Tagging"),
-    Setting("policy", "Policy"),
-)
+def _sorted(value: Any) -> Any:
+    """The value with its lists sorted, its times as numbers, and without empty members."""
+    if isinstance(value, dict):
+        inner = {name: _sorted(one) for name, one in value.items()}
+        return {name: one for name, one in inner.items() if one not in ([], {})}
+    if isinstance(value, list):
+        return sorted(map(_sorted, value), key=lambda one: json.dumps(one, sort_keys=True))
+    return value.timestamp() if isinstance(value, datetime) else value
 
 
-class Prepared(NamedTuple):
-    """How a bucket is copied."""
-
-    versions: bool
-    """Copy old versions and delete markers, too."""
-    locks: bool
-    """Copy retention and legal holds, too."""
-    left: list[str]
-    """What cannot be copied, with the reasons."""
+def _without(part: Json, *names: str) -> Json:
+    return {name: value for name, value in part.items() if name not in names}
 
 
-def prepare(source: Place, target: Place, bucket: str, into: str, *, versions: bool | None) -> Prepared:
-    """Create the target bucket `into` if it is missing. Returns whether old versions and locks are to be copied, and
-    which of them the target bucket cannot keep.
-
-    `versions`: whether to copy old versions; None: if the source has ever kept them. If they are to be copied, a new
-    bucket gets object lock if the source has it, and a new or empty unversioned bucket gets versioning. Raises
-    AtollError.
-    """
-    kept = _asked(source, "get_bucket_versioning", bucket).get("Status")
-    versions = bool(kept) if versions is None else versions
-    locks = _asked(source, "get_object_lock_configuration", bucket).get("ObjectLockConfiguration")
-    exists = is_there(target, into)
-    if not exists:
-        target.ask("create_bucket", Bucket=into, ObjectLockEnabledForBucket=versions and locks is not None)
-    left = []
-    if versions and not _asked(target, "get_bucket_versioning", into).get("Status"):
-        if exists and count(target, into, "").objects:
-            left.append(
-                f"old versions: {into} keeps none; `atoll bucket versioning {into} --enable` changes that"
-            )
-            versions = False
-        else:  # the bucket is new, or an interrupted run created it
-            status = {"Status": "Enabled"}
-            target.ask("put_bucket_versioning", Bucket=into, VersioningConfiguration=status)
-    if locks is None or "ObjectLockConfiguration" in _asked(target, "get_object_lock_configuration", into):
-        return Prepared(versions, locks is not None, left)
-    left.append(f"retention and legal holds: {into} has no object lock")
-    return Prepared(versions, False, left)
+def _listed(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]
 
 
-def take_retention(source: Place, target: Place, bucket: str, into: str) -> list[str]:
-    """Set the source's default retention at the target, unless the target has one. Call it after the objects are copied:
-    the default would lock those that have no retention at the source. Returns what could not be copied, with the reasons."""
+# --- lifecycle
+
+_FILTER = {"Filter", "And", "Prefix", "Tag", "Key", "Value", "ObjectSizeGreaterThan", "ObjectSizeLessThan"}
+_ACTIONS = {
+    "Expiration": {"Days", "Date", "ExpiredObjectDeleteMarker"},
+    "NoncurrentVersionExpiration": {"NoncurrentDays", "NewerNoncurrentVersions"},
+    "AbortIncompleteMultipartUpload": {"DaysAfterInitiation"},
+}
+
+
+def _normal_rule(rule: Json) -> Json:
+    """A lifecycle rule without its id, which Atoll makes up if it is missing, and with a flat filter."""
+    given = rule.get("Filter", {})
+    conditions = {"Prefix": rule.get("Prefix")} | _without(given, "And") | given.get("And", {})
+    conditions["Tags"] = conditions.get("Tags", []) + ([conditions.pop("Tag")] if "Tag" in conditions else [])
+    parts = {"Filter": conditions} | {name: rule.get(name, {}) for name in _ACTIONS}
+    kept = {name: {field: one for field, one in part.items() if one} for name, part in parts.items()}
+    return _without(rule, "ID", "Prefix") | kept
+
+
+def usable_rules(rules: Parts, answer: Json, left: Callable[[str], None]) -> Parts:
+    """The lifecycle rules without the actions that Atoll lacks. A rule with an unknown condition is left out, because it
+    would expire more without it. `left` gets what is dropped."""
+    usable = []
+    elements = [one for one in ElementTree.fromstring(answer["Xml"]) if _tag(one) == "Rule"] if rules else []
+    for number, (rule, element) in enumerate(zip(rules, elements, strict=True), 1):
+        name = f"rule {rule.get('ID') or number}"
+        conditions = {_tag(one) for part in element if _tag(part) == "Filter" for one in part.iter()}
+        if unknown := conditions - _FILTER:
+            left(f"{name}: Atoll does not have the condition {min(unknown)}")
+            continue
+        for action in _unknown_actions(element):
+            left(f"{action} of {name}: Atoll does not have it")
+        actions = {action: rule[action] for action in _ACTIONS if any(rule.get(action, {}).values())}
+        if actions:
+            scope: Json = {"Filter": {}} if "Prefix" not in rule or rule.get("Filter") else {}
+            names = ("ID", "Status", "Filter" if scope else "Prefix")
+            usable.append(scope | {field: rule[field] for field in names if field in rule} | actions)
+    return usable
+
+
+def _unknown_actions(rule: ElementTree.Element) -> Iterator[str]:
+    for part in rule:
+        if _tag(part) in _ACTIONS:
+            yield from (_tag(one) for one in part if _tag(one) not in _ACTIONS[_tag(part)] and _says(one))
+        elif _tag(part) not in ("ID", "Status", "Filter", "Prefix") and _says(part):
+            yield _tag(part)
+
+
+def _says(element: ElementTree.Element) -> bool:
+    return "".join(element.itertext()).strip() not in ("", "false")
+
+
+def _tag(element: ElementTree.Element) -> str:
+    return element.tag.rpartition("}")[2]
+
+
+def versioning_extras(answer: Json) -> list[str]:
+    """What a response to GetBucketVersioning sets besides the status, such as MinIO's ExcludedPrefixes."""
+    elements = ElementTree.fromstring(answer["Xml"]) if answer.get("Xml") else ()
+    return sorted({_tag(one) for one in elements if _says(one) and one.text != "Disabled"} - {"Status"})
+
+
+# --- policies
+
+
+def _statements(answer: Json) -> Parts:
+    """The statements of a policy. Raises Invalid."""
     try:
-        wanted = _asked(source, "get_object_lock_configuration", bucket).get("ObjectLockConfiguration", {})
-        known = _asked(target, "get_object_lock_configuration", into).get("ObjectLockConfiguration", {})
-        if "Rule" in wanted and "Rule" not in known:
-            target.ask("put_object_lock_configuration", Bucket=into, ObjectLockConfiguration=wanted)
-    except AtollError as error:
-        return [f"default retention: {error}"]
-    return []
+        statements = _listed(json.loads(answer.get("Policy") or "{}").get("Statement") or [])
+        for one in statements:
+            _normal_statement(one)
+    except (ValueError, AttributeError):
+        raise Invalid("it is no policy of S3") from None
+    return statements
 
 
-def take_settings(source: Place, target: Place, bucket: str, into: str) -> list[str]:
-    """Copy the bucket's lifecycle rules, CORS rules, tags and policy, each only if the target has none. The policy is
-    rewritten to name `into`. Returns what was not copied: settings that failed, with the reasons, and ACL grants."""
-    left = _granted(source, bucket)
-    for name, field, argument in SETTINGS:
-        try:
-            value = _asked(source, f"get_bucket_{name}", bucket).get(field)
-            if not value or _asked(target, f"get_bucket_{name}", into).get(field):
-                continue
-            if name == "policy":
-                value = _renamed(value, bucket, into)
-            asked: Json = {argument: {field: value}} if argument else {field: value}
-            target.ask(f"put_bucket_{name}", Bucket=into, **asked)
-        except AtollError as error:
-            left.append(f"{name.replace('_', ' ')}: {error}")
-    return left
-
-
-def _renamed(policy: str, bucket: str, into: str) -> str:
-    """The policy's JSON with `into` in each ARN of `bucket`. ARNs of buckets whose names only begin with `bucket` stay."""
-    return re.sub(rf'"arn:aws:s3:::{re.escape(bucket)}(?![\w.-])', lambda _: f'"arn:aws:s3:::{into}', policy)
-
-
-def _granted(source: Place, bucket: str) -> list[str]:
-    """The grants in the bucket's ACL to others than its owner, for the report: ACLs are not copied. If the ACL cannot
-    be read, the only entry is that error."""
-    try:
-        acl = _asked(source, "get_bucket_acl", bucket)
-    except AtollError as error:
-        return [f"acl: {error}"]
-    others = {
-        f"{one['Permission']} for {who}"
-        for one in acl.get("Grants", ())
-        if (who := _grantee(one["Grantee"])) not in ("", acl.get("Owner", {}).get("ID"))
+def _normal_statement(statement: Json) -> Json:
+    """A statement with lists for single values, and `*` as the principal if that means everybody."""
+    normal: Json = {name: _listed(value) for name, value in _without(statement, "Sid", "Condition").items()}
+    normal["Condition"] = {
+        operator: {key: _listed(values) for key, values in keys.items()}
+        for operator, keys in statement.get("Condition", {}).items()
     }
-    return [f"acl: {access}" for access in sorted(others)]
+    return normal | ({"Principal": "*"} if is_for_everybody(statement) else {})
 
 
-def _grantee(grantee: Json) -> str:
-    """A user's id or e-mail address, or the name of a group such as AllUsers."""
-    return str(grantee.get("ID") or grantee.get("EmailAddress") or grantee.get("URI", "").rpartition("/")[2])
+def is_for_everybody(statement: Json) -> bool:
+    return statement.get("Principal") in ("*", {"AWS": "*"}, {"AWS": ["*"]})
 
 
-def _asked(source: Place, operation: str, bucket: str) -> Json:
-    """Read a bucket's setting with `operation`; `source` may be either store. Returns {} if the bucket has no such
-    setting or the store does not support the operation. Raises AtollError, also if the bucket is missing."""
-    try:
-        answer: Json = source.ask(operation, Bucket=bucket)
-    except AtollError as error:
-        if error.code == "NoSuchBucket" or (
-            error.status != 404 and error.code not in ("NotImplemented", "MethodNotAllowed")
-        ):
-            raise
-        return {}
-    return answer
+def denies(statement: Json) -> bool:
+    return statement.get("Effect") != "Allow"
+
+
+def sparing(statement: Json, tenant: str) -> Json:
+    """The statement, but a Deny for everybody spares the tenant with this canonical id."""
+    if not denies(statement) or not is_for_everybody(statement):
+        return statement
+    return _without(statement, "Principal") | {"NotPrincipal": {"CanonicalUser": tenant}}
+
+
+def renamed(statements: Parts, bucket: str, into: str) -> Parts:
+    """The statements with `into` in each ARN of `bucket`. ARNs of buckets whose names only begin with `bucket` stay."""
+    pattern = rf'"arn:aws:s3:::{re.escape(bucket)}(?![\w.-])'
+    found: Parts = json.loads(re.sub(pattern, lambda _: f'"arn:aws:s3:::{into}', json.dumps(statements)))
+    return found
+
+
+def _policy(statements: Parts) -> Json:
+    document = {"Version": "2012-10-17", "Statement": statements}
+    return {"Policy": json.dumps(document, separators=(",", ":"), ensure_ascii=False)}
+
+
+# --- the table
+
+IN_FORCE = ("IgnorePublicAcls", "RestrictPublicBuckets")
+"""The switches of a public access block that stop requests. The other two only refuse new policies and ACLs."""
+ENFORCED = {"ObjectOwnership": "BucketOwnerEnforced"}
+
+POLICY = Setting("policy", "bucket_policy", _statements, _policy, "delete_bucket_policy", _normal_statement)
+BLOCK = Setting(
+    "block",
+    "public_access_block",
+    lambda answer: [name for name, on in answer.get("PublicAccessBlockConfiguration", {}).items() if on],
+    lambda parts: {"PublicAccessBlockConfiguration": dict.fromkeys(parts, True)},
+    "delete_public_access_block",
+)
+OWNERSHIP = Setting(
+    "ownership",
+    "bucket_ownership_controls",
+    lambda answer: answer.get("OwnershipControls", {}).get("Rules", []),
+    lambda parts: {"OwnershipControls": {"Rules": parts}},
+    "delete_bucket_ownership_controls",
+)
+ACL = Setting("acl", "bucket_acl", lambda _: [], lambda parts: {"ACL": canned(frozenset(parts))})
+LIFECYCLE = Setting(
+    "lifecycle",
+    "bucket_lifecycle_configuration",
+    lambda answer: answer.get("Rules", []),
+    lambda parts: {"LifecycleConfiguration": {"Rules": parts}},
+    "delete_bucket_lifecycle",
+    _normal_rule,
+)
+CORS = Setting(
+    "cors",
+    "bucket_cors",
+    lambda answer: answer.get("CORSRules", []),
+    lambda parts: {"CORSConfiguration": {"CORSRules": parts}},
+    "delete_bucket_cors",
+)
+TAGS = Setting(
+    "tags",
+    "bucket_tagging",
+    lambda answer: [tag for tag in answer.get("TagSet", ()) if tag["Key"] != TAG],
+    lambda parts: {"Tagging": {"TagSet": parts}},
+    "delete_bucket_tagging",
+)
+RETENTION = Setting(
+    "retention",
+    "object_lock_configuration",
+    lambda answer: [rule for rule in [answer.get("ObjectLockConfiguration", {}).get("Rule")] if rule],
+    lambda parts: {"ObjectLockConfiguration": {"ObjectLockEnabled": "Enabled"} | dict(zip(["Rule"], parts, strict=False))},
+)  # fmt: skip
+TITLES = {"block": "public access block", "ownership": "object ownership", "retention": "default retention"}
+
+
+def usable_grants(grants: Parts) -> Parts:
+    """Those grants of a bucket's ACL that an ACL of Atoll can give."""
+    return sorted(CANNED[canned(frozenset(grants))])
+
+
+OTHERS = {
+    "notifications": "get_bucket_notification_configuration",
+    "encryption": "get_bucket_encryption",
+    "website": "get_bucket_website",
+    "replication": "get_bucket_replication",
+    "logging": "get_bucket_logging",
+    "requester pays": "get_bucket_request_payment",
+    "acceleration": "get_bucket_accelerate_configuration",
+    "inventories": "list_bucket_inventory_configurations",
+    "analytics": "list_bucket_analytics_configurations",
+    "metrics": "list_bucket_metrics_configurations",
+    "intelligent tiering": "list_bucket_intelligent_tiering_configurations",
+}
+"""Settings that an import never sets, with the operations that read them."""
+REMEDIES = {
+    "notifications": "`atoll bucket notify {}` sets them",
+    "encryption": "`atoll bucket set {} --encrypt` switches it on",
+}
+
+
+def is_set(answer: Json) -> bool:
+    """Whether the response to one of OTHERS sets anything."""
+    told = _without(answer, "ResponseMetadata", "IsTruncated", "RequestCharged")
+    return any(value not in ([], "", None, "BucketOwner", "Suspended") for value in told.values())
