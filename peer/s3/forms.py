@@ -25,7 +25,7 @@ from peer.http.formparts import FormPart
 from peer.objects.tags import MOST
 from peer.s3 import tagging
 from peer.s3.acls import HEADER as ACL_HEADER
-from peer.s3.answers import NO_CONTENT
+from peer.s3.answers import NO_CONTENT, object_url
 from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.context import S3Call
 from peer.s3.encryption import HEADER as ENCRYPTION
@@ -51,8 +51,6 @@ REDIRECT, OLD_REDIRECT, STATUS = "success_action_redirect", "redirect", "success
 SIGNING = frozenset(
     f"x-amz-{name}" for name in ("algorithm", "credential", "date", "signature", "security-token")
 )
-TOLD = "bucket key etag"
-"""Parameters that a redirect adds to its target. The target may be a listing, which therefore accepts them."""
 _DATE = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,6})?Z")
 
 
@@ -167,8 +165,7 @@ def _answer(call: S3Call, fields: Mapping[str, str], stored: web.Response) -> we
         told = urlencode({"bucket": call.bucket, "key": call.key, "etag": etag}, quote_via=quote)
         joint = "&" if "?" in target else "?"
         return web.Response(status=303, headers={"Location": f"{target}{joint}{told}", "ETag": etag})
-    path = f"{call.request.path.rstrip('/')}/{quote(call.key)}"
-    location = f"{call.request.scheme}://{call.request.headers.get('Host', '')}{path}"
+    location = object_url(call)
     status = fields.get(STATUS)
     if status == "201":
         described = (
