@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
 
 from peer.s3.errors import S3Error
-from peer.s3.policy import ALLOW, DENY, Pattern, Policy, RequestedAction, check_actions, names_in
+from peer.s3.policy import ALLOW, DENY, ON_OBJECTS, Pattern, Policy, RequestedAction, check_actions, names_in
 from peer.s3.routes import BUCKET, OBJECT, SERVICE
 
 ANN, HER_TENANT = "t1/ann", "t1"
@@ -145,3 +146,52 @@ def test_a_malformed_document_raises_an_s3_error(text: str) -> None:
     """Goal: a malformed policy is answered with an S3 error, however deeply it is nested."""
     with pytest.raises(S3Error):
         names_in(text)
+
+
+PREFIX = {"s3:prefix": "secret/*"}
+
+
+@pytest.mark.parametrize(
+    ("statement", "applies"),
+    [
+        ({"Resource": "box"}, False),
+        ({"Resource": "box/"}, False),
+        ({"Resource": "b*x"}, False),
+        ({"Resource": "box*"}, True),
+        ({"Resource": "*"}, True),
+        ({"Resource": "box/a"}, True),
+        ({"Action": "s3:ListBucket", "Resource": "box/*"}, False),
+        ({"Action": "s3:ListBucket", "Resource": "b*"}, True),
+        ({"Action": ["s3:GetObject", "s3:ListBucket"], "Resource": "box/*"}, False),
+        ({"Action": ["s3:GetObject", "s3:ListBucket"], "Resource": "box"}, False),
+        ({"Action": "s3:DeleteObject*", "Resource": "box"}, False),
+        ({"Action": "s3:BypassGovernanceRetention", "Resource": "box"}, False),
+        ({"Action": "s3:Get*", "Resource": "box"}, True),
+        ({"Action": "s3:*", "Resource": "box/*"}, True),
+        ({"NotAction": "s3:GetObject", "Resource": "box"}, True),
+        ({"NotAction": "s3:*", "Resource": "*"}, False),
+        ({"NotResource": "box/*"}, False),
+        ({"NotResource": "box/open/*"}, True),
+        ({"Action": "s3:ListBucket", "NotResource": "box"}, False),
+        ({"Action": "s3:ListBucket", "NotResource": "box/*"}, True),
+        ({"Resource": "box/*", "Condition": {"StringLike": PREFIX}}, False),
+        ({"Action": "s3:*", "Resource": "box/*", "Condition": {"StringLike": PREFIX}}, False),
+        ({"Action": "s3:List*", "Resource": "box", "Condition": {"StringLike": PREFIX}}, True),
+        ({"Resource": "box/*", "Condition": {"StringLikeIfExists": PREFIX}}, True),
+    ],
+)
+def test_each_action_of_a_new_statement_needs_a_resource_of_its_kind(
+    statement: dict[str, Any], applies: bool
+) -> None:
+    """Goal: a statement that can never apply to one of its actions is found, also with wildcards and negations."""
+    named = {name: f"arn:aws:s3:::{value}" for name, value in statement.items() if "Resource" in name}
+    (parsed,) = policy(statement | named).statements
+    with nullcontext() if applies else pytest.raises(S3Error, match="not apply"):
+        parsed.check_applies("box")
+
+
+def test_the_actions_of_operations_have_the_kind_of_their_resource() -> None:
+    """Goal: no policy that would work is refused because an action is taken for one of the other kind."""
+    for table in (BUCKET, OBJECT):
+        for action in {operation.action for operation in table} - {""}:
+            assert (f"s3:{action.lower()}" in ON_OBJECTS) == (table is OBJECT), action

@@ -81,7 +81,7 @@ def test_a_read_ignores_headers_that_cannot_change_its_answer(port: Inside, name
 def test_an_ignored_parameter_meets_no_condition_of_a_policy(port: Inside) -> None:
     """Goal: `?prefix=` on the read of an object does not open what a policy allows for that prefix only."""
     policy = (
-        b'{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": ["s3:ListBucket", "s3:GetObject"], "Resource":'
+        b'{"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Resource":'
         b' ["arn:aws:s3:::open", "arn:aws:s3:::open/*"], "Condition": {"StringEquals": {"s3:prefix": "public/"}}}]}'
     )
     port.ask("PUT", "/open")

@@ -49,6 +49,8 @@ async def put(call: S3Call) -> web.StreamResponse:
     principals = json.dumps({name: await _id_of(call, name) for name in sorted(names_in(text))})
     policy = read_policy(text, call.bucket, principals)
     check_actions(text)
+    for statement in policy.statements:
+        statement.check_applies(call.bucket)
     _, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
     if policy.is_public and BLOCK_POLICY in blocks(rights):
         raise S3Error(

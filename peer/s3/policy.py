@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
+from urllib.parse import quote, unquote_to_bytes
 
 from peer.s3.errors import S3Error
 
@@ -29,6 +30,9 @@ ARN: Final = "arn:aws:s3:::"
 EVERYBODY: Final = "*"
 OBJECT_TAG: Final = "s3:existingobjecttag/"
 REQUEST_TAG: Final = "s3:requestobjecttag/"
+COPY_SOURCE: Final = "s3:x-amz-copy-source"
+OF_LISTINGS: Final = frozenset(("s3:prefix", "s3:delimiter", "s3:max-keys"))
+"""The keys for which only LISTINGS have a value."""
 KEYS: Final = frozenset(
     (
         *("aws:sourceip", "aws:securetransport", "aws:referer", "aws:useragent", "aws:currenttime"),
@@ -69,6 +73,12 @@ _NAMES: Final = """
 """
 ACTIONS: Final = frozenset(f"s3:{name}" for name in _NAMES.lower().split())
 """The actions that a policy may name, in lower case: those of S3 on buckets and objects, and those that only MinIO has."""
+_ON_OBJECT: Final = re.compile(
+    "s3:(?!.*bucketobjectlock)(.*object|replicate|initiatereplication|abortmultipart|listmultipart|bypassgovernance)"
+)
+ON_OBJECTS: Final = frozenset(filter(_ON_OBJECT.match, ACTIONS))
+"""The actions whose resource is an object. That of the others is the bucket."""
+LISTINGS: Final = frozenset(("s3:listbucket", "s3:listbucketversions", "s3:listbucketmultipartuploads"))
 
 Facts = Callable[[str], str | None]
 """Key of a condition in lower case -> its value for the request; None if it has none."""
@@ -84,6 +94,8 @@ class RequestedAction(NamedTuple):
     sender: frozenset[str]
     """All ids by which a policy may name the sender: see `Policy.parse`. Empty for requests without a signature."""
     facts: Facts
+    undecided: tuple[str, ...] = ()
+    """The beginnings of keys whose conditions are judged at another step. Here they hold in an Allow, and not in a Deny."""
 
 
 class Pattern:
@@ -131,6 +143,16 @@ def _within(found: str, network: str) -> bool:
 def _truth(text: str) -> bool:
     """Parse `true` or `false`, ignoring case. Raises KeyError for any other text."""
     return {"true": True, "false": False}[text.lower()]
+
+
+def spelled(source: str) -> str:
+    """Return the source of a copy, or a pattern of such sources, in one spelling: percent-encoded as the AWS SDKs do it,
+    without a leading slash."""
+    return re.sub(
+        "[^*?]+",
+        lambda piece: quote(unquote_to_bytes(piece[0].encode(errors="surrogatepass")), safe="/="),
+        source.removeprefix("/"),
+    )
 
 
 @lru_cache(1000)
@@ -205,6 +227,8 @@ class Condition(NamedTuple):
             raise malformed(f"Invalid value in the condition {name[:80]} of {key[:80]}") from None
         tagged = lower.startswith((OBJECT_TAG, REQUEST_TAG))  # the names of tags are case-sensitive
         kept = lower.partition("/")[0] + "/" + key.partition("/")[2] if tagged else lower
+        if lower == COPY_SOURCE and base.startswith("String"):
+            wanted = tuple(map(spelled, wanted))
         return Condition(base, operator in NEGATED, name != operator, kept, wanted)
 
     def holds(self, facts: Facts) -> bool:
@@ -263,8 +287,41 @@ class Statement:
             named != self.others
             and any(one.matches(asked.action) for one in self.actions) != self.other_actions
             and any(one.matches(asked.resource) for one in self.resources) != self.other_resources
-            and all(one.holds(asked.facts) for one in self.conditions)
+            and all(
+                self.effect == ALLOW if one.key.startswith(asked.undecided) else one.holds(asked.facts)
+                for one in self.conditions
+            )
         )
+
+    def check_applies(self, bucket: str) -> None:
+        """Raise S3Error if the statement can never apply to one of its actions: it has no resource of the action's kind, or
+        a condition that only listings can meet. Of the actions that a pattern or a NotAction stands for, one suffices."""
+        named = {one.text: set(filter(one.matches, ACTIONS)) for one in self.actions}
+        if self.other_actions:
+            named = {"NotAction": set(ACTIONS).difference(*named.values())}
+        on_bucket = any(one.matches(bucket) for one in self.resources) != self.other_resources
+        on_objects = self._reaches_objects()
+        unmet = [
+            one.key for one in self.conditions if one.key in OF_LISTINGS and not one.holds(lambda _: None)
+        ]
+        for name, actions in named.items():
+            reached = {one for one in actions if (on_objects if one in ON_OBJECTS else on_bucket)}
+            if not reached:
+                wanted = f"{bucket}/*" if actions & ON_OBJECTS else bucket
+                raise malformed(
+                    f"Action does not apply to any resource(s) in statement: {name[:80]} needs one such as {ARN}{wanted}"
+                )
+            if unmet and reached.isdisjoint(LISTINGS):
+                raise malformed(
+                    "Conditions do not apply to combination of actions and resources in statement:"
+                    f" {name[:80]} has no {unmet[0]}; name the keys in Resource"
+                )
+
+    def _reaches_objects(self) -> bool:
+        """Whether its resources include objects. As NotResource: whether they leave any."""
+        parts = [one.text.partition("/") for one in self.resources]
+        keys = [key if slash else "*" if name.endswith("*") else "" for name, slash, key in parts]
+        return not any(set(key) == {"*"} for key in keys) if self.other_resources else any(keys)
 
     @property
     def is_public(self) -> bool:
@@ -278,7 +335,7 @@ class Policy:
     """A bucket's policy."""
 
     def __init__(self, statements: tuple[Statement, ...]) -> None:
-        """Store the statements, and derive `is_public` and `asks_for_tags` from them."""
+        """Store the statements, and derive `is_public` and what the conditions ask for."""
         self.statements = statements
         self.is_public = any(one.is_public for one in statements)
         """Whether it allows something to everybody."""
@@ -286,12 +343,18 @@ class Policy:
             condition.key.startswith(OBJECT_TAG) for one in statements for condition in one.conditions
         )
         """Whether a condition needs the tags of the object."""
+        self.asks_for_headers = any(
+            condition.key.startswith((REQUEST_TAG, "s3:x-amz-"))
+            for one in statements
+            for condition in one.conditions
+        )
+        """Whether a condition is about a header of S3."""
 
     @staticmethod
     def parse(text: str, bucket: str, principals: Mapping[str, str]) -> Policy:
         """Parse the policy of this bucket. `principals` maps each name from `names_in` to its id in
         `RequestedAction.sender`. Raises S3Error if the policy is malformed or uses a feature that Atoll lacks. Whether
-        its actions exist is left to `check_actions`."""
+        its actions exist and can apply is left to `check_actions` and `Statement.check_applies`, for new policies only."""
         found = _document(text)
         return Policy(tuple(_statement(one, bucket, principals) for one in _statements(found)))
 
