@@ -168,6 +168,7 @@ def test_an_unsigned_form_uploads_only_to_a_publicly_writable_bucket(
     assert ask(cluster, "POST", f"/{box}", *plain).status == 403
     s3.put_bucket_acl(Bucket=box, ACL="public-read-write")
     assert ask(cluster, "POST", f"/{box}", *plain).status == 204
+    s3.delete_object(Bucket=box, Key="a b")
     target = {"key": "a b", "success_action_redirect": f"{PAGE}/done?x=1"}
     answer = ask(cluster, "POST", f"/{box}", *form(target, b""))
     etag = s3.head_object(Bucket=box, Key="a b")["ETag"].strip('"')

@@ -14,7 +14,7 @@ from botocore.exceptions import ClientError
 from peer.accounts.records import UNLOCK, AccessKey, Grant, decode, encode
 from tests.cli_runner import Atoll
 from tests.cluster_world import ClusterWorld
-from tests.s3_world import boto, code_of
+from tests.s3_world import boto, code_of, repeat_next
 
 BOX = USER = "unlocking"
 SOON = datetime.now(UTC).replace(microsecond=0) + timedelta(days=2)
@@ -122,3 +122,17 @@ def test_the_right_is_stored_where_released_versions_keep_it() -> None:
         key = decode(AccessKey, payload)
         assert (key.grants, key.unlock) == ((Grant("box", "in/", False, True),), unlock)
         assert encode(key._replace(more={UNLOCK: True} if unlock else None)) == payload
+
+
+def test_repeating_the_creation_of_a_bucket_keeps_its_default_retention(
+    cluster: ClusterWorld, owner: Any
+) -> None:
+    """Goal: the key that has created a bucket cannot remove a later default by sending that request again."""
+    name = f"{BOX}-again"
+    backup = client_of(cluster, create_key(cluster, grants=[{"bucket": name, "write": True}]).json)
+    repeat_next(backup, "CreateBucket")
+    backup.create_bucket(Bucket=name, ObjectLockEnabledForBucket=True)
+    wanted = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}}
+    owner.put_object_lock_configuration(Bucket=name, ObjectLockConfiguration=wanted)
+    backup.create_bucket(Bucket=name, ObjectLockEnabledForBucket=True)
+    assert owner.get_object_lock_configuration(Bucket=name)["ObjectLockConfiguration"] == wanted

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from peer.errors import Conflict, NotFound
-from peer.objects.heads import KEPT, Head
+from peer.errors import Conflict, Denied, NotFound
+from peer.objects.heads import KEPT, USER, Head
 
 
 @dataclass(frozen=True, slots=True)
@@ -13,17 +13,23 @@ class Conditions:
     """If-Match and If-None-Match of a write: ETags without quotes, or "*".
 
     `judged`: the version as it was read earlier; the write is refused if it was replaced or changed since, tags included.
-    None accepts any. `old`: the write is refused while the version is the current one of its key.
+    None accepts any. `old`: the write is refused while the version is the current one of its key. `user`: the write is
+    refused if there is an object that this user has not stored; b"" has stored none, and None accepts any.
     """
 
     if_match: frozenset[str] = frozenset()
     if_none_match: frozenset[str] = frozenset()
     judged: Head | None = None
     old: bool = False
+    user: bytes | None = None
 
-    def refusal(self, current: Head | None) -> Conflict | NotFound | None:
+    def refusal(self, current: Head | None) -> Conflict | Denied | NotFound | None:
         """Return the error to raise instead of writing; None if the conditions hold. `current` is None if there is no
         object. `old` is not checked here: `History.remove` does that."""
+        if self.user is not None and current is not None and (current.more or {}).get(USER) != self.user:
+            return Denied(
+                "the object exists, and the bucket's ACL lets you replace or delete only what you have stored"
+            )
         if self.judged is not None:
             if current is None:
                 return NotFound("the object was deleted meanwhile", code="NoSuchKey")

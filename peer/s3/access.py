@@ -11,7 +11,8 @@ from peer.objects.locks import Default
 from peer.s3 import acls, encryption, locks
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.rights import ALSO, enter, enter_own, find_where
+from peer.s3.objects import OVERRIDES
+from peer.s3.rights import ALSO, OF_POLICY, enter, enter_own, find_where
 from peer.s3.routes import Operation
 
 OF_VERSIONS = frozenset(
@@ -40,16 +41,30 @@ async def check_access(call: S3Call, operation: Operation) -> None:
     if action and enter_own(call):
         return
     JUDGED.set({})
-    if action:
-        of_version = action in OF_VERSIONS and "versionId" in call.query
-        actions = [action.replace("Object", "ObjectVersion") if of_version else action]
-        if action == "PutObject":
-            actions += [besides for header, besides in ALSO.items() if header in call.headers]
-        if signed and principal.grants is not None:
-            _check_key(call, operation)
-        await enter(call, *actions)
-    else:
+    if not action:
         call.where = await find_where(call, call.bucket, fresh=True)
+        return
+    if signed and principal.grants is not None:
+        _check_key(call, operation)
+    where = await enter(call, *_actions(call, action))
+    if action in OF_POLICY and not where.own:
+        raise S3Error(
+            "MethodNotAllowed", "Only the bucket's own tenant may use its policy.", Method=call.method
+        )
+    if not signed and not call.query.keys().isdisjoint(OVERRIDES):
+        raise S3Error(
+            "InvalidRequest", "Request specific response headers cannot be used for anonymous GET requests."
+        )
+
+
+def _actions(call: S3Call, action: str) -> list[str]:
+    """All actions that a request needs for the `action` of its operation. An ACL is asked for the first."""
+    actions = ["GetObject", action] if action == "GetObjectAttributes" else [action]
+    if action in OF_VERSIONS and "versionId" in call.query:
+        return [one.replace("Object", "ObjectVersion") for one in actions]
+    if action == "PutObject":
+        actions += [besides for header, besides in ALSO.items() if header in call.headers]
+    return actions
 
 
 def _needs_present_record(call: S3Call) -> bool:

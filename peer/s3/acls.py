@@ -15,7 +15,17 @@ from peer.objects.heads import ACL
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.rights import BLOCK_ACLS, CANNED, ENFORCED, OWNERSHIP, SIGNED_ONLY, acl_of, blocks
+from peer.s3.rights import (
+    BLOCK_ACLS,
+    CANNED,
+    ENFORCED,
+    OWNERSHIP,
+    SIGNED_ONLY,
+    Stored,
+    acl_of,
+    blocks,
+    need_stored,
+)
 from peer.s3.versions import version_header, version_of
 from peer.s3.xml import Node, Xml, element, malformed
 
@@ -70,7 +80,8 @@ def _allowed(call: S3Call, acl: str) -> str:
 
 async def _asked(call: S3Call) -> str:
     """Return the canned ACL in the headers of a request, or else in its XML; "" for a private one. Raises as `canned`,
-    S3Error (NotImplemented) for grants that equal no canned ACL, and Invalid for malformed XML."""
+    S3Error (NotImplemented) for grants that equal no canned ACL, and Invalid for malformed XML. The policy judges
+    an ACL in XML as it would the header."""
     if HEADER in call.headers:
         return canned(call)
     asked = await call.read_xml("AccessControlPolicy")
@@ -80,6 +91,7 @@ async def _asked(call: S3Call) -> str:
     given = {_grant(grant) for grant in listed.all("Grant")}
     for acl in CANNED:
         if given == {(_group(acl), one) for one in CANNED[acl]} | {(call.owner, "FULL_CONTROL")}:
+            await need_stored(call, Stored(acl=acl))
             return _allowed(call, acl)
     raise S3Error(
         "NotImplemented", "Atoll implements only canned ACLs; use a bucket policy for other grants."

@@ -17,7 +17,7 @@ from peer.s3.errors import S3Error, translated
 from peer.s3.headers import as_stored
 from peer.s3.locks import may_bypass
 from peer.s3.retries import operation_id
-from peer.s3.rights import act_there, may
+from peer.s3.rights import act_there, guarded, may
 from peer.s3.versions import checked
 from peer.s3.xml import Node, Xml, element
 
@@ -43,7 +43,10 @@ async def delete_objects(call: S3Call) -> web.StreamResponse:
     if any(allowed):
         act_there(call, call.where)
         wanted = [
-            one._replace(bypass=await may_bypass(call, one.key, one.version))
+            one._replace(
+                conditions=guarded(call, one.key, one.conditions),
+                bypass=await may_bypass(call, one.key, one.version),
+            )
             for one, yes in zip(unwanted, allowed, strict=True)
             if yes
         ]

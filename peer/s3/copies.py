@@ -29,7 +29,7 @@ from peer.s3.headers import described, read_conditions, sum_elements, sums_of, w
 from peer.s3.lifecycle import expiration
 from peer.s3.locks import lock_in
 from peer.s3.retries import operation_id
-from peer.s3.rights import hides, need
+from peer.s3.rights import Stored, guarded, hides, need, need_stored
 from peer.s3.tagging import tags_of
 from peer.s3.versions import VERSION_ID, checked, new_version, version_header
 from peer.s3.xml import element
@@ -124,6 +124,8 @@ async def copy(call: S3Call) -> web.StreamResponse:
             " metadata, storage class, website redirect location or encryption attributes.",
         )
     found = await find_source(call, named)
+    if changes.tags is None:
+        await need_stored(call, Stored(tags=found.head.tags or {}))
     if found.head.size > LARGEST_COPY:
         raise S3Error(
             "InvalidRequest",
@@ -138,7 +140,7 @@ async def copy(call: S3Call) -> web.StreamResponse:
         call.bucket,
         call.key,
         changes,
-        conditions=write_conditions(call.headers),
+        conditions=guarded(call, call.key, write_conditions(call.headers)),
         operation=operation_id(call),
     )
     answer = xml_answer(

@@ -52,6 +52,7 @@ from peer.s3.lifecycle import abortion, expiration
 from peer.s3.listing import MOST, limit_of, prefixes
 from peer.s3.locks import lock_in
 from peer.s3.objects import body_of, need_locks
+from peer.s3.rights import begun_by, guarded
 from peer.s3.tagging import tags_of
 from peer.s3.versions import new_version
 from peer.s3.xml import Node, Xml, element
@@ -110,7 +111,7 @@ async def begin(call: S3Call) -> web.StreamResponse:
         content_type=content_type,
         metadata=metadata,
         tags=tags_of(call.headers),
-        more=lock.into(more | ({ACL: acl} if acl else {})),
+        more=lock.into(more | begun_by(call) | ({ACL: acl} if acl else {})),
     )
     answer = xml_answer(
         "InitiateMultipartUploadResult",
@@ -339,7 +340,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
         call.key,
         upload,
         wanted,
-        conditions=write_conditions(call.headers),
+        conditions=guarded(call, call.key, write_conditions(call.headers)),
         least_bytes=LEAST_PART,
         seal=_seal(call, checksum),
     )

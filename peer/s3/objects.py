@@ -33,6 +33,7 @@ from peer.s3.lifecycle import EXPIRATION, expiration
 from peer.s3.locks import headers_of, lock_in, may_bypass
 from peer.s3.payload import S3Body
 from peer.s3.retries import operation_id
+from peer.s3.rights import guarded, withhold
 from peer.s3.tagging import tags_of
 from peer.s3.versions import DELETE_MARKER, VERSION_ID, new_version, version_of
 
@@ -70,7 +71,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
             size=body.size,
             content_type=content_type,
             metadata=metadata,
-            conditions=write_conditions(headers),
+            conditions=guarded(call, call.key, write_conditions(headers)),
             operation=operation_id(call),
             tags=tags_of(headers),
             seal=body.seal,
@@ -121,6 +122,8 @@ async def get(call: S3Call) -> web.StreamResponse:
     head = found.head
     etag = shown_etag(head.etag)
     told = _describing(call, head, etag)
+    if call.where is not None and call.where.actions:
+        await withhold(call, call.where, told, version)
     if version is not None and EXPIRATION in told and not await _is_current(call, head):
         del told[EXPIRATION]
     status = read_status(headers, etag, head.modified_us)
@@ -246,7 +249,7 @@ async def delete(call: S3Call) -> web.StreamResponse:
     deleted = await call.context.objects.delete(
         call.bucket,
         call.key,
-        write_conditions(call.headers),
+        guarded(call, call.key, write_conditions(call.headers)),
         operation_id(call),
         version_of(call),
         bypass=await may_bypass(call, call.key, version_of(call)),

@@ -5,23 +5,31 @@ may do what the policy or an ACL allows them. `peer.objects.rights` stores the t
 
 ACCESS-1  A request that is not allowed is answered with AccessDenied, whether its key exists or not. Only senders that
     may list the key learn that it is missing.
+ACCESS-2  A bucket's ACL lets others add objects. It lets them replace or delete only the objects that their user has stored,
+    and reach only the uploads that they have begun. The commit judges the object that it replaces (`guarded`).
+ACCESS-3  A condition is judged by what the request does, never by a header or parameter that is then ignored. If only the
+    handler learns what is stored, it has the request judged again (`need_stored`).
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from peer.errors import NotFound
+from peer.http.urls import parse_query
 from peer.objects.buckets import rights_id
 from peer.objects.callers import CALLER, JUDGED, Caller, acting_for, unrestricted
+from peer.objects.conditions import Conditions
 from peer.objects.heads import ACL, Bucket, Head
+from peer.objects.parts import UploadRecord
 from peer.s3.context import S3Call, Where, owner_of
 from peer.s3.errors import S3Error
-from peer.s3.policy import DENY, OBJECT_TAG, REQUEST_TAG, Facts, Policy, RequestedAction
-from peer.s3.tagging import tags_of
+from peer.s3.policy import COPY_SOURCE, DENY, OBJECT_TAG, REQUEST_TAG, Facts, Policy, RequestedAction, spelled
+from peer.s3.signature import UNSIGNED
 
 POLICY, PRINCIPALS, BLOCK, OWNERSHIP = "policy", "principals", "block", "ownership"
 """The texts of a bucket's rights, besides ACL: the policy as it was set; the principals in it, as JSON (name -> id); the
@@ -60,16 +68,48 @@ ALSO = {
 }
 """Header of a request that writes an object -> the action that it needs in addition."""
 OF_POLICY: Final = frozenset(("GetBucketPolicy", "PutBucketPolicy", "DeleteBucketPolicy"))
-"""Actions that no policy can deny to the bucket's own tenant, so that no policy locks it out."""
+"""Actions that no policy can deny to the bucket's own tenant, so that no policy locks it out. No policy gives them to
+others, either."""
 FROM_QUERY: Final = {
     "s3:prefix": "prefix",
     "s3:delimiter": "delimiter",
     "s3:max-keys": "max-keys",
 }
 FROM_HEADERS: Final = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
+ACL_KEY: Final = "s3:x-amz-acl"
+SETS_ACL: Final = frozenset(("PutObject", "PutObjectAcl", "PutObjectVersionAcl", "PutBucketAcl"))
+SETS_TAGS: Final = frozenset(("PutObjectTagging", "PutObjectVersionTagging"))
+OF_UPLOADS: Final = ("s3:x-amz-server-side-encryption", "s3:x-amz-storage-class")
+"""How the condition keys begin whose headers a part cannot have, and which change nothing in what is stored."""
+NO_SIGNATURE: Final = "unsigned"
+"""The optional field of an upload that was begun without a signature. Like those of the root key, it names no user."""
+SHOWN_BY: Final = {
+    "x-amz-object-lock-mode": "GetObjectRetention",
+    "x-amz-object-lock-retain-until-date": "GetObjectRetention",
+    "x-amz-object-lock-legal-hold": "GetObjectLegalHold",
+    "x-amz-tagging-count": "GetObjectTagging",
+}
+"""Header of the answer to a read -> the action without which it is left out."""
 
 
-async def need(call: S3Call, name: str, *actions: str, key: bytes = b"", version: str | None = None) -> Where:
+class Stored(NamedTuple):
+    """What a request stores, as far as its headers do not say it; None: they do."""
+
+    tags: Mapping[str, str] | None = None
+    acl: str | None = None
+
+
+AS_SENT: Final = Stored()
+
+
+async def need(
+    call: S3Call,
+    name: str,
+    *actions: str,
+    key: bytes = b"",
+    version: str | None = None,
+    stored: Stored = AS_SENT,
+) -> Where:
     """Return the bucket `name`, of any tenant, with its rights, if the sender may do all `actions` on `key` (b"": on
     the bucket). Raises S3Error (AccessDenied), NotFound, Unavailable. The grants of the access key are not checked.
 
@@ -80,18 +120,60 @@ async def need(call: S3Call, name: str, *actions: str, key: bytes = b"", version
     for fresh in (False, True):  # cached rights may be outdated, so they are never a reason to refuse
         where = await find_where(call, name, fresh=fresh)
         if _all_allowed(where) or all(
-            [await may(call, where, action, key, actions[0], version=version) for action in actions]
+            [
+                await may(call, where, action, key, actions[0], version=version, stored=stored)
+                for action in actions
+            ]
         ):
             return where
     raise S3Error("AccessDenied")
 
 
-async def enter(call: S3Call, *actions: str) -> None:
-    """Check that the sender may do `actions` on the request's bucket and key, set `call.where`, and let the request act
-    for the bucket's tenant. Raises S3Error (AccessDenied), NotFound, Unavailable. The grants of the access key are not
-    checked."""
-    call.where = await need(call, call.bucket, *actions, key=call.key, version=call.query.get("versionId"))
-    act_there(call, call.where)
+async def enter(call: S3Call, *actions: str, stored: Stored = AS_SENT) -> Where:
+    """Check that the sender may do `actions` on the request's bucket and key, set and return `call.where`, and let the
+    request act for the bucket's tenant. Raises S3Error (AccessDenied), NotFound, Unavailable. The grants of the access key
+    are not checked."""
+    version = call.query.get("versionId")
+    call.where = where = await need(call, call.bucket, *actions, key=call.key, version=version, stored=stored)
+    where.actions = actions
+    act_there(call, where)
+    return where
+
+
+async def need_stored(call: S3Call, stored: Stored) -> None:
+    """Judge an admitted request again, by what it is about to store (ACCESS-3). Raises as `enter`. Tags that a copy takes
+    from its source need no Allow of PutObjectTagging, but obey a Deny."""
+    assert call.where is not None, "the request was admitted"
+    if POLICY in call.where.rights:
+        where = await enter(call, *call.where.actions, stored=stored)
+        copied = stored.tags and where.actions[0] == "PutObject"
+        if (
+            copied
+            and await _said(call, where, "PutObjectTagging", call.key, "PutObject", stored=stored) == DENY
+        ):
+            raise S3Error("AccessDenied")
+
+
+def guarded(call: S3Call, key: bytes, conditions: Conditions | None) -> Conditions | None:
+    """Return the conditions for an admitted write or deletion of `key`: the client's, and that of ACCESS-2."""
+    if call.where is None or key not in call.where.by_acl:
+        return conditions
+    return replace(conditions or Conditions(), user=call.principal.caller.user)
+
+
+def begun_by(call: S3Call) -> dict[str, bool]:
+    """The optional fields by which a new upload in parts is known as the sender's, besides its user."""
+    return {NO_SIGNATURE: True} if call.signed.access_key is None else {}
+
+
+async def withhold(call: S3Call, where: Where, told: dict[str, str], version: str | None) -> None:
+    """Remove those headers of SHOWN_BY from the answer to a read that the sender may not see."""
+    for header in SHOWN_BY.keys() & told.keys():
+        action = SHOWN_BY[header]
+        if version is not None and action == "GetObjectTagging":
+            action = "GetObjectVersionTagging"
+        if not await may(call, where, action, call.key, version=version):
+            del told[header]
 
 
 def enter_own(call: S3Call) -> bool:
@@ -152,6 +234,7 @@ async def may(
     *,
     name: bytes | None = None,
     version: str | None = None,
+    stored: Stored = AS_SENT,
 ) -> bool:
     """Whether the sender may do `action` (without `s3:`) on `key`; b"" stands for the bucket. The grants of the access
     key are not checked.
@@ -162,26 +245,74 @@ async def may(
 
     `part_of`: the operation to which the action belongs; the ACLs are checked for it instead. `name`: the value for
     `s3:prefix`, to ask whether the sender could list that key. `version`: None for the current one. May read the object's
-    head, for its tags or its ACL. Raises S3Error if the policy asks for tags of the request that cannot be read.
+    head, for its tags or its ACL, and the record of the request's upload. Adds `key` to `where.by_acl` if only the ACL
+    allows a write. Raises Invalid if the policy asks for tags of the request, and they are malformed.
     """
-    bucket, rights, own = where.bucket, where.rights, where.own
-    if own and action in OF_POLICY:
+    if where.own and action in OF_POLICY:
         return True
-    said = None
-    if POLICY in rights:
-        policy = read_policy(rights[POLICY], bucket.name, rights.get(PRINCIPALS, "{}"))
-        if not own and policy.is_public and RESTRICT in blocks(rights):
-            return False
-        head = await _head(call, where, key, version) if policy.asks_for_tags and key else None
-        resource = f"{bucket.name}/{key.decode('utf-8', 'replace')}" if key else bucket.name
-        said = policy.judge(
-            RequestedAction(
-                f"s3:{action}", resource, senders(call), _facts(call, action, head, name, version)
-            )
-        )
-    if said is not None or own:
+    operation = part_of or action
+    said = await _said(call, where, action, key, operation, name=name, version=version, stored=stored)
+    if said is not None or where.own:
         return said != DENY
-    return action not in LOCKING and await _by_acl(call, where, part_of or action, key, version)
+    if action in LOCKING or not await _by_acl(call, where, operation, key, version):
+        return False
+    if action in ("PutObject", "DeleteObject"):
+        where.by_acl |= {key}
+    return True
+
+
+async def _said(
+    call: S3Call, where: Where, action: str, key: bytes, operation: str, *,
+    name: bytes | None = None, version: str | None = None, stored: Stored = AS_SENT,
+) -> str | None:  # fmt: skip
+    """What the bucket's policy says: ALLOW, DENY, or None if no statement applies. The arguments are those of `may`."""
+    bucket, rights = where.bucket, where.rights
+    if POLICY not in rights:
+        return None
+    policy = read_policy(rights[POLICY], bucket.name, rights.get(PRINCIPALS, "{}"))
+    if not where.own and policy.is_public and RESTRICT in blocks(rights):
+        return DENY
+    head = await _head(call, where, key, version) if policy.asks_for_tags and key else None
+    undecided: tuple[str, ...] = ()
+    if policy.asks_for_headers and operation == "PutObject" and "uploadId" in call.query:
+        stored, undecided = _of_upload(call, await _upload(call, where))
+    elif stored.tags is None and (
+        operation in SETS_TAGS or (operation == "PutObject" and _copies_tags(call))
+    ):
+        undecided = (REQUEST_TAG,)  # the handler reads them, and calls `need_stored`
+    resource = f"{bucket.name}/{key.decode('utf-8', 'replace')}" if key else bucket.name
+    facts = _facts(call, operation, head, name, version, stored)
+    return policy.judge(RequestedAction(f"s3:{action}", resource, senders(call), facts, undecided))
+
+
+def _copies_tags(call: S3Call) -> bool:
+    """Whether the request is a CopyObject that takes its tags from the source."""
+    return "x-amz-copy-source" in call.headers and call.headers.get("x-amz-tagging-directive") != "REPLACE"
+
+
+def _of_upload(call: S3Call, upload: UploadRecord | None) -> tuple[Stored, tuple[str, ...]]:
+    """Return what a part or the completion of `upload` stores, and the condition keys that only its beginning decides. An
+    upload does not keep by which name it was made private. Without an upload nothing is stored."""
+    if upload is None:
+        return AS_SENT, (*OF_UPLOADS, ACL_KEY, REQUEST_TAG)
+    acl = (upload.more or {}).get(ACL)
+    decided = acl is not None or not _has_begun(call, upload)
+    return Stored(upload.tags or {}, acl), OF_UPLOADS if decided else (*OF_UPLOADS, ACL_KEY)
+
+
+async def _upload(call: S3Call, where: Where) -> UploadRecord | None:
+    """Return the record of the upload in parts that the request names; None if it is missing."""
+    with acting_for(where.bucket.tenant):
+        try:
+            return await call.context.objects.multipart.find(call.bucket, call.key, call.query["uploadId"])
+        except NotFound:
+            return None
+
+
+def _has_begun(call: S3Call, upload: UploadRecord) -> bool:
+    """Whether the sender has begun this upload. All senders without a signature count as one."""
+    unsigned = NO_SIGNATURE in (upload.more or {})
+    return upload.user == call.principal.caller.user and unsigned == (call.signed.access_key is None)
 
 
 async def hides(call: S3Call, where: Where | None, key: bytes) -> bool:
@@ -240,6 +371,9 @@ async def _by_acl(call: S3Call, where: Where, action: str, key: bytes, version: 
     else:
         acl, wanted = rights.get(ACL, "private"), BY_BUCKET_ACL.get(action, "")
     allowed = obeys_acls(rights) and wanted in CANNED[acl]
+    if allowed and wanted == "WRITE" and "uploadId" in call.query:  # ACCESS-2
+        upload = await _upload(call, where)
+        allowed = upload is None or _has_begun(call, upload)
     return allowed and (acl != SIGNED_ONLY or call.signed.access_key is not None)
 
 
@@ -254,21 +388,22 @@ def acl_of(head: Head) -> str:
     return kept if kept in CANNED else "private"
 
 
-def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None, version: str | None) -> Facts:
+def _facts(
+    call: S3Call, operation: str, head: Head | None, name: bytes | None, version: str | None, stored: Stored
+) -> Facts:
     """Return the function that gives the request's value for a condition key. `head` supplies the object's tags;
-    `name`, if given, is the value of `s3:prefix`. For `s3:RequestObjectTag`, the function raises S3Error if the request
-    is PutObjectTagging or the tags are malformed."""
+    `name`, if given, is the value of `s3:prefix`. For `s3:RequestObjectTag`, the function raises Invalid if the tags
+    are malformed."""
 
     def fact(key: str) -> str | None:
         """The request's value for the condition key `key`; None if it has none."""
         if key.startswith(OBJECT_TAG):
             return None if head is None else (head.tags or {}).get(key[len(OBJECT_TAG) :])
         if key.startswith(REQUEST_TAG):
-            if action == "PutObjectTagging" and "tagging" in call.query:  # the tags are in the unread body
-                raise S3Error(
-                    "NotImplemented", "Atoll does not implement s3:RequestObjectTag for PutObjectTagging."
-                )
-            return (tags_of(call.headers) or {}).get(key[len(REQUEST_TAG) :])
+            tags = stored.tags
+            if tags is None and operation == "PutObject":
+                tags = parse_query(call.headers.get("x-amz-tagging", ""))
+            return (tags or {}).get(key[len(REQUEST_TAG) :])
         if key == "s3:prefix" and name is not None:
             return name.decode("utf-8", "replace")
         if key == "s3:versionid":
@@ -276,13 +411,26 @@ def _facts(call: S3Call, action: str, head: Head | None, name: bytes | None, ver
         if key in FROM_QUERY:
             return call.query.get(FROM_QUERY[key])
         if key in FROM_HEADERS:
-            return call.headers.get(FROM_HEADERS[key])
+            return call.request.headers.get(FROM_HEADERS[key])  # `call.headers` has the fields of a form
         if key == "aws:sourceip":
             return call.judged_by("aws:SourceIp").remote
         if key == "aws:securetransport":
             return str(call.judged_by("aws:SecureTransport").secure).lower()
         if key in ("aws:currenttime", "aws:epochtime"):
             return str(call.context.replica.env.wall_us() / 1e6)
-        return call.headers.get(key.removeprefix("s3:"))
+        return _header_fact(call, key, operation, stored)
 
     return fact
+
+
+def _header_fact(call: S3Call, key: str, operation: str, stored: Stored) -> str | None:
+    """The request's value for the condition key of an `x-amz-` header; None if `operation` ignores it (ACCESS-3)."""
+    given = call.headers.get(key.removeprefix("s3:"))
+    if key == ACL_KEY:
+        return (stored.acl or given) if operation in SETS_ACL else None
+    if key == COPY_SOURCE:
+        return given and spelled(given.replace("*", "%2A"))
+    if key == "s3:x-amz-content-sha256":
+        payload = call.signed.payload
+        return given if payload.sha256 or payload.chunked else given and UNSIGNED
+    return given if operation == "PutObject" else None

@@ -15,6 +15,7 @@ from peer.objects.tags import VALUE_CHARACTERS
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
+from peer.s3.rights import Stored, need_stored
 from peer.s3.signature import Headers
 from peer.s3.versions import version_header, version_of
 from peer.s3.xml import Node, Xml, element
@@ -36,6 +37,7 @@ async def get(call: S3Call) -> web.StreamResponse:
 async def put(call: S3Call) -> web.StreamResponse:
     """PutObjectTagging: replace all tags of the object, or of the version that the request names."""
     tags = tags_in(await call.read_xml("Tagging"), MOST_OF_OBJECT)
+    await need_stored(call, Stored(tags=tags or {}))
     head = await call.context.objects.retag(call.bucket, call.key, tags, version_of(call))
     return web.Response(headers=await version_header(call, head.version))
 
