@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster_world import free_base
+from tests.ports import free_base
 from tests.s3_comparison import Account
 from tests.s3_programs import found
 from tests.waiting import wait_until
