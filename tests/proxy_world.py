@@ -74,6 +74,21 @@ class Proxy:
     def ca_file(self) -> Path:
         return self.home / "ca.pem"
 
+    @property
+    def log(self) -> Path:
+        return self.world.layout.data / f"{self.name}.log"
+
+    def wait_until_missed(self, *dead: int, after: int = 0) -> None:
+        """Wait until requests with a body pass these dead peers. With nginx they do at once. Caddy 2.6 must have
+        checked both ports, which three failed checks show, in its log from the byte `after` on."""
+
+        def missed(index: int) -> bool:
+            lines = self.log.read_bytes()[after:].decode().splitlines()
+            checks = [line for line in lines if "health_checker.active" in line and "request failed" in line]
+            return sum(f'"host":"127.0.0.{index + 1}:' in line for line in checks) >= 3
+
+        wait_until(lambda: self.name == "nginx" or all(map(missed, dead)), "Caddy finds the dead peers")
+
     def url(self, host: str) -> str:
         return f"https://{host}:{self.port}"
 
@@ -115,7 +130,7 @@ def proxy_for(world: Machines, name: str) -> Iterator[Proxy]:
         proxy.ca_file.write_bytes(authority.pem)
         put_pair(proxy.home, authority.issue(S3, FILES))
         arguments = _nginx(proxy) if name == "nginx" else _caddy(proxy, program)
-        log = world.layout.data / f"{name}.log"
+        log = proxy.log
         with log.open("ab") as output:
             process = subprocess.Popen(
                 [sys.executable, "-I", "-S", LAUNCHER, str(os.getpid()), program, *arguments],
@@ -131,6 +146,7 @@ def proxy_for(world: Machines, name: str) -> Iterator[Proxy]:
 
         try:
             wait_until(answers, f"{name} answers; see {log}")
+            proxy.wait_until_missed(*range(world.layout.peers, 3))
             yield proxy
         finally:
             process.kill()

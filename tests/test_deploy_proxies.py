@@ -174,6 +174,9 @@ def test_requests_spread_over_the_peers_and_none_fails_while_one_is_dead(proxy: 
 
     proxy.world.kill(0)
     try:
+        logged = proxy.log.stat().st_size
+        answering(proxy, S3)  # requests without a body pass at once
+        proxy.wait_until_missed(0, after=logged)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(work, range(12)))
         assert len(answering(proxy, S3)) == len(answering(proxy, FILES)) == 2
