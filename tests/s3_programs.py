@@ -100,6 +100,18 @@ def s3cmd(world: ClusterWorld, home: Path, peer: int = 0) -> Program:
     return program
 
 
+def mc(world: ClusterWorld, home: Path, peer: int = 0, *options: str) -> Program:
+    """MinIO's client, whose only alias `atoll` is this peer. `options` go to `mc alias set`."""
+    program, folder = Program(world, home, PROGRAMS / "mc"), home / f"mc-{peer}"
+    folder.mkdir()
+    (folder / "config.json").write_text('{"version": "10", "aliases": {}}')  # without the public hosts
+    program.environment |= {"MC_CONFIG_DIR": str(folder), "MC_UPDATE": "off"}
+    if world.ca_file is not None:
+        program.environment["SSL_CERT_FILE"] = str(world.ca_file)
+    program.run("alias", "set", *options, "--", "atoll", world.place(peer).s3_url, *world.credentials)
+    return program
+
+
 def files_in(root: Path) -> list[Path]:
     """The relative paths of all files in a tree."""
     return sorted(path.relative_to(root) for path in root.rglob("*") if path.is_file())
