@@ -15,6 +15,7 @@ import pytest
 import yaml
 
 from peer.client import Client
+from peer.runtime import masterkeys
 from tests import forked
 from tests.dev_world import cluster_of, layout_in
 from tests.ports import free_base
@@ -67,6 +68,12 @@ def test_variables_of_clients_and_of_dev_itself_are_neither_passed_on_nor_report
     monkeypatch.setattr(os, "environ", {f"ATOLL_{name}": "x" for name in names})
     assert devsettings.peer_settings() == {"ATOLL_EVICT_AFTER": "x"}
     assert [notice.split()[-1] for notice in devsettings.notices()] == ["ATOLL_EVICT_AFTER", "ATOLL_JOIN"]
+
+
+def test_secrets_that_have_a_variable_but_no_option_are_passed_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    given = dict.fromkeys((masterkeys.VARIABLE, "ATOLL_ROOT_SECRET_KEY", "ATOLL_SMTP_PASSWORD"), "x")
+    monkeypatch.setattr(os, "environ", given)
+    assert devsettings.peer_settings() == given
 
 
 @pytest.mark.parametrize("admitted", [True, False])

@@ -16,7 +16,7 @@ FIXED = frozenset(
     )
 )  # fmt: skip
 """What `atoll dev` decides for its peers."""
-WITHOUT_OPTION = frozenset({"ATOLL_ROOT_SECRET_KEY", "ATOLL_SMTP_PASSWORD"})
+WITHOUT_OPTION = frozenset({"ATOLL_ROOT_SECRET_KEY", "ATOLL_SMTP_PASSWORD", "ATOLL_ENCRYPTION_KEY"})
 
 
 def peer_settings() -> dict[str, str]:
