@@ -150,3 +150,15 @@ def test_the_own_grant_in_an_acl_without_owner_is_no_difference(old: Store, new:
     )
     old.meddle = lambda method, path: answer if path.startswith("/box?acl") else None
     assert moved(old, new, "box") == 0
+
+
+def test_a_default_retention_that_only_the_target_has_is_reported(
+    old: Store, new: Store, capsys: Said
+) -> None:
+    """Goal: the exit code is not 0 if the copies are locked, and the source has no locks."""
+    new.ask("create_bucket", **BOX, ObjectLockEnabledForBucket=True)
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}}
+    new.ask("put_object_lock_configuration", **BOX, ObjectLockConfiguration=lock)
+    assert moved(old, new, "box") == 7
+    assert "default retention: box has a setting of its own" in capsys.readouterr().err
+    assert new.ask("get_object_lock_configuration", **BOX)["ObjectLockConfiguration"] == lock

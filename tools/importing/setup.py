@@ -132,7 +132,8 @@ class Setup:
             self._has(TAGS)
             self._mark.read(self._tagged)
             self._opens = self._restrict()
-        for setting in (TAGS, CORS, LIFECYCLE, *([RETENTION] if self._locks else ()), ACL, OWNERSHIP):
+        retention = [RETENTION] if self._locks or self._has(RETENTION) else []
+        for setting in (TAGS, CORS, LIFECYCLE, *retention, ACL, OWNERSHIP):
             self._follow(setting)
         with self._trying("versioning"):
             self._set_status(self._due_status or self._status)
