@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.accounts_world import accounts_of
 from tests.import_world import Store, both, moved, new, old
 from tests.s3_inside import HOST, request_of
 from tools.cli.import_command import Import
@@ -162,3 +163,14 @@ def test_a_default_retention_that_only_the_target_has_is_reported(
     assert moved(old, new, "box") == 7
     assert "default retention: box has a setting of its own" in capsys.readouterr().err
     assert new.ask("get_object_lock_configuration", **BOX)["ObjectLockConfiguration"] == lock
+
+
+def test_nothing_is_granted_if_a_deny_spares_a_name(old: Store, new: Store) -> None:
+    """Goal: a tenant that happens to have this name at the target gets no access."""
+    new.port.run(accounts_of(new.port.world.peers[0]).tenants.create("partner"))
+    deny = {"Effect": "Deny", "NotPrincipal": {"AWS": "arn:aws:iam::partner:root"}}
+    deny |= {"Action": "s3:GetObject", "Resource": "arn:aws:s3:::box/*"}
+    answer = 200, policy(PUBLIC, deny).encode()
+    old.meddle = lambda method, path: answer if "?policy" in path else None
+    assert moved(old, new, "box") == 7
+    assert json.loads(new.ask("get_bucket_policy", **BOX)["Policy"])["Statement"] == [deny]

@@ -261,6 +261,8 @@ class Setup:
             and switches <= set(self._has(BLOCK) or ())
             and (ownership != [ENFORCED] or self._has(OWNERSHIP) == ownership)
             and self._denies_all(policy or [])
+            # The names that a Deny spares may mean others here.
+            and not any(denies(one) and "NotPrincipal" in one for one in policy or ())
         )
 
     def _denies_all(self, policy: Parts) -> bool:
