@@ -3,6 +3,7 @@ returns."""
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import socket
 import ssl
@@ -45,7 +46,8 @@ def test_reading_from_an_aborted_connection_returns_no_ciphertext(tmp_path: Path
         with shown.context.wrap_socket(theirs, server_side=True) as server:
             server.sendall(b"A" * 50_000)
             served.set()
-            server.recv(1)  # until the client has closed
+            with contextlib.suppress(OSError):
+                server.recv(1)  # until the client has closed
 
     thread = threading.Thread(target=serve)
     thread.start()
@@ -133,7 +135,7 @@ def showing(folder: Path, body: bytes) -> Iterator[str]:
 def test_only_the_certificate_with_the_given_fingerprint_is_kept(tmp_path: Path) -> None:
     """Goal: only the certificate with the known fingerprint is kept, although a man in the middle appends another one.
 
-    Base64 ends at its padding, so Python reads the first certificate of several as if it were alone.
+    Base64 ends at its padding, so some Pythons read the first certificate of several as if it were alone.
     """
     # Try longer and longer names until the certificate has padding, which this test needs.
     some = (new_authority("w" * length) for length in count(1))

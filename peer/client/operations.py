@@ -60,7 +60,11 @@ def _add_methods(client: type, method: Callable[[Operation[..., Any]], Callable[
     for base in client.__bases__:
         for name, found in vars(base).items():
             if isinstance(found, Operation) and name not in own:
-                setattr(client, name, method(found))
+                made = method(found)
+                made.__annotations__ = (
+                    found.make.__annotations__
+                )  # from 3.14 on, `wraps` copies the unchanged ones
+                setattr(client, name, made)
 
 
 class ClientBase:

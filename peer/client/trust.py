@@ -103,7 +103,8 @@ def fetch_authority(url: str, fingerprint: str, deadline_s: float = 10.0) -> byt
             " issued it with --ca-file"
         )
     try:
-        certificate = ssl.PEM_cert_to_DER_cert(pem.decode("ascii").strip())
+        first, end, _ = pem.decode("ascii").partition("-----END CERTIFICATE-----")
+        certificate = ssl.PEM_cert_to_DER_cert(first.lstrip() + end)
     except ValueError:
         certificate = b""
     came = hashlib.sha256(certificate).hexdigest() if certificate else "no certificate"
