@@ -1,4 +1,4 @@
-"""The calls and constants of Linux that some builds of Python lack, each with a fallback.
+"""The calls and constants of Linux that differ between builds of Python, each with a fallback.
 
 A build has only what the C library and the kernel headers of its builder had. conda-forge builds against old ones on
 purpose, so its Python has no `os.RWF_NOWAIT` on any kernel. No other module uses the names that this one wraps.
@@ -7,12 +7,15 @@ purpose, so its Python has no `os.RWF_NOWAIT` on any kernel. No other module use
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import signal
 import socket
+import stat
 import tempfile
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import IO
 
 # These numbers are the same on every processor.
@@ -77,3 +80,30 @@ def signal_if(pid: int, number: signal.Signals, proven: Callable[[], bool]) -> b
         if handle is not None:
             os.close(handle)
     return True
+
+
+def exists(path: Path) -> bool:
+    """As `Path.exists`, but raises OSError if the disk fails or access is denied. From Python 3.14 on, that method and
+    its siblings answer False then, and what is there would be taken for lost."""
+    return _mode(path) != 0
+
+
+def is_dir(path: Path) -> bool:
+    """As `Path.is_dir`; raises as `exists`."""
+    return stat.S_ISDIR(_mode(path))
+
+
+def is_file(path: Path) -> bool:
+    """As `Path.is_file`; raises as `exists`."""
+    return stat.S_ISREG(_mode(path))
+
+
+def _mode(path: Path) -> int:
+    try:
+        return path.stat().st_mode
+    except ValueError:  # a zero byte in the name
+        return 0
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            return 0
+        raise

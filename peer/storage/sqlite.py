@@ -17,7 +17,6 @@ checkpoint, and only while the log holds a commit that no checkpoint has copied 
 from __future__ import annotations
 
 import asyncio
-import gc
 import logging
 import sqlite3
 import threading
@@ -550,7 +549,6 @@ def _open_writer(
                 ) from error
             if not space.release():
                 raise Full(f"the disk of {path.parent} is full") from error
-        gc.collect()  # closes the connection whose first statement failed
 
 
 def _without_room(why: OSError | None) -> bool:

@@ -15,6 +15,7 @@ from pathlib import Path
 from peer.errors import Corrupt, StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.rows import BYTES_TABLES, INT_TABLES, TABLES, Key, Write
+from peer.system import exists
 
 FORMATS = (3, 4, 5)
 """The database formats that this version opens. A new database has the first; `Writer.write` may raise it.
@@ -80,7 +81,11 @@ def connect(path: Path, cache_bytes: int, statements: int) -> sqlite3.Connection
     )
     # A flipped bit can turn a blob into text. Its checksum must find that, not a UTF-8 decoder.
     connection.text_factory = bytes
-    connection.execute(f"pragma cache_size = -{cache_bytes >> 10}")
+    try:
+        connection.execute(f"pragma cache_size = -{cache_bytes >> 10}")
+    except BaseException:
+        connection.close()
+        raise
     return connection
 
 
@@ -144,7 +149,7 @@ class Writer:
         self.format = FORMATS[0]
         self._path = path
         self.wal_bytes = 0  # estimated size of the log's part in use; each finished checkpoint corrects it
-        created = not path.exists()
+        created = not exists(path)
         self._db = connect(path, options.cache_bytes, 2 * MULTI_ROWS * len(TABLES) + 16)
         try:
             self._set_up(path, options, created)
