@@ -30,7 +30,7 @@ def root_keys(layout: Layout) -> Keys | None:
         return None
     if any(os.environ.get(f"ATOLL_ROOT_{name}") for name in ("ACCESS_KEY", "SECRET_KEY", "SECRET_KEY_FILE")):
         return None
-    return "AK" + secrets.token_hex(9).upper(), secrets.token_urlsafe(30)
+    return "AK" + secrets.token_hex(9).upper(), secrets.token_hex(20)
 
 
 def for_founder(keys: Keys | None, layout: Layout) -> dict[str, str]:

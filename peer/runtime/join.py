@@ -80,7 +80,7 @@ def founding_epoch(config: PeerConfig, member: Member) -> Epoch:
         replicas=config.replicas, partition_power=config.partition_power, format_level=READS,
         chunk_bytes=config.chunk_bytes, table=place(None, [member], config.replicas, config.partition_power),
         previous=None, root_access_key=config.root_access_key or "AK" + secrets.token_hex(9).upper(),
-        root_secret_key=config.root_secret_key or secrets.token_urlsafe(30),
+        root_secret_key=config.root_secret_key or secrets.token_hex(20),
     )  # fmt: skip
 
 
