@@ -92,7 +92,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.runtime": ("peer", "ring", "gossip"),
     "atoll": ("peer.client",),
     "atoll.__main__": ("tools.cli",),
-    "tui": ("tui", "peer.client", "peer.errors", "peer.remedies"),
+    "tui": ("tui", "peer.client", "peer.errors", "peer.remedies", "peer.system"),
     "tools.sim": ("tools.sim", "peer", "ring", "gossip"),
     "tools.sim_command": ("tools", "peer", "ring", "gossip"),
     "tools.gossip_sim": ("tools.gossip_world", "gossip"),
@@ -102,8 +102,14 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "tools.churn": ("tools.churn", "tools.hours", "tools.gossip_air", "tools.sim", "peer", "ring", "gossip"),
     "tools.ring_table": ("ring",),
     "tools.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors"),
-    "tools.cli.recover": ("tools.cli", "peer.recovery", "peer.errors"),
-    "tools.cli.peer_command": ("tools", "peer.runtime.settings", "peer.errors", "peer.runtime.run"),
+    "tools.cli.recover": ("tools.cli", "peer.recovery", "peer.errors", "peer.system"),
+    "tools.cli.peer_command": (
+        "tools",
+        "peer.system",
+        "peer.runtime.settings",
+        "peer.errors",
+        "peer.runtime.run",
+    ),
     **dict.fromkeys(
         ("tools.cli.doctor", "tools.cli.checkup"),
         (

@@ -7,11 +7,12 @@ import re
 import signal
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from peer import system
-from tests.system_names import used
+from tests.system_names import ROOT, used
 
 BUILD_DEPENDENT = re.compile(
     r"RWF_|MFD_|EFD_|TFD_|pidfd_|memfd_|eventfd|timerfd|splice|copy_file_range|getrandom|setns|unshare|statx"
@@ -74,3 +75,22 @@ def test_a_signal_is_sent_only_to_a_proven_process_that_lives(build: str) -> Non
         assert system.signal_if(process.pid, signal.SIGTERM, lambda: True)
         assert process.wait(60) == -signal.SIGTERM
     assert not system.signal_if(process.pid, signal.SIGCONT, lambda: True)
+
+
+@pytest.mark.parametrize("ask", [system.exists, system.is_dir, system.is_file])
+def test_a_path_that_cannot_be_examined_is_not_taken_for_missing(ask: Any, tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    for path in (tmp_path, tmp_path / "file", tmp_path / "none", tmp_path / "file" / "below"):
+        assert ask(path) == getattr(path, ask.__name__)()
+    with pytest.raises(OSError, match="too long"):
+        ask(tmp_path / ("x" * 5000))
+
+
+def test_a_peer_asks_for_its_files_in_the_way_that_raises() -> None:
+    paths = [
+        path for room in ("runtime", "storage", "recovery") for path in (ROOT / "peer" / room).glob("*.py")
+    ]
+    assert (
+        paths
+        and [path for path in paths if re.search(r"\.(exists|is_dir|is_file)\(\)", path.read_text())] == []
+    )

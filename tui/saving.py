@@ -6,6 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from peer.system import is_dir
 from tui.clean import clean
 from tui.model import age_words, size_words
 
@@ -27,7 +28,7 @@ def target_of(typed: str, key: str) -> Path:
     is a file in it, named after the key. Raises ValueError if `typed` is no valid path."""
     try:
         path = Path(typed).expanduser().absolute()
-        return path / file_name(key) if typed.endswith("/") or path.is_dir() else path
+        return path / file_name(key) if typed.endswith("/") or is_dir(path) else path
     except (RuntimeError, OSError) as problem:  # no such user; a name too long
         raise ValueError(str(problem)) from None
 
@@ -39,9 +40,9 @@ def target_problem(typed: str, key: str) -> str:
         return "Enter a file or a directory."
     try:
         target = target_of(typed, key)
-        if not target.parent.is_dir():
+        if not is_dir(target.parent):
             return f"There is no directory {clean(str(target.parent))}."
-        return f"{clean(str(target))} is a directory." if target.is_dir() else ""
+        return f"{clean(str(target))} is a directory." if is_dir(target) else ""
     except (ValueError, OSError) as problem:
         return clean(str(problem))
 

@@ -16,6 +16,7 @@ from peer.replication.chunks.rows import decode_chunk_row
 from peer.storage.datadir import DataDir
 from peer.storage.offline import OfflineRows, OfflineSegments
 from peer.storage.records import Extent
+from peer.system import is_dir
 from ring.epoch import Epoch
 
 PROBLEMS_KEPT = 100
@@ -29,7 +30,7 @@ class Disk:
         """Lock and open the directory. Raises StartupError if a peer runs there, NotFound if it is no peer's data
         directory, OSError if it cannot be opened. A missing or damaged database is only noted in `problems`; `rows` is
         None then."""
-        if not ((path / "rows").is_dir() or (path / "segments").is_dir()):
+        if not (is_dir(path / "rows") or is_dir(path / "segments")):
             raise NotFound(f"{path} is not a peer's data directory")
         self.path = path
         self.problems: list[str] = []

@@ -26,6 +26,7 @@ from peer.runtime.run import found
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, read_cluster_key
 from peer.storage.durable import write_file
+from peer.system import exists, is_dir
 
 KEY_FILES = (ROOT_FILE, "ca.pem", KEY_FILE)
 """The files that are copied from the founder's directory to `secrets`; the key last (FOUND-1)."""
@@ -42,7 +43,7 @@ def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str
     AtollError if the founder's start fails.
     """
     for path in (secrets, *others):
-        if not path.is_dir():
+        if not is_dir(path):
             raise StartupError(f"{path} does not exist; mount it first, or a second cluster might be founded")
     with _locked(secrets):
         kept = read_cluster_key(secrets / KEY_FILE)
@@ -64,7 +65,7 @@ def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str
             done = (
                 f"nothing was founded: a peer has run in {used[0]}; its cluster's key was copied to {secrets}"
             )
-            if (secrets / ROOT_FILE).exists():
+            if exists(secrets / ROOT_FILE):
                 return done
             return f"{done}. The root key, {ROOT_FILE}, is lost with the founder's disk: put your copy of it there"
         # Founding prints the root key, which must not get into the logs of containers.
@@ -77,7 +78,7 @@ def found_once(config: PeerConfig, secrets: Path, others: Sequence[Path]) -> str
 def _was_used(path: Path, own: bool) -> bool:
     """Whether the directory has a peer.json or a cluster key. In the founder's directory (`own`) the key alone does not
     count, because an interrupted founding leaves it there."""
-    return is_initialised(path) or (not own and (path / KEY_FILE).exists())
+    return is_initialised(path) or (not own and exists(path / KEY_FILE))
 
 
 def _copy_keys(data: Path, secrets: Path) -> None:

@@ -33,6 +33,7 @@ from peer.runtime.selftest import TRIALS, try_packages
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, WANTED_OPEN_FILES, DataDir
 from peer.storage.syscalls import fallocate, file_system, punch_hole
+from peer.system import exists
 from peer.tls.certificates import Certificates, Files
 
 OK: Final = "ok"
@@ -176,7 +177,7 @@ def _directory(data: Path) -> Iterator[Finding]:
         return
     for concern in concerns:
         yield Finding("directory", WARNING, concern.message, concern.remedy)
-    nearest = next(path for path in (data.absolute(), *data.absolute().parents) if path.exists())
+    nearest = next(path for path in (data.absolute(), *data.absolute().parents) if exists(path))
     owner = nearest.stat().st_uid
     if nearest == data.absolute() and owner != os.geteuid():
         with suppress(KeyError):

@@ -9,6 +9,7 @@ from peer.errors import StartupError
 from peer.runtime import advertise
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, ROOT_FILE, DataDir, read_cluster_key
+from peer.system import exists
 from ring.epoch import Epoch
 
 
@@ -36,7 +37,7 @@ def cluster_key(config: PeerConfig, directory: DataDir) -> bytes:
         return kept
     key = given
     if key is None:
-        if entered or (directory.path / CLUSTER_FILE).exists():
+        if entered or exists(directory.path / CLUSTER_FILE):
             raise StartupError(
                 f"{directory.path / KEY_FILE} is missing, although a peer has run there; copy it from another peer's"
                 " directory or from a backup. A new key would fit neither the other peers nor the stored secrets"

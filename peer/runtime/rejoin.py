@@ -40,6 +40,7 @@ from peer.runtime.join import join, member_of
 from peer.runtime.settings import PEER_FILE, PeerConfig, damaged_message
 from peer.storage.datadir import RETURN_FILE, DataDir
 from peer.storage.durable import sync_directory
+from peer.system import exists
 from ring.epoch import Epoch
 
 log = logging.getLogger("atoll.peer")
@@ -95,8 +96,8 @@ def peer_id_in(directory: DataDir) -> str:
 def check_database(directory: DataDir) -> None:
     """Raise Forgot if a peer has run here, but its metadata database is missing or empty."""
     rows = directory.rows_path
-    if peer_id_in(directory) and not (rows.exists() and rows.stat().st_size):
-        raise Forgot(f"the metadata database {rows} is {'empty' if rows.exists() else 'missing'}")
+    if peer_id_in(directory) and not (exists(rows) and rows.stat().st_size):
+        raise Forgot(f"the metadata database {rows} is {'empty' if exists(rows) else 'missing'}")
 
 
 def check_owner(directory: DataDir, member_id: str) -> None:
@@ -169,9 +170,9 @@ def _begin(directory: DataDir, *, keep: bool) -> Return:
 def _preserve(lost: Path) -> None:
     """Rename what an earlier return has left in `lost` to the first free one of `lost-1`, `lost-2` and so on. So the next
     return neither deletes it, nor keeps it instead of the present database (REJOIN-2)."""
-    if lost.exists():
+    if exists(lost):
         names = (lost.with_name(f"{lost.name}-{number}") for number in itertools.count(1))
-        kept = lost.rename(next(name for name in names if not name.exists()))
+        kept = lost.rename(next(name for name in names if not exists(name)))
         sync_directory(lost.parent)
         log.warning(
             "%s, from an earlier return to the ring, is now %s; remove it when it is not needed", lost, kept
@@ -225,12 +226,12 @@ def _put_aside(place: Path, aside: Path) -> None:
     """
     rows, moving = place.parent, aside.with_name(f"{aside.name}.new")
     files = sorted(rows.glob(f"{place.name}*"))
-    if aside.exists():  # from an earlier loss; it holds more than a database that was made since
+    if exists(aside):  # from an earlier loss; it holds more than a database that was made since
         for file in files:
             file.unlink()
             sync_directory(rows)
         shutil.rmtree(moving, ignore_errors=True)
-    elif files or moving.exists():
+    elif files or exists(moving):
         (moving / "rows").mkdir(mode=0o700, parents=True, exist_ok=True)
         for file in files:
             file.rename(moving / "rows" / file.name)

@@ -28,6 +28,7 @@ from peer.addresses import Network, address_text
 from peer.errors import Invalid, StartupError
 from peer.etag import DEFAULT_CHUNK_BYTES
 from peer.http.limits import HttpLimits
+from peer.system import is_file
 from ring.hashing import DEFAULT_PARTITION_POWER, MAX_PARTITION_POWER, MIN_PARTITION_POWER
 from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT
 from ring.table import MAX_REPLICAS
@@ -284,7 +285,7 @@ def _is_kind(value: Any, kind: type) -> bool:
 
 def is_initialised(data: Path) -> bool:
     """Whether DIR/peer.json exists, which a peer writes once it has entered a ring."""
-    return (data / PEER_FILE).is_file()
+    return is_file(data / PEER_FILE)
 
 
 def uninitialised_message(data: Path) -> str:

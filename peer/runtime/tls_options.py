@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.storage.datadir import CA_FILE
 from peer.storage.durable import write_file
+from peer.system import exists
 from peer.tls.authority import LIFE, Authority
 from peer.tls.certificates import Certificates, Files, Issued
 
@@ -44,7 +45,7 @@ def certificates(
     found = Certificates(Issued(issue, authority.pem, RENEWED_AT * LIFE.total_seconds()))
     path = directory / CA_FILE
     try:
-        if not path.exists() or path.read_bytes() != authority.pem:
+        if not exists(path) or path.read_bytes() != authority.pem:
             write_file(path, authority.pem)
     except OSError as error:  # such as a full disk; the peer serves TLS all the same
         log.warning("%s cannot be written: %s", path, error.strerror)

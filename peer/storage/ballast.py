@@ -16,6 +16,7 @@ from typing import Protocol
 
 from peer.storage.durable import sync_directory
 from peer.storage.syscalls import NO_ROOM_ERRNOS, fallocate
+from peer.system import exists
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +58,7 @@ class Ballast:
         self._path = path
         self.size = size
         self._lock = threading.Lock()
-        self.held = path.exists()
+        self.held = exists(path)
         self.roomy = True
         self._refused = False
         """True from a commit that found no room until the ballast is taken again: with a user's quota `measure` may

@@ -20,6 +20,7 @@ from peer.errors import Invalid, StartupError
 from peer.storage.ballast import Ballast
 from peer.storage.durable import write_file
 from peer.storage.syscalls import NO_ROOM_ERRNOS, file_system
+from peer.system import exists, is_dir
 from peer.textfile import read_text
 
 log = logging.getLogger(__name__)
@@ -139,11 +140,11 @@ class DataDir:
         `open` fail. For a missing directory only the disk is checked."""
         path = path.absolute()
         try:
-            if path.exists():
+            if exists(path):
                 return _check(path)
             concerns: list[Concern] = []
-            above = next(above for above in path.parents if above.exists())
-            if not above.is_dir():
+            above = next(above for above in path.parents if exists(above))
+            if not is_dir(above):
                 raise NotADirectoryError(errno.ENOTDIR, f"{above} is a file")
             _check_disk(above, True, concerns)
             return concerns
@@ -154,7 +155,7 @@ class DataDir:
     def refuse_used(path: Path) -> None:
         """Raise StartupError if a live peer uses the directory, and OSError if it exists but cannot be opened. Takes
         its lock for a moment, and changes nothing."""
-        if path.is_dir():
+        if is_dir(path):
             os.close(_lock(path))
 
     @staticmethod
@@ -289,7 +290,7 @@ def _check(path: Path) -> list[Concern]:
         raise StartupError(
             f"{path} holds files that do not belong to a peer ({some}); give an empty directory as --data"
         )
-    apart = [path / name for name in ("rows", "segments") if (path / name).is_dir()]
+    apart = [path / name for name in ("rows", "segments") if is_dir(path / name)]
     for place in [path, *(one for one in apart if not _same_disk(path, one))]:
         _check_disk(place, PEER_FILE not in names, concerns)
     _check_open_files()

@@ -26,6 +26,7 @@ from statistics import median_low
 from peer.durations import DISK_S, Durations
 from peer.storage.durable import end_process
 from peer.storage.syscalls import NO_ROOM_ERRNOS
+from peer.system import is_dir
 
 log = logging.getLogger(__name__)
 
@@ -169,9 +170,9 @@ class DiskMonitor:
         `path` is the database, or the directory of segments. Write access to the database, or to the open segments, is
         checked, too. `fatal` is called with the reason if the sync fails. A failed write raises no error.
         """
-        probe = path / PROBE if path.is_dir() else path.with_name(PROBE)
+        probe = path / PROBE if is_dir(path) else path.with_name(PROBE)
         try:
-            if path.is_dir():
+            if is_dir(path):
                 for segment in path.glob("*.open"):
                     os.close(os.open(segment, os.O_WRONLY | os.O_CLOEXEC))
             else:

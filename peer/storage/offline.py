@@ -22,6 +22,7 @@ from peer.storage.records import Extent, payload_name, unpack_header
 from peer.storage.rows import Key
 from peer.storage.segmentdir import records_in
 from peer.storage.sqlite_connections import GET, SCAN
+from peer.system import exists
 
 PAGE_ROWS = 1000
 _ENDINGS = ("", "-wal", "-shm")
@@ -44,7 +45,7 @@ class OfflineRows:
         """Open the database at `path`, read-only. `problem` is called with a message when a later read fails. Raises
         NotFound if there is no file, Corrupt if it is not a readable database, OSError if the temporary copy cannot be
         made."""
-        if not path.exists():
+        if not exists(path):
             raise NotFound(f"there is no metadata database {path}")
         self._path = path
         self._problem = problem

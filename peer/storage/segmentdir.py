@@ -21,6 +21,7 @@ from peer.errors import StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.records import Extent, payload_name, record_bytes, unpack_header
 from peer.storage.syscalls import NO_ROOM_ERRNOS, data_end, fallocate, file_system, punch_hole
+from peer.system import exists
 
 log = logging.getLogger(__name__)
 
@@ -154,7 +155,7 @@ class SegmentDir:
         finally:
             os.close(fd)
         path = self._open_path(segment)
-        if path.exists():
+        if exists(path):
             path.rename(self._sealed_path(segment))
 
     def allocated(self, segment: int) -> int:

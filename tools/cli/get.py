@@ -16,6 +16,7 @@ from peer.client.files import open_stream, through_links
 from peer.client.model import ObjectInfo, Prefix
 from peer.client.sync import Client
 from peer.errors import AtollError, NotFound
+from peer.system import is_dir
 from tools.cli.candidates import objects
 from tools.cli.common_options import connects
 from tools.cli.describing import of_version
@@ -108,7 +109,7 @@ def _path_for(key: str, target: str | None) -> Path:
     """The file to which a single object is written. If `target` is a folder, ends in `/` or is None (the current
     folder), the file is in that folder and is named after the last part of the key. Otherwise it is `target`. Raises
     UsageError if that part is needed and cannot be a file name."""
-    if target is not None and not target.endswith("/") and not Path(target).is_dir():
+    if target is not None and not target.endswith("/") and not is_dir(Path(target)):
         return Path(target)
     name = key.rpartition("/")[2]
     if name in ("", ".", "..") or "\0" in name:

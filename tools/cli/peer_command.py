@@ -14,6 +14,7 @@ import click
 from click.core import ParameterSource
 
 from peer.runtime import settings
+from peer.system import exists, is_file
 from tools.cli.common_options import Folder, current, lists
 from tools.cli.exits import USAGE
 from tools.cli.output import Column, emit
@@ -215,9 +216,9 @@ def need_key(decided: settings.PeerConfig) -> None:
     file = decided.cluster_key_file
     if not decided.join or settings.is_initialised(decided.data):
         return
-    if file is not None and not file.is_file():
+    if file is not None and not is_file(file):
         raise click.UsageError(f"{file} does not exist; copy DIR/cluster.key of a running peer there")
-    if file is None and not (decided.data / "cluster.key").exists():
+    if file is None and not exists(decided.data / "cluster.key"):
         raise click.UsageError(
             "joining needs the cluster's key: give --cluster-key-file F with a copy of DIR/cluster.key of a running peer"
         )

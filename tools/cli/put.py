@@ -17,6 +17,7 @@ from peer.client.model import Stored
 from peer.client.parts import worth_parts
 from peer.client.sync import Client
 from peer.errors import Invalid, NotFound
+from peer.system import is_dir, is_file
 from tools.cli.candidates import files_then_objects
 from tools.cli.common_options import connects, lists
 from tools.cli.describing import headers_in, pairs_in
@@ -199,7 +200,7 @@ class _Plan:
         if len(sources) > 1 and key and not key.endswith("/") and not recursive:
             raise click.UsageError(f"to store several files, end the key with `/`: {key}/")
         for source in sources:
-            if source != "-" and Path(source).is_dir() and not recursive:
+            if source != "-" and is_dir(Path(source)) and not recursive:
                 raise click.UsageError(f"{source} is a folder; to store its content, use -r")
 
     def totals(self) -> tuple[int, int]:
@@ -221,8 +222,8 @@ class _Plan:
         it."""
         for source in earlier:
             path = Path(source)
-            other = path / item.relative if path.is_dir() else path
-            if other.is_file() and (path.is_dir() or path.name == item.relative):
+            other = path / item.relative if is_dir(path) else path
+            if is_file(other) and (is_dir(path) or path.name == item.relative):
                 raise click.UsageError(f"{other} and {item.path} would get the same key: {item.relative}")
 
     def uploads(self, refused: Callable[[Unmappable], None]) -> Iterator[Upload]:
@@ -236,7 +237,7 @@ class _Plan:
                     refused(item)
                 else:
                     key = self._folder + item.relative if self._into_folder else self._key
-                    known = (item.size, item.modified_ns) if item.path.is_file() else (None, None)
+                    known = (item.size, item.modified_ns) if is_file(item.path) else (None, None)
                     yield Upload(item.path, key, *known)
 
     def _files(self, source: str) -> Iterator[LocalFile | Unmappable]:
@@ -244,7 +245,7 @@ class _Plan:
         path = Path(source)
         if source == "-":
             return
-        if path.is_dir():
+        if is_dir(path):
             yield from walk(path, self._links)
         else:
             status = path.stat()
@@ -318,7 +319,7 @@ def _source(upload: Upload) -> Iterator[BinaryIO | Path]:
     """What the client reads: the path of a regular file, or a stream, such as stdin or the pipe of `<(COMMAND)`."""
     if upload.path is None:
         yield sys.stdin.buffer
-    elif upload.path.is_file():
+    elif is_file(upload.path):
         yield upload.path
     else:
         with upload.path.open("rb") as stream:

@@ -12,6 +12,7 @@ import click
 from peer.errors import AtollError, Conflict, Corrupt
 from peer.recovery.export import Export, Found
 from peer.recovery.override import Override, plan, write
+from peer.system import exists
 from tools.cli.common_options import lists
 from tools.cli.exits import NOT_FOUND, PARTLY, UnsafeRefusal
 from tools.cli.filetimes import modified_ns
@@ -54,7 +55,7 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
     the object was stored. Nothing on the disks is changed. Exit code 7 if something was damaged or missing, otherwise 3
     if there is no object. A peer may hold only a part of the data, so give the directories of all peers that you have.
     """
-    if out.exists() and any(out.iterdir()):
+    if exists(out) and any(out.iterdir()):
         raise Conflict(f"{out} is not empty; give a new directory", code="NotEmpty")
     with Export(data, keys) as export, LocalTree(out) as tree:
         tree.make()

@@ -14,6 +14,7 @@ from peer.client.model import ObjectInfo
 from peer.client.sync import Client
 from peer.client.wire import quote_key
 from peer.errors import AtollError, Invalid, NotFound
+from peer.system import is_dir
 from tools.cli.differences import Entry
 from tools.cli.filetimes import MTIME, modified_ns, with_time
 from tools.cli.get import Fetch, fetch
@@ -133,7 +134,7 @@ class Up:
 
     def has_folder(self, mark: Entry) -> bool:
         """Whether the entry is a folder marker object whose folder exists locally."""
-        return _is_mark(mark) and (self._folder / mark.name).is_dir()
+        return _is_mark(mark) and is_dir(self._folder / mark.name)
 
     def same_bytes(self, new: Entry, old: Entry) -> bool | None:
         """Whether file and object have the same content; None if that cannot be told without a transfer."""
@@ -198,14 +199,14 @@ class Down:
 
     def target(self) -> Iterator[Entry]:
         """The local folder's files, without what cannot be listed; nothing if the folder does not exist."""
-        if self._folder.is_dir():
+        if is_dir(self._folder):
             for entry in files_below(self._folder, self._links):
                 if isinstance(entry, Entry):
                     yield entry
 
     def has_folder(self, mark: Entry) -> bool:
         """Whether the entry is a folder marker object whose folder exists locally."""
-        return _is_mark(mark) and (self._folder / mark.name).is_dir()
+        return _is_mark(mark) and is_dir(self._folder / mark.name)
 
     def same_bytes(self, new: Entry, old: Entry) -> bool | None:
         """Whether file and object have the same content; None if that cannot be told without a transfer."""
