@@ -200,7 +200,7 @@ class BufferPool:
         includes those released earlier.
 
         The pool's owner calls this every few seconds. Otherwise the memory of a burst of uploads would stay in use for
-        ever; an idle peer uses less than 100 MiB.
+        ever.
         """
         with self._lock:
             idle = self._free[: self._idle_low]
