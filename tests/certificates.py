@@ -51,6 +51,9 @@ class TestAuthority:
             .add_extension(
                 x509.SubjectAlternativeName([_alternative(name) for name in names]), critical=False
             )
+            .add_extension(
+                x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()), critical=False
+            )
             .sign(self.key, hashes.SHA256())
         )
         return certificate.public_bytes(serialization.Encoding.PEM), key_pem(key)
@@ -64,6 +67,9 @@ def new_authority(name: str = "Test authority") -> TestAuthority:
         .not_valid_before(now - timedelta(days=400))
         .not_valid_after(now + timedelta(days=400))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        # From Python 3.13 on, clients insist on what RFC 5280 asks of an authority.
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(x509.KeyUsage(*[False] * 5, True, True, False, False), critical=True)
         .sign(key, hashes.SHA256())
     )
     return TestAuthority(key, certificate)

@@ -20,13 +20,27 @@ BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)
 
-SITECUSTOMIZE = '''"""Lets this earlier version run with cryptography 51 and later.
+SITECUSTOMIZE = '''"""Lets this earlier version run with cryptography 51 and later, and on every build of Python.
 
 It decrypts chunks in place, which cryptography allowed up to version 50. From 51 on `decrypt_into` refuses buffers that
-overlap. The copy gives the earlier version the behaviour it was released with; nothing else is changed.
+overlap. The copy gives the earlier version the behaviour it was released with. It also gets the two names of `os`
+that conda-forge's Python lacks.
 """
 
+import os
+import tempfile
+
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+if not hasattr(os, "RWF_NOWAIT"):
+    os.RWF_NOWAIT = 0
+if not hasattr(os, "memfd_create"):
+
+    def memfd_create(name, flags):
+        with tempfile.TemporaryFile() as file:
+            return os.dup(file.fileno())
+
+    os.memfd_create, os.MFD_CLOEXEC = memfd_create, 0
 
 decrypt_into = AESGCM.decrypt_into
 AESGCM.decrypt_into = lambda self, nonce, data, more, out: decrypt_into(self, nonce, bytes(data), more, out)

@@ -326,18 +326,15 @@ def test_peers_that_send_to_each_other_with_one_buffer_each_do_not_deadlock(run:
 
     async def main() -> None:
         made = [Peer(i) for i in (1, 2, 3)]
-        for peer in made:
-            while peer.replica_buffers.stats.lent < 3:
-                assert peer.replica_buffers.try_take()
+        kept = [(peer.replica_buffers, await peer.replica_buffers.take(1)) for peer in made * 3]
         async with peers(*made):
             payload = bytes(1 << 20)
             await asyncio.gather(
                 *(p.transfer(q.id, "put", payload=payload) for p in made for q in made * 5 if p is not q)
             )
             assert [len(p.stored) for p in made] == [10, 10, 10]
-            for peer in made:
-                # Otherwise the end of the test would report the buffers that it has kept.
-                peer.replica_buffers._created = 1
+            for pool, buffer in kept:
+                pool.give(buffer)
 
     run(main())
 

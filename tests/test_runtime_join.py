@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -182,7 +183,7 @@ def test_a_busy_seed_ends_neither_a_join_nor_a_restart(tmp_path: Path) -> None:
         second: Any = Others(busy | {PLACES[1][1]: told(grown(RING, member(30)))})
         assert (await join.join(config, member(30), second)).member(member(30).id) is not None
         alone: Any = Others(busy)
-        _, error = await took(join.join(config, member(30), alone))
+        _, error = await took(join.join(config, member(30), alone, chance=random.Random(0)))
         assert isinstance(error, Unavailable) and "no more connections now" in str(error)
         assert alone.asked.count(PLACES[0][1]) > 1
         await join.check_seeds(config, RING.cluster_id, alone)
