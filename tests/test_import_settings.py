@@ -165,6 +165,14 @@ def test_a_default_retention_that_only_the_target_has_is_reported(
     assert new.ask("get_object_lock_configuration", **BOX)["ObjectLockConfiguration"] == lock
 
 
+def test_versioning_and_locks_that_only_the_target_has_are_reported(
+    old: Store, new: Store, capsys: Said
+) -> None:
+    new.ask("create_bucket", **BOX, ObjectLockEnabledForBucket=True)
+    assert moved(old, new, "box") == 7
+    assert "versioning: box keeps versions, and the source does not" in capsys.readouterr().err
+
+
 def test_nothing_is_granted_if_a_deny_spares_a_name(old: Store, new: Store) -> None:
     """Goal: a tenant that happens to have this name at the target gets no access."""
     new.port.run(accounts_of(new.port.world.peers[0]).tenants.create("partner"))

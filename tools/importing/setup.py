@@ -110,6 +110,8 @@ class Setup:
         self._claim(listable=bool(status))
         for extra in settings.versioning_extras(versioning):
             self._report.left(f"versioning: Atoll does not have {extra}")
+        if not status and self._here("get_bucket_versioning").get("Status"):
+            self._report.left(f"versioning: {self._into} keeps versions, and the source does not")
         versions = bool(status) if versions is None else versions
         versions = versions and self._keep_versions(status or ENABLED)
         self._locks = locks and self._keep_locks(versions)
