@@ -9,11 +9,13 @@ from typing import Any
 
 import pytest
 
+from peer.errors import Denied
 from tests.import_world import Store, both, moved, new, old
 from tools.cli.import_command import Import
 from tools.importing import copying
 from tools.importing.histories import history
 from tools.importing.places import Place
+from tools.importing.plan import is_there
 
 __all__ = ["both", "new", "old"]
 Said = pytest.CaptureFixture[str]
@@ -64,6 +66,23 @@ def test_locks_and_tags_arrive_with_a_later_run_and_are_never_weakened(
         assert new.ask("get_object_legal_hold", **KEY)["LegalHold"]["Status"] == "ON"
     assert new.ask("get_object_retention", **KEY)["Retention"] == retention
     assert new.ask("get_object_tagging", **KEY)["TagSet"] == tags
+
+
+def test_each_copy_whose_tags_or_acl_are_replaced_is_named(old: Store, new: Store, capsys: Said) -> None:
+    old.create("box")
+    old.put("box", "k", ACL="public-read")
+    assert moved(old, new, "box") == 0 and "in place of" not in capsys.readouterr().err
+    new.ask("put_object_tagging", **KEY, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    new.ask("put_object_acl", **KEY, ACL="private")
+    assert moved(old, new, "box") == 0
+    said = capsys.readouterr().err
+    assert "box/k: gets the source's tags" in said and "box/k: gets the source's acl" in said
+
+
+def test_a_bucket_of_another_tenant_is_refused_by_its_name(old: Store, new: Store) -> None:
+    new.meddle = lambda method, path: DENIED
+    with pytest.raises(Denied, match="may not use the bucket box in Atoll"):
+        is_there(new.place, "box")
 
 
 @pytest.mark.parametrize("begun", [False, True])

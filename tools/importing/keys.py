@@ -253,11 +253,14 @@ class Key:
             self._report.key(
                 version.key, "differs: a client's object has other tags, ACL or lock; it is kept"
             )
-        elif not self._how.dry:
-            for operation, arguments in requests.items():
+            return
+        for operation, arguments in requests.items():
+            what = operation.removeprefix("put_object_").replace("_", " ").replace("tagging", "tags")
+            # Nothing tells which side has changed them.
+            self._report.mention(version.key, f"gets the source's {what} in place of its own")
+            if not self._how.dry:
                 try:
                     self._copier.target.ask(operation, copy, **arguments)
                     self._changed = True
                 except (Denied, Invalid) as error:
-                    what = operation.removeprefix("put_object_").replace("_", " ").replace("tagging", "tags")
                     self._report.key(version.key, f"not copied: its {what}", str(error))

@@ -100,6 +100,13 @@ def is_there(target: Place, bucket: str) -> bool:
         target.ask("get_bucket_location", Bucket=bucket)  # an error of HEAD has no message
     except NotFound:
         return False
+    except Denied as error:
+        if error.code != "AccessDenied":
+            raise
+        raise Denied(
+            f"this key may not use the bucket {bucket} in Atoll; use a key of its tenant, or import under another name",
+            code=error.code,
+        ) from error
     return True
 
 

@@ -35,6 +35,10 @@ class Report:
     def key(self, key: str, kind: str, detail: str = "") -> None:
         """Report a difference of one key. `kind` is the same text for all keys that differ in this way."""
         self.differs = True
+        self.mention(key, kind, detail)
+
+    def mention(self, key: str, kind: str, detail: str = "") -> None:
+        """Say something about one key, as `key` does. The exit code stays."""
         with self._lock:
             keys = self._said[kind]
             if key in keys or len(keys) > KEYS_MOST:

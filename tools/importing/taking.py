@@ -204,12 +204,12 @@ class Taking:
         return Key(task, self._how, self._report, note, progress, thorough=self._thorough).bring()
 
     def _warn_if_folder(self, key: str) -> None:
-        """Warn once if a key is named as folders are, because no request shows whether it hides others."""
+        """Warn if a key is named as folders are, because no request shows whether it hides others."""
         name = key.rpartition("/")[2]
         if self._how.hides and name and "." not in name:
-            self._report.warn(
-                "warning: some keys are named like folders. While MinIO has a key `a`, it does not list `a/b`, "
-                "and no import can find that"
+            self._report.mention(
+                key,
+                "warning: MinIO lists nothing below keys named like folders; if this was one, rename it there",
             )
 
 
