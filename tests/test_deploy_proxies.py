@@ -250,3 +250,11 @@ def test_the_page_keeps_its_user_over_a_reload_and_follows_the_death_of_its_peer
                     world.start(index)
                     world.wait_ready(index)
             assert asked - {""} == {f"{FILES}:{proxy.port}"}
+
+
+@pytest.mark.full
+def test_env_warns_that_its_address_passes_the_proxy_by(lone: Machines) -> None:
+    with proxy_for(lone, "nginx") as proxy:
+        ran = lone.atoll("--endpoint", proxy.url(FILES), "--ca-file", str(proxy.ca_file), "env")
+    assert ran.returncode == 0 and "past the proxy and without TLS" in ran.stderr, ran.stderr
+    assert lone.atoll("env").stderr == ""

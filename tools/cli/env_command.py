@@ -71,7 +71,10 @@ def s3_access(command: str) -> tuple[Profile, list[str]]:
             nodes = client.nodes()
         except Denied:  # only operators may list the nodes
             nodes = client.members()
-    return profile, s3_addresses(nodes, profile.endpoints)
+    addresses = s3_addresses(nodes, profile.endpoints)
+    if addresses[0].startswith("http:") and all(url.startswith("https:") for url in profile.endpoints):
+        click.echo(f"warning: S3 is reached at {addresses[0]}, past the proxy and without TLS", err=True)
+    return profile, addresses
 
 
 def s3_addresses(nodes: Sequence[NodeInfo], endpoints: Sequence[str]) -> list[str]:
