@@ -22,6 +22,11 @@ SCRIPT = b"<script>alert(1)</script>"
 PASSWORD = "correct horse"
 
 
+def changed(url: str) -> str:
+    """The link with another last character."""
+    return url[:-1] + ("A" if url.endswith("_") else "_")
+
+
 def share(cluster: ClusterWorld, bucket: str, **asked: Any) -> dict[str, Any]:
     """Create a link."""
     answer = cluster.call("POST", "/v1/shares", json.dumps({"bucket": bucket, **asked}).encode())
@@ -72,7 +77,7 @@ def test_a_link_to_an_object_serves_it_as_a_sandboxed_download(
     assert opened(cluster, link["url"], If_None_Match=told["etag"]).status == 304
     head = opened(cluster, link["url"], method="HEAD")
     assert (head.status, head.headers["content-length"], head.body) == (200, str(size), b"")
-    assert opened(cluster, link["url"] + "/x").status == opened(cluster, link["url"][:-1] + "_").status == 404
+    assert opened(cluster, link["url"] + "/x").status == opened(cluster, changed(link["url"])).status == 404
     assert opened(cluster, link["url"], method="PUT").status == 405
 
 
@@ -261,7 +266,7 @@ def test_browsers_get_a_page_that_previews_a_file_only_if_that_is_safe(
     assert b"&lt;script&gt;alert" in page(cluster, folder + "/b.html").body
     with zipfile.ZipFile(io.BytesIO(opened(cluster, folder + "?zip=true").body)) as whole:
         assert {name: whole.read(name) for name in whole.namelist()} == {"a.svg": b"<svg/>", "b.html": SCRIPT}
-    assert page(cluster, folder + "/none").status == page(cluster, folder[:-1] + "_").status == 404
+    assert page(cluster, folder + "/none").status == page(cluster, changed(folder)).status == 404
     put(cluster, bucket, "f/fdp%E2%80%AEexe", b"x")
     assert b">fdp\\u202eexe<" in page(cluster, folder + "/").body, "its end is seen"
 
