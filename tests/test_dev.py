@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import os
 import pty
 import select
@@ -371,6 +370,8 @@ def test_dev_shows_the_live_view_on_a_terminal_and_ends_cleanly_on_ctrl_c(tmp_pa
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(theirs, (24, 80))
     environment = dev_environment(data) | {"TERM": "xterm-256color", "LC_ALL": "C.UTF-8"}
+    for name in ("LINES", "COLUMNS"):  # workers of pytest have them, and they outrank the terminal's size
+        environment.pop(name, None)
     command = [sys.executable, "-c", DEV_OVER_STAND_INS, "--data", str(data), "--peers", "2"]
     command += ["--port", str(free_port(2))]
     process = subprocess.Popen(command, stdin=theirs, stdout=theirs, stderr=theirs, env=environment)
@@ -388,18 +389,9 @@ def test_dev_shows_the_live_view_on_a_terminal_and_ends_cleanly_on_ctrl_c(tmp_pa
         read_until(b"paste this")
         read_until(b"credentials")
         # 24 lines show only the newest event, which a later one may replace before it is drawn.
-        heights = itertools.cycle((60, 61))
-
-        def is_drawn() -> bool:
-            """Read what has come. In a pause, change the height, which has the whole screen drawn anew."""
-            if select.select([ours], [], [], 0.2)[0]:
-                seen.extend(os.read(ours, 65536))
-            else:
-                termios.tcsetwinsize(ours, (next(heights), 80))
-                process.send_signal(signal.SIGWINCH)
-            return b"peer-2 ready" in seen
-
-        wait_until(is_drawn, "the second peer is shown as ready")
+        termios.tcsetwinsize(ours, (60, 80))
+        process.send_signal(signal.SIGWINCH)
+        read_until(b"peer-2 ready")
         os.write(ours, b"\x03")
         read_until(b"stopping every peer")
         read_until(b"data")
