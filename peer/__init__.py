@@ -12,8 +12,7 @@ Layers, upper ones import lower ones only (tests/test_layers.py keeps it so):
     objects                      buckets, objects, listings
     replication                  registers, chunks, epochs, identity, copying, healing: a room each
     storage  rpc  membership  tls     one machine's disk | one connection | gossip on real sockets | certificates
-    errors  failures  buffers  caches  etag  textfile     the base, for all rooms
-    durations  requestid  logs  times  remedies  accepting  addresses  system     the rest of the base
+    base  errors                 for all rooms
 
 Beside the layers:
 
@@ -23,5 +22,12 @@ Beside the layers:
 Start reading at `peer.replication.registers.coordinator`, the one primitive that holds all metadata.
 """
 
+from peer.base import moved
+
 __version__ = "0.7.0"
 """Atoll's version; pyproject.toml takes it from here."""
+
+moved.keep(
+    "peer", "base", "accepting addresses buffers caches durations etag failures logs remedies requestid"
+)
+moved.keep("peer", "base", "system textfile times")

@@ -16,7 +16,7 @@ from peer.client import Client, ObjectInfo
 from peer.errors import NotFound
 from tests.cluster_world import ClusterWorld
 from tests.waiting import DEADLINE_S, wait_until
-from tools.background import Background
+from tools.sim.background import Background
 
 MIB = 1 << 20
 PACE_S = 0.02

@@ -29,8 +29,8 @@ from peer.client.trust import Trust, trust
 from tests import forked
 from tests.ports import Block
 from tests.waiting import pause
-from tools.devcluster import LAUNCHER
-from tools.devlayout import DevError, Layout, Place, last_words, peer_command, peer_environment
+from tools.dev.cluster import LAUNCHER
+from tools.dev.layout import DevError, Layout, Place, last_words, peer_command, peer_environment
 
 READY_S = 60.0
 STOP_S = 20.0

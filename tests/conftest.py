@@ -15,7 +15,7 @@ import pytest
 import uvloop
 from hypothesis import settings
 
-from peer import failures
+from peer.base import failures
 from peer.client import Client
 from tests.client_adapter import BlockingAsyncClient
 from tests.cluster_world import ClusterWorld

@@ -10,8 +10,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tools.devcluster import Command, DevCluster, Peer
-from tools.devlayout import Layout, Place, free_port
+from tools.dev.cluster import Command, DevCluster, Peer
+from tools.dev.layout import Layout, Place, free_port
 
 
 def command_of(modes: dict[str, str]) -> Command:

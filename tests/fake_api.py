@@ -22,9 +22,9 @@ from urllib.parse import unquote_to_bytes
 
 from aiohttp import web
 
-from peer.etag import etag_of, etag_of_parts
+from peer.base.etag import etag_of, etag_of_parts
 from tests.ports import Block
-from tools.devlayout import Layout
+from tools.dev.layout import Layout
 
 KEPT = ("x-atoll-meta-", "cache-control", "content-encoding", "x-atoll-cut")
 """The beginnings of the headers that are returned with an object."""

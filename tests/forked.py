@@ -35,9 +35,9 @@ from collections.abc import Mapping, Sequence
 from importlib import import_module
 from typing import Any
 
-from tools.devcluster import LAUNCHER
-from tools.devlayout import peer_environment
-from tools.launch import PR_SET_PDEATHSIG
+from tools.dev.cluster import LAUNCHER
+from tools.dev.launch import PR_SET_PDEATHSIG
+from tools.dev.layout import peer_environment
 
 PR_SET_CHILD_SUBREAPER = 36
 MESSAGE_BYTES = 200_000

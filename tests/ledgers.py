@@ -9,7 +9,7 @@ from peer.client import Client
 from peer.errors import Conflict, UnknownOutcome
 from tests.cluster_tools import PACE_S, listing
 from tests.waiting import DEADLINE_S, wait_until
-from tools.background import Background
+from tools.sim.background import Background
 
 NUMBER, CLAIMS = "number", "claim/"
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.cluster_world import ClusterWorld
-from tools.devlayout import Place, peer_environment
+from tools.dev.layout import Place, peer_environment
 
 HOOK = """
 import json, os, socket

@@ -15,7 +15,7 @@ import socket
 import weakref
 from collections.abc import Iterator
 
-from tools.devlayout import BLOCK_PORTS, PORTS_APART, is_free, reserve
+from tools.dev.layout import BLOCK_PORTS, PORTS_APART, is_free, reserve
 
 BLOCKS = range(10_000, 32_700, BLOCK_PORTS)
 """Their first ports. Linux gives out ports from 32,768 on."""

@@ -25,7 +25,7 @@ from tests.certificates import new_authority, put_pair
 from tests.cluster_world import Answer, ClusterWorld
 from tests.ports import free_port
 from tests.waiting import wait_until
-from tools.devcluster import LAUNCHER
+from tools.dev.cluster import LAUNCHER
 
 DEPLOY = Path(__file__).parent.parent / "deploy"
 S3, FILES, DOMAIN = "127.0.0.1", "localhost", "s3.localhost"

@@ -15,7 +15,7 @@ from typing import Annotated, Any, NamedTuple
 import pytest
 from blake3 import blake3
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
 from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.replication import fields
 from peer.replication.chunks.coordinator import Chunks

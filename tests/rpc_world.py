@@ -8,9 +8,9 @@ import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
+from peer.base.requestid import CURRENT
 from peer.errors import AtollError, Full
-from peer.requestid import CURRENT
 from peer.rpc.bulkclient import BulkClient
 from peer.rpc.bulkserver import Answer, BulkServer
 from peer.rpc.exchange import Exchange

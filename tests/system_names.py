@@ -27,7 +27,7 @@ MODULES = {
 
 @cache
 def used() -> dict[tuple[str, str], list[str]]:
-    """For each (module, name), the files that use it. `peer/system.py` is left out."""
+    """For each (module, name), the files that use it. `peer/base/system.py` is left out."""
     found: dict[tuple[str, str], list[str]] = {}
     for path in (path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))):
         if path == ROOT / "peer" / "system.py":

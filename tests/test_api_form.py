@@ -19,8 +19,8 @@ from multidict import CIMultiDict
 from peer.accounts.principal import ROOT
 from peer.api.context import OPERATIONS, Call
 from peer.api.forms import upload_form
+from peer.base.etag import etag_of
 from peer.errors import AtollError, Full, Unavailable, UnknownOutcome
-from peer.etag import etag_of
 from peer.http.accounting import Requests
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits

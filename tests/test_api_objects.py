@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from peer.api.objects import DEFAULT_TYPE
-from peer.etag import etag_of
+from peer.base.etag import etag_of
 from peer.objects.store import INLINE_MAX
 from tests.cluster_world import ClusterWorld
 

@@ -11,7 +11,7 @@ import pytest
 import atoll
 from peer import client
 from peer.client import AsyncClient, Client
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 SCRIPT = Path(sys.executable).with_name("atoll")
 

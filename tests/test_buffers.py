@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.buffers import HEADER_BYTES, PAGE_BYTES, Buffer, BufferPool
+from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer, BufferPool
 from peer.errors import Unavailable
 
 KIB = 1024

@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 import peer
-from peer.buffers import BufferPool
+from peer.base.buffers import BufferPool
+from peer.base.failures import FAILURES
 from peer.errors import AtollError
-from peer.failures import FAILURES
 from peer.objects.masters import Masters
 from peer.objects.store import Objects
 from peer.replication.copying.sync import Pulled

@@ -57,7 +57,7 @@ def test_version_and_help_import_no_heavy_modules() -> None:
         "asyncio",
         "textual",
         "rich.progress",
-        "tools.dev",
+        "tools.dev.command",
         "tools.bench",
         "tools.cli.put",
     ]

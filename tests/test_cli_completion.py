@@ -19,7 +19,7 @@ from tests.cli_runner import Atoll
 from tests.fake_api import FakeCluster, fake_cluster
 from tools.cli import candidates, completing, root
 from tools.cli.common_options import COMPLETE
-from tools.devlayout import Layout, peer_environment
+from tools.dev.layout import Layout, peer_environment
 
 DEADLINE_S = 60.0
 Offered = Callable[..., list[str]]

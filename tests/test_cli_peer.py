@@ -21,7 +21,7 @@ from peer.runtime.settings import LIMITS, PeerConfig, parse_address, parse_size,
 from ring.members import Member
 from tests.cli_runner import Atoll, started_peers
 from tools.cli import peer_command
-from tools.devlayout import free_port
+from tools.dev.layout import free_port
 
 
 @pytest.fixture

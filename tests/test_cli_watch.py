@@ -26,7 +26,7 @@ from tests.waiting import wait_until
 from tools.cli import cluster_text, watch
 from tools.cli.changes import SELDOM_S, STALE_S, Change, Changes
 from tools.cli.profiles import write_profile
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 STAMP = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ"
 BEGINNING = datetime(2026, 1, 1, tzinfo=UTC)

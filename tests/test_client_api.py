@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from peer.base.etag import etag_of
 from peer.client import (
     Client,
     Conflict,
@@ -27,7 +28,6 @@ from peer.client import (
 )
 from peer.client.buckets import BucketOperations
 from peer.client.operations import BlockingClient
-from peer.etag import etag_of
 from tests.client_adapter import BlockingAsyncClient
 from tests.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, FakeCluster, fake_cluster
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.base.etag import etag_of
 from peer.client.connections import Connections
-from peer.etag import etag_of
 from tests.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, Stored, fake_cluster
 from tests.forking_child import PROCESSES, READS, content
 

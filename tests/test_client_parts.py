@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from peer.base.etag import chunks_in, etag_of, etag_of_parts
 from peer.client import parts, pieces
 from peer.client.bodies import IterableSource, source_of
 from peer.client.parts import PartsHasher, cuts, cuts_of
 from peer.client.pieces import Cutter, Piece, pieces_of
 from peer.errors import Invalid
-from peer.etag import chunks_in, etag_of, etag_of_parts
 
 SMALL = ((3, 4), (2, 7))
 

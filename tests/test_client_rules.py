@@ -19,6 +19,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from peer.base.etag import etag_of
 from peer.client import AsyncClient, Client, KeyInfo, objects
 from peer.client.aio_download import AsyncMetered
 from peer.client.assembly import is_gone
@@ -52,7 +53,6 @@ from peer.errors import (
     UnknownArgument,
     UnknownOutcome,
 )
-from peer.etag import etag_of
 
 URLS = [f"http://h{i}:7401" for i in range(3)]
 

@@ -23,7 +23,7 @@ from tests.cluster_tools import Writer, content
 from tests.cluster_world import ClusterWorld
 from tests.test_cluster_ring import audit, node_of, wait_settled
 from tests.waiting import wait_until
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 SIZES = (900, 120_000, 20_000, 2_500_000)
 OBJECTS = 48

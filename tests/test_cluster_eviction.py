@@ -17,7 +17,7 @@ from tests.test_cluster_ring import (
     writing,
 )
 from tests.waiting import wait_until
-from tools.devlayout import last_words
+from tools.dev.layout import last_words
 
 SOON = {"ATOLL_EVICT_AFTER": "6s"}
 LATER = {"ATOLL_EVICT_AFTER": "12s"}  # long enough to read the announcement on a busy machine

@@ -13,8 +13,8 @@ from tests.cluster_tools import MIB, content
 from tests.cluster_world import Answer, ClusterWorld
 from tests.waiting import wait_until
 from tools.chaos.machines import NoDisk, small_disk
-from tools.devlayout import DevError
-from tools.rot import fill_disk
+from tools.dev.layout import DevError
+from tools.dev.rot import fill_disk
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
 

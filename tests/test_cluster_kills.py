@@ -17,7 +17,7 @@ from tests.cluster_tools import MIB, PACE_S, Writer, content
 from tests.cluster_world import ClusterWorld
 from tests.waiting import wait_until
 from tests.webhook_world import Hook
-from tools.background import Background
+from tools.sim.background import Background
 
 SIZES = (1, 900, 24 * 1024, 24 * 1024 + 1, 300_000, 3 * MIB + 7)
 """Objects stored inline, in one chunk, and in several."""

@@ -11,7 +11,7 @@ from peer.replication.agreement.levels import READS
 from tests.cluster_world import ClusterWorld
 from tests.earlier import earlier_code, replace_code, runs
 from tests.waiting import wait_until
-from tools.devlayout import last_words
+from tools.dev.layout import last_words
 
 
 def database_format(world: ClusterWorld, peer: int) -> int:

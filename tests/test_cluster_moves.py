@@ -12,7 +12,7 @@ import pytest
 
 from tests.moving_world import MovingWorld
 from tests.waiting import wait_until
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 PEERS = range(3)
 ENDS_S = 90.0

@@ -26,7 +26,7 @@ from tests.cluster_tools import files_below
 from tests.cluster_world import ClusterWorld
 from tests.ports import free_base
 from tests.waiting import wait_until
-from tools.devlayout import last_words, peer_environment
+from tools.dev.layout import last_words, peer_environment
 
 REFUSED_S = 90.0
 

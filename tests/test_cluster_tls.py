@@ -29,7 +29,7 @@ from tests.waiting import wait_until
 from tools.bench.blocking import LargeClient
 from tools.bench.bodies import Bodies
 from tools.bench.target import find_target
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 BIG = os.urandom(10_000_000)
 SMALL_CLUSTER = ("--partition-power", "8")

@@ -22,9 +22,9 @@ from peer.client.profile import Profile, load_profile
 from tests.dev_world import cluster_of, command_of, is_gone, layout_in, start_by_hand
 from tests.waiting import DEADLINE_S, until, wait_until
 from tools.cli.profiles import write_profile
-from tools.dev import dev
-from tools.devcluster import DevCluster, Peer, Readiness
-from tools.devlayout import (
+from tools.dev.cluster import DevCluster, Peer, Readiness
+from tools.dev.command import dev
+from tools.dev.layout import (
     DevError,
     Layout,
     Place,
@@ -33,15 +33,15 @@ from tools.devlayout import (
     live_pid,
     take_lock,
 )
-from tools.devprofile import dev_profile, root_keys, running_elsewhere
-from tools.devview import panel_lines
+from tools.dev.profile import dev_profile, root_keys, running_elsewhere
+from tools.dev.view import panel_lines
 
 # --- processes
 
 
 def test_an_added_peer_that_is_too_slow_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: if an added peer does not start in time, the layout is unchanged and its process does not stay behind."""
-    monkeypatch.setattr("tools.devcluster.LAUNCH_S", 0.0)
+    monkeypatch.setattr("tools.dev.cluster.LAUNCH_S", 0.0)
     layout = Layout(tmp_path, 1, free_port(2), 3)
     pids: list[int] = []
     cluster = DevCluster(layout, lambda peer: pids.append(peer.pid or 0), lambda *_: ["/bin/sleep", "600"])
@@ -187,7 +187,7 @@ def test_a_peer_that_is_not_ready_in_time_is_named_with_the_reason(tmp_path: Pat
 
 def test_a_peer_that_ignores_sigterm_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: a peer that ignores SIGTERM is killed after the deadline."""
-    monkeypatch.setattr("tools.devcluster.STOP_S", 0.3)
+    monkeypatch.setattr("tools.dev.cluster.STOP_S", 0.3)
     pids: list[int] = []
 
     async def story() -> str:
@@ -284,10 +284,10 @@ def test_an_unrelated_process_named_by_a_stale_pid_file_gets_no_signal(tmp_path:
 
 
 DEV_OVER_STAND_INS = (
-    "import sys, tools.devcluster, tests.dev_world as w;"
-    "d = tools.devcluster.DevCluster.__init__;"
+    "import sys, tools.dev.cluster, tests.dev_world as w;"
+    "d = tools.dev.cluster.DevCluster.__init__;"
     "d.__defaults__ = (d.__defaults__[0], w.command_of({}));"
-    "from tools.dev import dev; dev.main(sys.argv[1:], prog_name='atoll dev')"
+    "from tools.dev.command import dev; dev.main(sys.argv[1:], prog_name='atoll dev')"
 )
 
 
@@ -524,7 +524,7 @@ def test_dev_start_prints_the_pid_or_why_the_peer_failed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: `dev start` prints the pid of the started peer, or the last log line of one that failed."""
-    monkeypatch.setattr("tools.devrun.peer_command", command_of({"peer-2": "broken"}))
+    monkeypatch.setattr("tools.dev.run.peer_command", command_of({"peer-2": "broken"}))
     layout = layout_in(tmp_path, 2)
     layout.save()
     lock = take_lock(tmp_path)

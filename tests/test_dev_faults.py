@@ -13,16 +13,16 @@ from click.testing import CliRunner
 
 from tests.dev_world import cluster_of, command_of, is_gone, layout_in
 from tests.waiting import DEADLINE_S, until
-from tools.dev import dev
-from tools.devlayout import Layout, free_port, is_frozen, live_pid, load, take_lock
-from tools.rot import flip_bits
+from tools.dev.command import dev
+from tools.dev.layout import Layout, free_port, is_frozen, live_pid, load, take_lock
+from tools.dev.rot import flip_bits
 
 
 def test_dev_add_starts_a_peer_that_the_running_dev_shows_and_stops(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: `add` starts a peer with the next name and ports. The running `atoll dev` adopts it and stops it at the end."""
-    monkeypatch.setattr("tools.devrun.peer_command", command_of({}))
+    monkeypatch.setattr("tools.dev.run.peer_command", command_of({}))
     layout = Layout(tmp_path, 1, free_port(2), 1)
     changes: list[str] = []
 
@@ -49,7 +49,7 @@ def test_dev_add_starts_a_peer_that_the_running_dev_shows_and_stops(
 def test_a_failed_dev_add_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: if `atoll dev` is not running or the new peer does not start, `add` gives the reason, and the number of peers
     stays."""
-    monkeypatch.setattr("tools.devrun.peer_command", command_of({"peer-2": "broken"}))
+    monkeypatch.setattr("tools.dev.run.peer_command", command_of({"peer-2": "broken"}))
     cli = CliRunner()
     Layout(tmp_path, 1, free_port(2), 1).save()
     stopped = cli.invoke(dev, ["add", "--data", str(tmp_path)])

@@ -15,8 +15,8 @@ import pytest
 from tests.dev_world import (
     layout_in,
 )
-from tools.devcluster import exit_words
-from tools.devlayout import (
+from tools.dev.cluster import exit_words
+from tools.dev.layout import (
     DevError,
     Layout,
     check_ports,
@@ -103,7 +103,7 @@ def test_port_in_use_is_named(tmp_path: Path) -> None:
 def test_two_processes_get_different_free_ports() -> None:
     """Goal: two processes get different free ports. A process that asks again gets the same ones."""
     ours = free_port(3)
-    code = "from tools.devlayout import free_port; print(free_port(3))"
+    code = "from tools.dev.layout import free_port; print(free_port(3))"
     theirs = int(
         subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     )

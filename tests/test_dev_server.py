@@ -19,10 +19,10 @@ from peer.errors import Conflict, NotFound, Unavailable
 from tests.cluster_world import ClusterWorld
 from tests.dev_world import cluster_of, command_of, layout_in
 from tests.waiting import DEADLINE_S
-from tools.dev import dev
-from tools.devcluster import DevCluster
-from tools.devlayout import dev_socket, live_pid, load, take_lock
-from tools.devserver import serving
+from tools.dev.cluster import DevCluster
+from tools.dev.command import dev
+from tools.dev.layout import dev_socket, live_pid, load, take_lock
+from tools.dev.server import serving
 
 
 def play(
@@ -152,7 +152,7 @@ def test_dev_start_ends_the_faults_that_a_peer_had_when_it_was_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Goal: a peer that was cut off and full, and then killed, has neither fault after `dev start`."""
-    monkeypatch.setattr("tools.devrun.peer_command", command_of({}))
+    monkeypatch.setattr("tools.dev.run.peer_command", command_of({}))
 
     async def story(lab: Lab, cluster: DevCluster) -> None:
         _, writer = await asyncio.open_unix_connection(str(dev_socket(tmp_path)))

@@ -20,9 +20,10 @@ from tests import forked
 from tests.dev_world import cluster_of, layout_in
 from tests.ports import free_base
 from tests.waiting import DEADLINE_S, until, wait_until
-from tools import devcluster, devsettings
-from tools.devlayout import load, peer_environment
-from tools.devrun import add_one
+from tools.dev import cluster as devcluster
+from tools.dev import settings as devsettings
+from tools.dev.layout import load, peer_environment
+from tools.dev.run import add_one
 
 
 def test_a_new_cluster_is_healthy_when_shown_has_the_users_settings_and_prints_mails(tmp_path: Path) -> None:

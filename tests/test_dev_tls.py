@@ -18,7 +18,7 @@ from peer.client import Client
 from peer.client.profile import load_profile
 from tests import forked
 from tests.waiting import DEADLINE_S, wait_until
-from tools.devlayout import free_port, load, peer_environment
+from tools.dev.layout import free_port, load, peer_environment
 
 READY = "atoll ls demo"  # the last line that `atoll dev` prints when it is ready
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.api.context import OPERATIONS
-from peer.durations import DISK_S, LAG_S, REQUEST_S, Durations
+from peer.base.durations import DISK_S, LAG_S, REQUEST_S, Durations
 from peer.http.accounting import GONE, Requests
 
 

@@ -7,7 +7,7 @@ from blake3 import blake3
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.etag import EtagHasher, chunks_in, etag_of, etag_of_digests
+from peer.base.etag import EtagHasher, chunks_in, etag_of, etag_of_digests
 
 
 def by_the_rule(data: bytes, chunk_bytes: int) -> str:

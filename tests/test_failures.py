@@ -8,9 +8,9 @@ import logging
 
 import pytest
 
-from peer import failures
+from peer.base import failures
+from peer.base.failures import AGAIN_S, PLACES_MOST, REPORTED_MOST, REPORTED_S, Failures
 from peer.errors import ProtocolError, Unavailable
-from peer.failures import AGAIN_S, PLACES_MOST, REPORTED_MOST, REPORTED_S, Failures
 from peer.replication.value import payload_of
 from peer.status import reasons
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from tests import forked
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 
 def facts() -> dict[str, Any]:

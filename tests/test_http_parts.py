@@ -16,6 +16,7 @@ from multidict import CIMultiDict
 
 from peer.api.objects import CUT, METADATA_PREFIX, _entry
 from peer.api.server import error_body
+from peer.base.times import iso_time
 from peer.errors import Invalid, Unavailable
 from peer.http.conditions import parse_etags, read_status, write_conditions
 from peer.http.dispositions import disposition_of, names_in
@@ -26,7 +27,6 @@ from peer.http.urls import decode_segment, parse_int, parse_query, without_secre
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Head
 from peer.objects.pages import PageBuilder
-from peer.times import iso_time
 
 TAGS = st.text("abc019-", min_size=1, max_size=8)
 

@@ -13,14 +13,8 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
 
-BASE = (
-    *("peer.errors", "peer.failures", "peer.buffers", "peer.etag", "peer.durations"),
-    *("peer.textfile", "peer.requestid", "peer.logs", "peer.times", "peer.remedies", "peer.caches"),
-    "peer.accepting",
-    "peer.addresses",
-    "peer.system",
-)
-"""The modules directly in `peer/`: every room may import them, and they import no room."""
+BASE = ("peer.errors", "peer.base")
+"""Every room may import these, and they import no room."""
 
 BELOW_REPLICATION = ("ring", *BASE, "peer.storage.records")
 REPLICATION_BASE = tuple(
@@ -57,7 +51,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "ring": ("ring",),
     "gossip": ("gossip",),
     **dict.fromkeys(BASE, BASE),
-    "peer.client": ("peer.client", "peer.errors", "peer.etag", "peer.textfile"),
+    "peer.client": ("peer.client", "peer.errors", "peer.base.etag", "peer.base.textfile"),
     "peer.storage": peer_rooms("storage"),
     "peer.rpc": peer_rooms("rpc"),
     "peer.tls": peer_rooms("tls"),
@@ -92,20 +86,28 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.runtime": ("peer", "ring", "gossip"),
     "atoll": ("peer.client",),
     "atoll.__main__": ("tools.cli",),
-    "tui": ("tui", "peer.client", "peer.errors", "peer.remedies", "peer.system"),
+    "tui": ("tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.base.system"),
     "tools.sim": ("tools.sim", "peer", "ring", "gossip"),
-    "tools.sim_command": ("tools", "peer", "ring", "gossip"),
-    "tools.gossip_sim": ("tools.gossip_world", "gossip"),
-    "tools.gossip_world": ("tools.gossip_air", "gossip"),
-    "tools.gossip_air": ("gossip",),
-    "tools.hours": ("tools.background", "tools.sim"),
-    "tools.churn": ("tools.churn", "tools.hours", "tools.gossip_air", "tools.sim", "peer", "ring", "gossip"),
-    "tools.ring_table": ("ring",),
+    "tools.sim.command": ("tools", "peer", "ring", "gossip"),
+    "tools.sim.gossip_sim": ("tools.sim.gossip_world", "gossip"),
+    "tools.sim.gossip_world": ("tools.sim.gossip_air", "gossip"),
+    "tools.sim.gossip_air": ("gossip",),
+    "tools.sim.hours": ("tools.sim.background", "tools.sim"),
+    "tools.churn": (
+        "tools.churn",
+        "tools.sim.hours",
+        "tools.sim.gossip_air",
+        "tools.sim",
+        "peer",
+        "ring",
+        "gossip",
+    ),
+    "tools.sim.ring_table": ("ring",),
     "tools.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors"),
-    "tools.cli.recover": ("tools.cli", "peer.recovery", "peer.errors", "peer.system"),
+    "tools.cli.recover": ("tools.cli", "peer.recovery", "peer.errors", "peer.base.system"),
     "tools.cli.peer_command": (
         "tools",
-        "peer.system",
+        "peer.base.system",
         "peer.runtime.settings",
         "peer.errors",
         "peer.runtime.run",
@@ -113,20 +115,21 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(
         ("tools.cli.doctor", "tools.cli.checkup"),
         (
-            *("tools", "tui", "peer.client", "peer.errors", "peer.remedies", "peer.runtime.settings"),
+            *("tools", "tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.runtime.settings"),
             "peer.runtime.examine",
         ),
     ),
     "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",
+        "peer.base.moved",
         "tui",
         "peer.client",
         "peer.errors",
-        "peer.etag",
+        "peer.base.etag",
         "peer.runtime.settings",
-        "peer.system",
-        "peer.textfile",
+        "peer.base.system",
+        "peer.base.textfile",
     ),
 }
 

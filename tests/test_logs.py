@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from peer import logs
-from peer.requestid import CURRENT, id_in_message, is_sane
+from peer.base import logs
+from peer.base.requestid import CURRENT, id_in_message, is_sane
 
 LOG = logging.getLogger("atoll.test")
 

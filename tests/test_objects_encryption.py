@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from peer.base.etag import etag_of
 from peer.errors import AtollError, Corrupt, NotFound, UnknownOutcome
-from peer.etag import etag_of
 from peer.objects import upkeep
 from peer.objects.ciphers import BucketCipher
 from peer.objects.completion import RequestedPart

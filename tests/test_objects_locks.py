@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
+from peer.base.times import DAY_US
 from peer.errors import AtollError, Denied, NotFound
 from peer.objects.heads import ENABLED, INLINE, Head
 from peer.objects.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, locked_as_due
-from peer.times import DAY_US
 from tests.replication_chunks import Store, simulate_stores
 from tests.replication_world import World, error_of
 from tests.test_objects_upkeep import Cluster

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
+from peer.base.etag import etag_of
 from peer.errors import AtollError, Conflict, Invalid, NotFound
-from peer.etag import etag_of
 from peer.objects import pages
 from peer.objects.commit import Cancelled
 from peer.objects.completion import Completion, RequestedPart, cancel

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
+from peer.base.etag import etag_of
 from peer.errors import AtollError, Full, Invalid
-from peer.etag import etag_of
 from peer.objects.heads import CHUNKS, INLINE, MANIFEST
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv

@@ -29,7 +29,7 @@ from tests.unit_sandbox import USER
 from tests.waiting import wait_until
 from tools.cli.exits import USAGE
 from tools.cli.root import cli
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 ROOT = Path(__file__).resolve().parent.parent
 UNIT = ROOT / "deploy" / "systemd" / "atoll.service"

@@ -9,8 +9,8 @@ from pathlib import Path
 from tests.cluster_world import ClusterWorld
 from tests.fake_api import fake_cluster
 from tests.ports import Block, free_base, free_port
-from tools import devlayout
-from tools.devlayout import BLOCK_PORTS, reserve
+from tools.dev import layout as devlayout
+from tools.dev.layout import BLOCK_PORTS, reserve
 
 
 def test_neither_the_kernel_nor_another_process_gives_away_the_port_of_a_dead_server(tmp_path: Path) -> None:
@@ -23,7 +23,7 @@ def test_neither_the_kernel_nor_another_process_gives_away_the_port_of_a_dead_se
         ports += [free_port(), free_base(3), devlayout.free_port(12) + 110]
         assert min(ports) > 0 and max(ports) < kernel_first
         blocks = [port - port % BLOCK_PORTS for port in ports]
-        code = f"from tools.devlayout import reserve; print([one for one in {blocks} if reserve(one)])"
+        code = f"from tools.dev.layout import reserve; print([one for one in {blocks} if reserve(one)])"
         other = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert other.stdout == "[]\n"
 

@@ -20,7 +20,7 @@ from tests.ports import free_base
 from tests.system_names import used
 from tests.tmux_screen import Terminal, needs_tmux
 from tests.waiting import wait_until
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 pytestmark = pytest.mark.full
 BIN = Path(os.environ.get("TOUR_VENV", sys.prefix)).absolute() / "bin"
@@ -37,7 +37,7 @@ def test_this_python_has_every_name_that_the_source_takes_from_the_system() -> N
     ran = subprocess.run(
         [BIN / "python", "-c", program], input=asked, capture_output=True, text=True, check=True
     )
-    assert ran.stdout.split() == ["os.nothing"], "use these through peer/system.py"
+    assert ran.stdout.split() == ["os.nothing"], "use these through peer/base/system.py"
 
 
 @needs_tmux

@@ -9,7 +9,7 @@ from itertools import pairwise
 
 import pytest
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.replication import messages
 from peer.replication.chunks.rows import chunk_key
 from peer.replication.copying.sync import Pulled

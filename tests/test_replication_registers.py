@@ -7,13 +7,13 @@ import asyncio
 
 import pytest
 
+from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Unavailable
 from peer.replication.ballot import NONE
 from peer.replication.messages import ACCEPT, BALLOT, CONFLICT, OK, PREPARE, READ
 from peer.replication.registers import coordinator
 from peer.replication.registers.coordinator import Current, Keep
 from peer.replication.value import encode_side
-from peer.times import SECOND_US
 from tests.replication_world import KEY, SPACE, Peer, World, appended, create, error_of, rot, simulate
 from tests.waiting import until
 

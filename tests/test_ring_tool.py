@@ -1,11 +1,11 @@
-"""Goal: `python -m tools.ring_table` measures how balanced tables are and how much moves, and prints whether that is within
+"""Goal: `python -m tools.sim.ring_table` measures how balanced tables are and how much moves, and prints whether that is within
 the limits."""
 
 from __future__ import annotations
 
 import pytest
 
-from tools.ring_table import main, measure
+from tools.sim.ring_table import main, measure
 
 
 def test_ten_equal_members_are_measured_as_balanced_with_little_movement() -> None:

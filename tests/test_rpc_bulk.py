@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
 from peer.errors import AtollError, Full, Invalid, Refused, Unavailable
 from peer.rpc import bulkclient as bulk_module
 from peer.rpc import bulkserver as bulkserver_module

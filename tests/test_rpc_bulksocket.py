@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.buffers import BufferPool
+from peer.base.buffers import BufferPool
 from peer.rpc.bulksocket import BulkSocket
 
 

@@ -14,7 +14,7 @@ import uvloop
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.addresses import address_text
+from peer.base.addresses import address_text
 from peer.errors import Invalid, ProtocolError, Refused, StartupError, Unavailable
 from peer.rpc import exchange as exchange_module
 from peer.rpc import frames

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from peer.base.requestid import CURRENT, MOST
 from peer.errors import Unavailable
-from peer.requestid import CURRENT, MOST
 from peer.rpc import frames
 from peer.rpc import link as link_module
 from peer.rpc.hello import REQUEST_IDS

@@ -17,7 +17,7 @@ from peer.runtime.settings import PeerConfig
 from tests import forked
 from tests.cluster_world import ClusterWorld
 from tests.waiting import wait_until
-from tools.devlayout import Place, peer_environment
+from tools.dev.layout import Place, peer_environment
 
 KEY, OTHER_KEY = "ab" * 32, "cd" * 32
 

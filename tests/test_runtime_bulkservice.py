@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from peer.buffers import BufferPool
+from peer.base.buffers import BufferPool
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.hints import Hints
 from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK, STALE

@@ -15,7 +15,7 @@ import pytest
 from peer.errors import StartupError
 from peer.runtime.chunk_trial import FOLDER, try_chunks
 from tests.ports import free_base
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 
 def raising(error: Exception) -> Any:
@@ -34,7 +34,7 @@ def test_the_trial_passes_and_leaves_nothing_even_after_a_killed_one(
     assert list(tmp_path.iterdir()) == [] and caplog.text == ""
 
 
-@pytest.mark.parametrize("call", ["peer.system.read_cached", "os.preadv", "os.pwrite", "os.fdatasync"])
+@pytest.mark.parametrize("call", ["peer.base.system.read_cached", "os.preadv", "os.pwrite", "os.fdatasync"])
 def test_a_call_that_this_python_lacks_ends_the_start(
     call: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -74,7 +74,7 @@ def test_a_disk_that_refuses_only_causes_a_warning(
 
 
 def test_a_peer_that_cannot_read_chunks_says_so_and_founds_nothing(tmp_path: Path) -> None:
-    program = "import sys; from peer import system; from tools.cli import main; del system.read_cached; main(sys.argv[1:])"
+    program = "import sys; from peer.base import system; from tools.cli import main; del system.read_cached; main(sys.argv[1:])"
     words = ["peer", "--found", "--data", str(tmp_path / "data"), "--port", str(free_base(1))]
     ran = subprocess.run(
         [sys.executable, "-c", program, *words],

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from peer import logs
+from peer.base import logs
 from peer.errors import Refused, StartupError, Unavailable
 from peer.replication.messages import OK
 from peer.runtime import join

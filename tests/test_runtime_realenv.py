@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.errors import AtollError
 from peer.runtime.realenv import DiskThreads, LoopEnv
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions

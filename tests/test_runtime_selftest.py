@@ -19,7 +19,7 @@ from packaging.requirements import Requirement
 
 from peer.errors import StartupError
 from peer.runtime.selftest import try_packages
-from tools.devlayout import peer_environment
+from tools.dev.layout import peer_environment
 
 ROOT = Path(__file__).resolve().parent.parent
 

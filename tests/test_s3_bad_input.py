@@ -20,7 +20,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from peer import failures
+from peer.base import failures
 from peer.s3.errors import CODES
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
 from tests.s3_inside import ACCESS_KEY, HOST, Answer, Inside, presigned, request_of, signing_key

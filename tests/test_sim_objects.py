@@ -13,12 +13,12 @@ from tests.sim_repeats import digests_elsewhere
 from tests.sim_totals import whole
 from tools.sim import linear
 from tools.sim.batch import Totals, run_seeds
+from tools.sim.command import sim
 from tools.sim.object_batch import EXPECTED_SAFEGUARDS, object_totals
 from tools.sim.object_controls import EXPIRING, OBJECT_CONTROLS, hunt
 from tools.sim.object_day import long_options
 from tools.sim.object_end import Ending
 from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
-from tools.sim_command import sim
 
 SEEDS = 12
 PARTS = 4

@@ -11,11 +11,11 @@ from click.testing import CliRunner
 from tests.sim_repeats import digests_elsewhere
 from tools.sim import versioned
 from tools.sim.batch import run_seeds
+from tools.sim.command import sim
 from tools.sim.linear import Undecided
 from tools.sim.version_controls import VERSION_CONTROLS, hunt
 from tools.sim.version_world import VersionOptions, run_version_seed, version_totals
 from tools.sim.versioned import Op, Read, ReadAll, Refused, Remove, Retag, Version, Write, check
-from tools.sim_command import sim
 
 SEEDS = 3_000
 

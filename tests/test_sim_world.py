@@ -14,11 +14,11 @@ from tests.sim_repeats import digests_elsewhere
 from tests.sim_totals import whole
 from tools.sim import ringschedules
 from tools.sim.batch import Totals, run_seeds
+from tools.sim.command import sim, tell
 from tools.sim.controls import CONTROLS, hunt, sound
 from tools.sim.result import Result
 from tools.sim.workload import Habits
 from tools.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
-from tools.sim_command import sim, tell
 
 SEEDS = 200
 PARTS = 8
@@ -215,8 +215,8 @@ def test_the_replay_command_of_a_failed_seed_has_the_options_of_its_run(
     def bad(seed: int, options: object, story: bool = False) -> Result:
         return Result(seed, ["broken"], 0, 0.0, "", Counter(), Counter(), Counter(), [])
 
-    monkeypatch.setattr("tools.sim_command.run_seed", bad)
-    monkeypatch.setattr("tools.sim_command._run_with_progress", bad)
+    monkeypatch.setattr("tools.sim.command.run_seed", bad)
+    monkeypatch.setattr("tools.sim.command._run_with_progress", bad)
     result = CliRunner().invoke(sim, [*command.split(), "--seed", "7"])
     named = f"registers {command}" if command.startswith("--") else command
     assert f"(replay: atoll sim {named} --seed 7 --story)" in result.output

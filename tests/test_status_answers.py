@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.remedies import REMEDIES, names, remedy
+from peer.base.remedies import REMEDIES, names, remedy
 from peer.status.answers import answers_of
 from peer.status.health import CALLED_AT
 

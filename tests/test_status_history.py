@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.durations import REQUEST_S, quantile_s
+from peer.base.durations import REQUEST_S, quantile_s
 from peer.errors import Unavailable
 from peer.http.accounting import AllPorts, Requests
 from peer.replication.messages import HISTORY, decode

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer.buffers import BufferStats
+from peer.base.buffers import BufferStats
 from peer.status.service import QUIET_S, STUCK_S, WITHIN_S, Service, failing_requests
 from tests.cluster_world import ClusterWorld
 from tests.s3_world import boto
@@ -86,7 +86,7 @@ def test_a_peer_of_an_earlier_version_is_judged_by_its_counters() -> None:
 BROKEN = """
 import contextlib, pathlib, sys
 sys.path.insert(0, {root!r})
-from peer.buffers import BufferPool
+from peer.base.buffers import BufferPool
 from peer.objects.store import Objects
 from peer.status import service
 

@@ -15,7 +15,7 @@ from blake3 import blake3
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.buffers import HEADER_BYTES, Buffer
+from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.errors import Corrupt, Full, NotFound, StartupError, Unavailable
 from peer.storage import segmentdir
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions

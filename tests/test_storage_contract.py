@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import Extent
 from peer.storage.segments import Limits

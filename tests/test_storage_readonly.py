@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from blake3 import blake3
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.errors import AtollError, ReadOnly, StartupError
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.datadir import DataDir

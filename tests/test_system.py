@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from peer import system
+from peer.base import system
 from tests.system_names import ROOT, used
 
 BUILD_DEPENDENT = re.compile(

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from peer.base.textfile import read_text, text_of
 from peer.client.profile import load_profile
 from peer.client.trust import trust
 from peer.errors import Invalid, StartupError
 from peer.storage.datadir import read_cluster_key
-from peer.textfile import read_text, text_of
 from peer.tls.authority import Authority
 from peer.tls.certificates import Certificates, Files
 from tests.cli_runner import Atoll, started_peers

@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 from textual.pilot import Pilot
 from textual.widgets import Input
 
+from peer.base.etag import etag_of
 from peer.client import AsyncClient, ObjectInfo
-from peer.etag import etag_of
 from tests.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, ApiError, FakeCluster, Stored
 from tests.tui_canned import Clock, finished, healthy_events, play, screen, tell, until
 from tui.app import TopApp

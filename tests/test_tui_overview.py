@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from textual.pilot import Pilot
 
+from peer.base.remedies import REMEDIES
 from peer.client import Event
-from peer.remedies import REMEDIES
 from tests.tui_canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
 from tui.answers import answer_rows
 from tui.app import TopApp

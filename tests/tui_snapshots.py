@@ -15,7 +15,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 from peer.client import Event
-from tools.picture import standalone
+from tools.dev.picture import standalone
 from tui.app import TopApp
 from tui.source import recorded
 

@@ -1,11 +1,17 @@
 """Programs that run Atoll and measure it.
 
-cli/                    the command line: start here
-dev*  launch            `atoll dev`, a cluster of real peers on this machine; devcluster runs them, devserver breaks them
-demo                    `atoll demo`: a tour of such a cluster
-bench/                  `atoll bench`: load generator and figures
-chaos/  rot             `atoll chaos`: faults on real processes; damage to a peer's disk
-sim/  sim_command       the simulator of registers and whole peers; background and hours report on its long runs
-gossip_sim  gossip_world  gossip_air  churn/      gossip alone, and hundreds of members with a ring
-ring_table  picture     figures of the ring; the picture of `atoll top` in the documentation
+cli/          the command line: start here
+importing/    `atoll import`: copies another S3 store
+dev/          `atoll dev` and `atoll demo`: a cluster of real peers on this machine
+bench/        `atoll bench`: load generator and figures
+chaos/        `atoll chaos`: faults on real processes
+sim/          `atoll sim`: the simulators of registers, whole peers and gossip; figures of the ring
+churn/        `atoll sim ring-churn`: hundreds of members with gossip and a ring
 """
+
+from peer.base import moved
+
+moved.keep("tools", "dev", "cluster layout owner profile run server settings view", prefix="dev")
+moved.keep("tools", "dev", "demo launch picture rot")
+moved.keep("tools", "sim", "background gossip_air gossip_sim gossip_world hours ring_table")
+moved.MOVED |= {"tools.devlink": "tools.dev.firstlink", "tools.sim_command": "tools.sim.command"}

@@ -16,5 +16,5 @@ Pure modules, from JSON to what is drawn: `fields`, `model`, `circle`, `partitio
 `remedies`, `spark`, `listing`.
 
 Requests go through the public client. Of `peer/` this package imports only `peer.client`, `peer.errors` and the table
-`peer.remedies`.
+`peer.base.remedies`.
 """

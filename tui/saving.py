@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from peer.system import is_dir
+from peer.base.system import is_dir
 from tui.clean import clean
 from tui.model import age_words, size_words
 

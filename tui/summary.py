@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from peer.remedies import REMEDIES, remedy
+from peer.base.remedies import REMEDIES, remedy
 from tui.fields import Json, as_line, as_list, as_mapping
 
 

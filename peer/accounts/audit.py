@@ -15,7 +15,7 @@ from typing import Final
 from peer.accounts.names import folded
 from peer.accounts.records import Audited
 from peer.accounts.tables import Page, Tables
-from peer.caches import remember
+from peer.base.caches import remember
 from peer.errors import AtollError
 from peer.replication.env import Env
 

@@ -31,7 +31,7 @@ from peer.accounts.sessions import Sessions
 from peer.accounts.tenants import Tenants
 from peer.accounts.tokens import row_of_token
 from peer.accounts.users import Users
-from peer.caches import remember
+from peer.base.caches import remember
 from peer.errors import Denied
 from peer.objects.callers import NOBODY, Caller
 from peer.replication.replica import Replica

@@ -25,9 +25,9 @@ from peer.accounts.records import Proof, User
 from peer.accounts.sealing import Sealer
 from peer.accounts.throttles import Throttles, knows
 from peer.accounts.users import Users
+from peer.base.times import SECOND_US
 from peer.errors import Denied, Invalid
 from peer.replication.env import Env
-from peer.times import SECOND_US
 
 EMAIL, TOTP, HOOK = "email", "totp", "hook"
 KINDS: Final = (EMAIL, TOTP, HOOK)

@@ -15,7 +15,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from peer.caches import remember
+from peer.base.caches import remember
 from peer.errors import AtollError, Unavailable
 from peer.replication.env import Env
 

@@ -30,12 +30,12 @@ from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Tables
 from peer.accounts.throttles import Throttles
 from peer.accounts.tokens import row_of, row_of_token
-from peer.caches import remember
+from peer.base.caches import remember
+from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
 from peer.objects.callers import ID_BYTES
 from peer.objects.heads import Bucket
 from peer.replication.env import Env
-from peer.times import SECOND_US
 
 SECRET_BYTES: Final = 16
 ID_CHARACTERS: Final = 26

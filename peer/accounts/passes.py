@@ -21,9 +21,9 @@ import msgpack
 
 from peer.accounts.principal import Principal
 from peer.accounts.sealing import Sealer
+from peer.base.times import SECOND_US
 from peer.errors import Corrupt, Denied
 from peer.replication.env import Env
-from peer.times import SECOND_US
 
 PREFIX: Final = "pass."
 PASS_S: Final = 600

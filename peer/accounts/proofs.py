@@ -20,10 +20,10 @@ from typing import Final
 from peer.accounts.records import Proof, User
 from peer.accounts.sealing import Sealer
 from peer.accounts.tables import Tables
+from peer.base.times import SECOND_US
 from peer.errors import Denied
 from peer.objects.callers import ID_BYTES
 from peer.replication.env import Env
-from peer.times import SECOND_US
 
 SIGN_IN, SETUP, RESET, CONFIRM, LINK = "sign-in", "setup", "reset", "confirm", "link"
 """Kinds that expire: a sign-in that waits for a code, a factor that is being switched on, a new password, an e-mail

@@ -30,7 +30,7 @@ from peer.accounts.tables import LEVEL
 from peer.accounts.tenants import Tenants
 from peer.accounts.usage import NOTHING, Amount, Totals, Usage
 from peer.accounts.users import Users
-from peer.caches import remember
+from peer.base.caches import remember
 from peer.errors import AtollError, Denied, Unavailable, UnknownOutcome
 from peer.objects.buckets import Buckets
 from peer.objects.callers import CALLER, unrestricted

@@ -15,10 +15,10 @@ from peer.accounts.fresh import Fresh
 from peer.accounts.records import TOKEN_BYTES, Session, User
 from peer.accounts.tables import Tables
 from peer.accounts.tokens import row_of
+from peer.base.times import SECOND_US
 from peer.errors import AtollError, NotFound
 from peer.objects.callers import ID_BYTES
 from peer.replication.env import Env
-from peer.times import SECOND_US
 
 NOTED_EVERY_S: Final = 600.0
 """The last use of a session is stored at most this often."""

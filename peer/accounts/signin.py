@@ -29,8 +29,8 @@ from peer.accounts.sessions import NewSession, Sessions
 from peer.accounts.tenants import Tenants
 from peer.accounts.throttles import SIGNED_IN_S, Throttles, knows, signed_in_us, with_sign_in
 from peer.accounts.users import Users
+from peer.base.times import SECOND_US
 from peer.errors import AtollError, Denied, Invalid, NotFound
-from peer.times import SECOND_US
 
 LOGIN_CHARACTERS: Final = 254
 UNKNOWN: Final = "(nobody)"

@@ -13,7 +13,7 @@ import aiosmtplib
 
 from peer.accounts.mails import Mail
 from peer.accounts.names import ascii_domain, deliverable
-from peer.addresses import is_loopback
+from peer.base.addresses import is_loopback
 from peer.errors import Invalid, Unavailable
 
 DEADLINE_S: Final = 20.0

@@ -26,6 +26,7 @@ from peer.accounts.service import Accounts
 from peer.accounts.tables import LEVEL, SHARDS, Table
 from peer.accounts.tenants import MADE_FOR
 from peer.accounts.users import KIND
+from peer.base.times import SECOND_US
 from peer.errors import Corrupt
 from peer.objects.buckets import Buckets
 from peer.replication.env import RowStore
@@ -33,7 +34,6 @@ from peer.replication.keys import PREFIX_BYTES
 from peer.replication.ownrows import ROWS_A_PAGE, OwnRows
 from peer.replication.replica import Replica
 from peer.replication.workers import Job, PassWorker
-from peer.times import SECOND_US
 
 PASS_EVERY_S: Final = 3600.0
 PASSES: Final = 24

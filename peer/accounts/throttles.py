@@ -25,9 +25,9 @@ from typing import Final
 
 from peer.accounts.records import Tries, User
 from peer.accounts.tables import Tables
+from peer.base.times import SECOND_US
 from peer.errors import AtollError, Denied, Unavailable
 from peer.replication.env import Env
-from peer.times import SECOND_US
 
 WINDOW_S: Final = 3600
 ENDLESS: Final = 1 << 31

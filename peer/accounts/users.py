@@ -28,10 +28,10 @@ from peer.accounts.principal import ROOT
 from peer.accounts.records import ACTIVE, DISABLED, NEW, NO_USER, OPERATOR, ROLES, USER, Limits, User
 from peer.accounts.tables import Page, Tables, read_records
 from peer.accounts.tenants import Tenants
+from peer.base.times import SECOND_US
 from peer.errors import AtollError, Conflict, Invalid, NotFound
 from peer.objects.callers import ID_BYTES, OPERATORS
 from peer.replication.env import Env
-from peer.times import SECOND_US
 
 KIND: Final = b"user\0"
 NEW_FOR_S: Final = 86_400

@@ -10,7 +10,7 @@ from peer.accounts.records import Audited
 from peer.api.arguments import Fields
 from peer.api.context import Call
 from peer.api.users import next_of, page_of
-from peer.times import DAY_US, iso_time
+from peer.base.times import DAY_US, iso_time
 
 
 async def search(call: Call) -> web.StreamResponse:

@@ -16,8 +16,8 @@ from peer.api.arguments import Fields, read_json, truth
 from peer.api.context import Call
 from peer.api.errors import error_fields
 from peer.api.objects import operation_of
+from peer.base.times import iso_time
 from peer.errors import NotFound
-from peer.times import iso_time
 
 
 async def register(call: Call) -> web.StreamResponse:

@@ -13,6 +13,7 @@ from peer.accounts.tables import LEVEL
 from peer.api.arguments import Fields, read_json
 from peer.api.context import Call
 from peer.api.limits import limits_in, limits_out
+from peer.base.times import iso_time
 from peer.errors import Invalid, NotFound, UnknownArgument
 from peer.http.urls import parse_int
 from peer.objects.buckets import DEFAULT_SHARDS, LIST_MOST
@@ -20,7 +21,6 @@ from peer.objects.callers import acting_for, unrestricted
 from peer.objects.heads import ENABLED, LIMITS, NEVER, SUSPENDED, Bucket
 from peer.objects.levels import need
 from peer.objects.locks import Default
-from peer.times import iso_time
 
 VERSIONING = {NEVER: "off", ENABLED: "enabled", SUSPENDED: "suspended"}
 """Whether a bucket keeps the versions that writes replace, in the words of requests and answers."""

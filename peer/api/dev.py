@@ -13,11 +13,11 @@ from aiohttp import web
 from peer.accounts.principal import Principal
 from peer.api.arguments import Fields, read_json
 from peer.api.context import Call
+from peer.base.times import iso_time
 from peer.console.lab import VERBS
 from peer.errors import Conflict, Denied, NotFound
 from peer.objects.callers import NOBODY
 from peer.status.journal import ADMIN, WARNING
-from peer.times import iso_time
 
 TICKET: Final = "x-atoll-dev"
 """The header for the ticket, which is sent instead of credentials. It is valid only for these routes."""

@@ -12,9 +12,9 @@ from peer.accounts.tables import read_records
 from peer.api.arguments import Fields, read_json, truth
 from peer.api.context import Call
 from peer.api.users import next_of, page_of
+from peer.base.times import iso_time
 from peer.errors import Denied, Invalid, NotFound
 from peer.objects.names import check_bucket_name
-from peer.times import iso_time
 
 PREFIX_BYTES: Final = 1024
 

@@ -12,6 +12,7 @@ from peer.api.arguments import truth
 from peer.api.context import Call
 from peer.api.tags import tags_header, tags_of
 from peer.api.versions import deletion_headers, version_header
+from peer.base.times import iso_time
 from peer.errors import Invalid
 from peer.http.bodies import Body
 from peer.http.conditions import write_conditions
@@ -24,7 +25,6 @@ from peer.objects.heads import Head
 from peer.objects.listing import list_objects
 from peer.objects.metadata import split
 from peer.objects.pages import MAX_LIMIT
-from peer.times import iso_time
 
 DEFAULT_TYPE = "application/octet-stream"
 METADATA_PREFIX = "x-atoll-meta-"

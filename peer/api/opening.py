@@ -23,6 +23,7 @@ from peer.api.archives import Selection, send_archive
 from peer.api.arguments import read_body, truth
 from peer.api.console import over_tls
 from peer.api.context import Call
+from peer.base.times import iso_time
 from peer.console.headers import SECRET, STORED, link_headers
 from peer.console.linkpage import (
     TEXT,
@@ -44,7 +45,6 @@ from peer.http.urls import parse_int
 from peer.objects.heads import Found
 from peer.objects.listing import Listing, list_objects
 from peer.objects.pages import MAX_LIMIT
-from peer.times import iso_time
 
 HIDDEN = ("Expires",)
 """Headers of an object that are left out, because they say how long caches may keep it."""

@@ -11,9 +11,9 @@ from peer.accounts.principal import ROOT
 from peer.accounts.records import ROOT_USER, Link, key_in
 from peer.api.arguments import Fields, read_json
 from peer.api.context import Call, links_url
+from peer.base.times import SECOND_US, iso_time
 from peer.errors import Invalid
 from peer.objects.names import check_key
-from peer.times import SECOND_US, iso_time
 
 LIFE_S: Final = 7 * 86_400
 """A link ends after this time if the request does not give another one."""

@@ -14,9 +14,9 @@ from peer.accounts.tables import Page
 from peer.api.arguments import Fields, read_json
 from peer.api.context import Call
 from peer.api.users import next_of, page_of
+from peer.base.times import iso_time
 from peer.notifications.targets import Target
 from peer.objects.callers import OPERATORS
-from peer.times import iso_time
 
 
 async def list_targets(call: Call) -> web.StreamResponse:

@@ -12,9 +12,9 @@ from peer.api.arguments import Fields, read_json
 from peer.api.context import Call
 from peer.api.limits import limits_in, limits_out
 from peer.api.users import next_of, page_of
+from peer.base.times import iso_time
 from peer.errors import Conflict, Invalid
 from peer.objects.callers import OPERATORS
-from peer.times import iso_time
 
 
 async def list_tenants(call: Call) -> web.StreamResponse:

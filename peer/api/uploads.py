@@ -18,6 +18,7 @@ from peer.api.copies import own_metadata
 from peer.api.objects import DEFAULT_TYPE, METADATA_PREFIX, cut_of
 from peer.api.tags import tags_of
 from peer.api.versions import version_header
+from peer.base.times import iso_time
 from peer.errors import Invalid, NotFound
 from peer.http.bodies import Body
 from peer.http.conditions import parse_etags, write_conditions
@@ -30,7 +31,6 @@ from peer.objects.multipart import UnfinishedUpload
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.parts import PARTS_MOST, Part
 from peer.objects.upload import Sealed
-from peer.times import iso_time
 
 JSON_BYTES = 2 << 20
 """Enough for a list of 10,000 parts."""

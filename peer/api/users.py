@@ -19,10 +19,10 @@ from peer.api.arguments import Fields, read_json
 from peer.api.context import Call, links_url
 from peer.api.limits import limits_in, limits_out
 from peer.api.objects import operation_of
+from peer.base.times import SECOND_US, iso_time
 from peer.errors import Conflict, Invalid
 from peer.http.urls import parse_int
 from peer.objects.callers import OPERATORS
-from peer.times import SECOND_US, iso_time
 
 PAGE_MOST: Final = 1000
 

@@ -9,13 +9,13 @@ from aiohttp import web
 from peer.api.arguments import Fields, read_json
 from peer.api.buckets import VERSIONING, entry_of
 from peer.api.context import Call
+from peer.base.times import iso_time
 from peer.errors import Invalid
 from peer.http.urls import parse_int
 from peer.objects.heads import ENABLED, SUSPENDED, Head
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.store import Deleted
 from peer.objects.versionlist import Listed
-from peer.times import iso_time
 
 VERSION = "x-atoll-version"
 MARKER = "x-atoll-delete-marker"

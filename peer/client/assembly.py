@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from peer.base.etag import EtagHasher, etag_of_parts
 from peer.client import wire
 from peer.client.bodies import Bytes
 from peer.client.calls import Call, Headers, Steps
@@ -27,7 +28,6 @@ from peer.client.parts import RULE, part_bytes
 from peer.client.pieces import Piece
 from peer.client.wire import Repeat, Request, parse_json
 from peer.errors import AtollError, Corrupt, Denied, UnknownArgument
-from peer.etag import EtagHasher, etag_of_parts
 
 _OF_FILE = f"{META_PREFIX}mtime"
 """The header with a file's time of modification, which `atoll put` adds."""

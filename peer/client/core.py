@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
+from peer.base.etag import DEFAULT_CHUNK_BYTES, EtagHasher
 from peer.client.attempts import PATIENCE_S, AttemptError, Attempts, Fate
 from peer.client.bodies import Bytes, Progress, Source
 from peer.client.calls import Call
@@ -16,7 +17,6 @@ from peer.client.peers import PeerBook, normal_url
 from peer.client.pulse import Pulse, Waiting
 from peer.client.wire import PROXY, Request, error_of, retry_after_s
 from peer.errors import AtollError, Invalid, Unavailable
-from peer.etag import DEFAULT_CHUNK_BYTES, EtagHasher
 
 T = TypeVar("T")
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from peer.base.etag import EtagHasher, etag_of_parts
 from peer.client.bodies import Bytes
 from peer.errors import Invalid
-from peer.etag import EtagHasher, etag_of_parts
 
 MIB = 1024 * 1024
 SIZES = ((5000, 32 * MIB), (3000, 256 * MIB), (2000, 2304 * MIB))

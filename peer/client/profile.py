@@ -21,8 +21,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from peer.base.textfile import read_text
 from peer.errors import Invalid, NotFound
-from peer.textfile import read_text
 
 if TYPE_CHECKING:
     import ssl

@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Protocol
 
+from peer.base.etag import EtagHasher, chunks_in
 from peer.client.bodies import Bytes, Source
 from peer.client.core import retryable
 from peer.client.model import ObjectInfo
@@ -14,7 +15,6 @@ from peer.client.parts import RULE, PartsHasher
 from peer.client.pulse import Waiting
 from peer.client.wire import Repeat, Request, conditions, error_of, is_empty, object_path, range_header
 from peer.errors import Conflict, Corrupt, Unavailable
-from peer.etag import EtagHasher, chunks_in
 
 _MD5 = re.compile(r"[0-9a-f]{32}")
 _CONTENT_RANGE = re.compile(r"bytes (\d+)-(\d+)/(\d+)")

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final, Literal
 from urllib.parse import urlsplit
 
+from peer.base.textfile import plain_bytes
 from peer.client.peers import normal_url
 from peer.errors import AtollError, Denied, Invalid, NotFound, Unavailable
-from peer.textfile import plain_bytes
 
 CA_FILE_VARIABLE: Final = "ATOLL_CA_FILE"
 MOST_BYTES: Final = 64 * 1024

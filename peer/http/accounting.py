@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
 
-from peer.durations import REQUEST_S, Durations
+from peer.base.durations import REQUEST_S, Durations
 
 OTHER = "other"
 """The operation of requests that match no other one, such as one for an unknown path, and of bytes that are no HTTP

@@ -7,10 +7,10 @@ import re
 from functools import lru_cache
 from typing import Any
 
+from peer.base.times import LAST_SECOND
 from peer.errors import Invalid
 from peer.objects.heads import Head
 from peer.objects.metadata import HEADERS, RESERVED, split
-from peer.times import LAST_SECOND
 
 MAX_METADATA_BYTES = 2048
 """The limit for the user's own metadata. The headers that describe the content, such as Content-Encoding, have the same."""

@@ -19,7 +19,7 @@ from aiohttp.http import RawRequestMessage
 from aiohttp.http_exceptions import LineTooLong
 from aiohttp.web_protocol import RequestHandler
 
-from peer.failures import caught, in_short
+from peer.base.failures import caught, in_short
 from peer.objects.callers import ADDRESS
 
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]

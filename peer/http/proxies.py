@@ -17,7 +17,7 @@ from typing import Final
 
 from aiohttp import hdrs, web
 
-from peer.addresses import Network
+from peer.base.addresses import Network
 
 log = logging.getLogger(__name__)
 

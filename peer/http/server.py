@@ -15,16 +15,16 @@ from aiohttp import hdrs, web
 from multidict import istr
 
 from peer.accounts.audit import OK
-from peer.addresses import address_text
+from peer.base.addresses import address_text
+from peer.base.failures import caught, in_short
+from peer.base.logs import PEER
+from peer.base.requestid import CURRENT, is_sane
 from peer.errors import AtollError, Invalid, StartupError
-from peer.failures import caught, in_short
 from peer.http.accounting import GONE, OTHER
 from peer.http.context import Call, Context
 from peer.http.protocol import HttpServer, encoded
 from peer.http.urls import without_secrets
-from peer.logs import PEER
 from peer.objects.callers import ADDRESS, CALLER, NOBODY
-from peer.requestid import CURRENT, is_sane
 from peer.tls.certificates import Certificates
 from peer.tls.listener import TlsListener
 

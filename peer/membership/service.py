@@ -28,7 +28,7 @@ from gossip.messages import DEAD, SUSPECT, Packet
 from gossip.record import Record
 from gossip.roster import Rng
 from gossip.swim import Swim
-from peer.addresses import address_text
+from peer.base.addresses import address_text
 from peer.errors import AtollError, ProtocolError, Refused
 from peer.membership.addressbook import Address, AddressBook
 from peer.membership.datagrams import Datagrams

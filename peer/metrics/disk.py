@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.buffers import BufferPool
+from peer.base.buffers import BufferPool
 from peer.metrics.cluster import FLAGS
 from peer.metrics.families import Families, counter, counters, each, gauge, gauges, histogram
 from peer.status.sources import Sources

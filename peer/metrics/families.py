@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 
-from peer.durations import Durations
+from peer.base.durations import Durations
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

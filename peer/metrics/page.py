@@ -9,8 +9,8 @@ from prometheus_client.exposition import choose_encoder
 
 from peer import __version__
 from peer.accounts.service import Accounts
+from peer.base.failures import FAILURES
 from peer.errors import Unavailable
-from peer.failures import FAILURES
 from peer.http.accounting import Requests
 from peer.metrics import clients, cluster, disk, healing, network, process, tls, usage
 from peer.metrics.families import Families, counter, counters, each, gauge, gauges

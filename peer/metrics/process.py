@@ -13,7 +13,7 @@ import time
 from functools import cache
 from pathlib import Path
 
-from peer import system
+from peer.base import system
 from peer.metrics.families import Families, counter, gauge
 
 STAT = Path("/proc/self/stat")

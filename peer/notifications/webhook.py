@@ -26,11 +26,11 @@ import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from peer import __version__
-from peer.etag import shown_etag
+from peer.base.etag import shown_etag
+from peer.base.times import iso_time
 from peer.notifications.guard import guarded_socket
 from peer.objects.events import CLIENT, Event
 from peer.rpc.resolver import resolve
-from peer.times import iso_time
 
 REGION: Final = "us-east-1"
 DEADLINE_S: Final = 10.0

@@ -29,8 +29,8 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 import msgpack
 
-from peer.buffers import BufferPool
-from peer.caches import remember
+from peer.base.buffers import BufferPool
+from peer.base.caches import remember
 from peer.errors import AtollError, NotFound, Unavailable
 from peer.objects.ciphers import KEY_BYTES, BucketCipher
 from peer.objects.heads import BUCKET_ID_BYTES, Bucket, fields_in

@@ -28,7 +28,7 @@ from typing import Any
 
 import msgpack
 
-from peer.caches import remember
+from peer.base.caches import remember
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
 from peer.objects.bucketkeys import BucketKeys, KeyId
 from peer.objects.callers import CALLER, JUDGED, OPERATORS

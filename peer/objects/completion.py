@@ -24,8 +24,8 @@ from typing import Final, NamedTuple
 
 from blake3 import blake3
 
+from peer.base.etag import etag_of_parts
 from peer.errors import AtollError, Corrupt, Invalid, Unavailable, UnknownOutcome
-from peer.etag import etag_of_parts
 from peer.objects.bucketkeys import KeyId
 from peer.objects.commit import Cancelled, HeadChange
 from peer.objects.conditions import Conditions

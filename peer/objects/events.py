@@ -32,6 +32,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgpack
 
+from peer.base.requestid import CURRENT
 from peer.errors import AtollError, Unavailable, UnknownOutcome
 from peer.objects import callers
 from peer.objects.heads import NEVER, Bucket, Head, fields_in
@@ -41,7 +42,6 @@ from peer.replication.ballot import BALLOT_BYTES, NONE
 from peer.replication.keys import SYSTEM, Space
 from peer.replication.registers.coordinator import BUDGET_S, Assign, Current, Keep, KeyLocks
 from peer.replication.replica import Replica
-from peer.requestid import CURRENT
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

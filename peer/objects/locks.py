@@ -15,9 +15,9 @@ from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
 from typing import Any, Final, NamedTuple
 
+from peer.base.times import DAY_US, SECOND_US
 from peer.errors import Conflict, Denied, Invalid
 from peer.objects.heads import ENABLED, Bucket, Head
-from peer.times import DAY_US, SECOND_US
 
 LEVEL: Final = 3
 """The format level that locks need."""

@@ -21,7 +21,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from peer.caches import remember
+from peer.base.caches import remember
 from peer.errors import Unavailable
 from peer.objects.buckets import RIGHTS, BucketChanged, Buckets, rights_id
 from peer.objects.callers import JUDGED

@@ -17,9 +17,9 @@ from functools import partial
 from hashlib import md5
 from typing import Any
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
+from peer.base.etag import etag_of
 from peer.errors import AtollError, Corrupt, NotFound, Unavailable
-from peer.etag import etag_of
 from peer.objects import callers
 from peer.objects.allowance import Quotas, metered
 from peer.objects.bucketkeys import BucketKeys, KeyId

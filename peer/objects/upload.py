@@ -20,9 +20,9 @@ from typing import NamedTuple, Protocol
 
 from blake3 import blake3
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
+from peer.base.etag import etag_of, etag_of_digests
 from peer.errors import Invalid, Unavailable
-from peer.etag import etag_of, etag_of_digests
 from peer.objects.ciphers import BucketCipher, Work, here
 from peer.objects.heads import INLINE
 from peer.objects.layout import NO_SALT, Lists, largest

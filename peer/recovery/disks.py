@@ -10,13 +10,13 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Self
 
+from peer.base.system import is_dir
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication import meta
 from peer.replication.chunks.rows import decode_chunk_row
 from peer.storage.datadir import DataDir
 from peer.storage.offline import OfflineRows, OfflineSegments
 from peer.storage.records import Extent
-from peer.system import is_dir
 from ring.epoch import Epoch
 
 PROBLEMS_KEPT = 100

@@ -26,8 +26,8 @@ from typing import Any
 
 import msgpack
 
+from peer.base.failures import caught
 from peer.errors import AtollError, Conflict, NotFound
-from peer.failures import caught
 from peer.replication import meta
 from peer.replication.env import Env, RowStore, durable
 from peer.replication.throttle import Throttle

@@ -25,12 +25,12 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from peer.addresses import address_text
-from peer.buffers import Buffer, BufferPool
+from peer.base.addresses import address_text
+from peer.base.buffers import Buffer, BufferPool
+from peer.base.etag import DEFAULT_CHUNK_BYTES
+from peer.base.failures import caught
+from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Unavailable
-from peer.etag import DEFAULT_CHUNK_BYTES
-from peer.failures import caught
-from peer.requestid import CURRENT
 from peer.rpc import frames
 from peer.rpc.bulksocket import LONGEST_S, BulkSocket, limit_io
 from peer.rpc.hello import Hello, dial

@@ -14,10 +14,10 @@ import threading
 from collections.abc import Callable
 from typing import Any, Final
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
+from peer.base.failures import caught
+from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
-from peer.failures import caught
-from peer.requestid import CURRENT
 from peer.rpc import frames
 from peer.rpc.bulksocket import LONGEST_S, BulkSocket
 from peer.rpc.hello import Session

@@ -23,9 +23,9 @@ from typing import Any, Final
 
 import msgpack
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
+from peer.base.requestid import id_in_message
 from peer.errors import Invalid, ProtocolError
-from peer.requestid import id_in_message
 from peer.rpc import frames
 from peer.rpc.hello import Session
 from peer.rpc.noise import TAG_BYTES

@@ -11,9 +11,9 @@ import socket
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from peer.addresses import address_text
+from peer.base.addresses import address_text
+from peer.base.failures import caught
 from peer.errors import AtollError, Invalid, ProtocolError, Refused, Unavailable
-from peer.failures import caught
 from peer.rpc import frames
 from peer.rpc.hello import Hello, Session
 from peer.rpc.noise import TAG_BYTES

@@ -21,9 +21,9 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final, Protocol, cast
 
+from peer.base.failures import caught
+from peer.base.requestid import CURRENT, id_in_message
 from peer.errors import AtollError, Invalid, ProtocolError, Unavailable
-from peer.failures import caught
-from peer.requestid import CURRENT, id_in_message
 from peer.rpc import frames
 from peer.rpc.frames import FAILED, GOODBYE, REPLY, REQUEST
 from peer.rpc.hello import Session

@@ -14,8 +14,8 @@ import socket
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NoReturn, Protocol
 
-from peer.accepting import accept
-from peer.addresses import address_text
+from peer.base.accepting import accept
+from peer.base.addresses import address_text
 from peer.errors import AtollError, Refused, StartupError
 from peer.rpc.hello import Hello, Session, WrongKeyError, answer
 from peer.rpc.sockets import run_steps, tune

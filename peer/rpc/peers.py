@@ -18,9 +18,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
+from peer.base.failures import caught
+from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
-from peer.failures import caught
-from peer.requestid import CURRENT
 from peer.rpc.frames import again
 from peer.rpc.hello import OUTDATED, Hello, Session, outdated
 from peer.rpc.link import Done, Handle, Link, Message, Waiter, fail, finish

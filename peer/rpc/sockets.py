@@ -6,8 +6,8 @@ import asyncio
 import socket
 from collections.abc import Callable
 
-from peer import system
-from peer.addresses import address_text
+from peer.base import system
+from peer.base.addresses import address_text
 from peer.errors import AtollError, ProtocolError, Unavailable
 from peer.rpc.hello import Hello, Session, Steps, dial
 from peer.rpc.resolver import resolve

@@ -7,7 +7,7 @@ import secrets
 from collections.abc import Callable
 from functools import partial
 
-from peer import __version__, logs
+from peer import __version__
 from peer.accounts.passwords import Argon2
 from peer.accounts.sealing import Sealer
 from peer.accounts.service import AccountOptions, Accounts
@@ -16,7 +16,8 @@ from peer.accounts.usage import lacks_of
 from peer.api.context import OPERATIONS, ApiContext
 from peer.api.ringadmin import RingAdmin
 from peer.api.server import ApiServer
-from peer.buffers import BufferPool
+from peer.base import logs
+from peer.base.buffers import BufferPool
 from peer.console.lab import Lab
 from peer.errors import AtollError
 from peer.http.accounting import AllPorts, Requests

@@ -21,12 +21,12 @@ import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from peer.base.system import exists, is_dir
 from peer.errors import StartupError
 from peer.runtime.run import found
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, read_cluster_key
 from peer.storage.durable import write_file
-from peer.system import exists, is_dir
 
 KEY_FILES = (ROOT_FILE, "ca.pem", KEY_FILE)
 """The files that are copied from the founder's directory to `secrets`; the key last (FOUND-1)."""

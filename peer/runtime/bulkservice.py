@@ -13,9 +13,9 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError, Future
 from typing import Any, NamedTuple
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
+from peer.base.failures import FAILURES
 from peer.errors import AtollError, Corrupt, NotFound, ProtocolError
-from peer.failures import FAILURES
 from peer.replication import fields as f
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.errors import AtollError, Full, StartupError, Unavailable
 from peer.runtime.realenv import SMALL_BYTES, DiskThreads
 from peer.runtime.segment_check import in_thread

@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 from typing import Any
 
-from peer import logs
+from peer.base import logs
+from peer.base.failures import FAILURES
 from peer.errors import ProtocolError
-from peer.failures import FAILURES
 from peer.replication.env import Reply
 from peer.replication.messages import FAILED, JOIN, NAMES, decode
 from peer.replication.replica import Replica

@@ -23,7 +23,7 @@ from typing import Final
 from gossip.errors import GossipError
 from gossip.exchange import STATE, decode, encode_state
 from gossip.messages import SUSPECT
-from peer.addresses import address_text
+from peer.base.addresses import address_text
 from peer.errors import AtollError, Refused, StartupError
 from peer.rpc.peers import Peers
 

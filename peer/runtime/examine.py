@@ -25,7 +25,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from peer import __version__
-from peer.addresses import address_text
+from peer.base.addresses import address_text
+from peer.base.system import exists
 from peer.errors import AtollError, StartupError
 from peer.runtime import preflight, tls_options
 from peer.runtime.cluster_file import known_peers
@@ -33,7 +34,6 @@ from peer.runtime.selftest import TRIALS, try_packages
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, WANTED_OPEN_FILES, DataDir
 from peer.storage.syscalls import fallocate, file_system, punch_hole
-from peer.system import exists
 from peer.tls.certificates import Certificates, Files
 
 OK: Final = "ok"

@@ -8,8 +8,8 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 
-from peer.buffers import BufferPool, release_heap
-from peer.failures import FAILURES
+from peer.base.buffers import BufferPool, release_heap
+from peer.base.failures import FAILURES
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
 from peer.storage.sqlite import SqliteRows

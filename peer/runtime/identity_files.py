@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import os
 
+from peer.base.system import exists
 from peer.errors import StartupError
 from peer.runtime import advertise
 from peer.runtime.settings import PEER_FILE, PeerConfig
 from peer.storage.datadir import CLUSTER_FILE, KEY_FILE, ROOT_FILE, DataDir, read_cluster_key
-from peer.system import exists
 from ring.epoch import Epoch
 
 

@@ -18,7 +18,7 @@ from typing import Any
 
 from gossip.record import Record
 from peer import __version__
-from peer.addresses import address_text
+from peer.base.addresses import address_text
 from peer.errors import AtollError, Conflict, Full, Invalid, NotFound, Refused, StartupError, Unavailable
 from peer.membership.service import Membership
 from peer.replication.agreement.levels import READS

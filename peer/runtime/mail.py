@@ -9,10 +9,10 @@ from peer.accounts.hook import CodeHook
 from peer.accounts.mails import Mail
 from peer.accounts.outbox import Carrier
 from peer.accounts.smtp import Smtp
+from peer.base.textfile import read_text
 from peer.errors import Invalid, StartupError
 from peer.runtime.settings import SMTP_LOG, PeerConfig
 from peer.status.journal import ADMIN, INFO, MAIL, Journal
-from peer.textfile import read_text
 
 log = logging.getLogger("atoll.mail")
 

@@ -12,7 +12,7 @@ from functools import partial
 
 from peer import __version__
 from peer.accounts.first import make_first
-from peer.addresses import address_text
+from peer.base.addresses import address_text
 from peer.errors import AtollError, StartupError
 from peer.membership.service import Membership, Transport
 from peer.replication import meta

@@ -9,7 +9,7 @@ import os
 import socket
 from urllib.parse import urlsplit
 
-from peer.addresses import is_loopback
+from peer.base.addresses import is_loopback
 from peer.errors import StartupError
 from peer.runtime.settings import PeerConfig, remembered
 from peer.storage.datadir import DataDir

@@ -13,9 +13,9 @@ from functools import partial
 from itertools import islice
 from typing import Any, TypeVar
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
+from peer.base.failures import caught, in_short
 from peer.errors import AtollError, Unavailable
-from peer.failures import caught, in_short
 from peer.replication.env import Awaited
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, payload_name

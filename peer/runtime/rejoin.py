@@ -29,6 +29,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, NoReturn
 
+from peer.base.system import exists
 from peer.errors import AtollError, StartupError, Unavailable
 from peer.membership.addressbook import AddressBook
 from peer.recovery.override import write_ring
@@ -40,7 +41,6 @@ from peer.runtime.join import join, member_of
 from peer.runtime.settings import PEER_FILE, PeerConfig, damaged_message
 from peer.storage.datadir import RETURN_FILE, DataDir
 from peer.storage.durable import sync_directory
-from peer.system import exists
 from ring.epoch import Epoch
 
 log = logging.getLogger("atoll.peer")

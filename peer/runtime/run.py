@@ -16,10 +16,10 @@ import signal
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from peer import logs
-from peer.addresses import address_text
+from peer.base import logs
+from peer.base.addresses import address_text
+from peer.base.failures import FAILURES
 from peer.errors import AtollError, Corrupt, Full, StartupError
-from peer.failures import FAILURES
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.departure import Evicted, Overruled, Removed
 from peer.runtime import (

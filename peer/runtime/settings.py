@@ -24,11 +24,11 @@ from typing import Any, get_args, get_type_hints
 from urllib.parse import urlsplit
 
 from gossip.record import HOST_BYTES, NAME_BYTES
-from peer.addresses import Network, address_text
+from peer.base.addresses import Network, address_text
+from peer.base.etag import DEFAULT_CHUNK_BYTES
+from peer.base.system import is_file
 from peer.errors import Invalid, StartupError
-from peer.etag import DEFAULT_CHUNK_BYTES
 from peer.http.limits import HttpLimits
-from peer.system import is_file
 from ring.hashing import DEFAULT_PARTITION_POWER, MAX_PARTITION_POWER, MIN_PARTITION_POWER
 from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT
 from ring.table import MAX_REPLICAS
@@ -42,7 +42,7 @@ SMTP_LOG = "log"
 REGISTRATION = ("off", "confirm", "open")
 MIN_CHUNK_BYTES = 64 * 1024
 MAX_CHUNK_BYTES = DEFAULT_CHUNK_BYTES
-"""A buffer of the pools holds one chunk of at most this size (peer/buffers.py)."""
+"""A buffer of the pools holds one chunk of at most this size (peer/base/buffers.py)."""
 
 LIMITS: dict[str, tuple[str, float, float, str]] = {
     "idle_body_s": ("--idle-body", 1, 3600, "s"),
@@ -136,7 +136,7 @@ class PeerConfig:
     """Serve /metrics without credentials."""
     log_level: str = "info"
     log_format: str = "auto"
-    """The format of the log (`peer.logs`). "auto" is text on a terminal, JSON otherwise."""
+    """The format of the log (`peer.base.logs`). "auto" is text on a terminal, JSON otherwise."""
 
     # Limits of the API (peer.http.limits.HttpLimits says what each does).
     idle_body_s: float = _HTTP.idle_body_s

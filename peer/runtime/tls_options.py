@@ -8,10 +8,10 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from peer.base.system import exists
 from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.storage.datadir import CA_FILE
 from peer.storage.durable import write_file
-from peer.system import exists
 from peer.tls.authority import LIFE, Authority
 from peer.tls.certificates import Certificates, Files, Issued
 

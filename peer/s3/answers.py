@@ -9,10 +9,10 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from peer.base.times import iso_millisecond
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.xml import XML_TYPE, Xml, document, element, escaped
-from peer.times import iso_millisecond
 
 NO_CONTENT = 204
 _PLAIN = re.compile(rb"[A-Za-z0-9_.~/*-]*")

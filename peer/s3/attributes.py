@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from peer.etag import shown_etag
+from peer.base.etag import shown_etag
 from peer.http.headers import http_time
 from peer.objects.heads import Head
 from peer.objects.store import DeleteMarker

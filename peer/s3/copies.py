@@ -11,8 +11,8 @@ from aiohttp import web
 from multidict import CIMultiDict
 
 from peer.accounts.principal import READ
+from peer.base.etag import shown_etag
 from peer.errors import Invalid, NotFound
-from peer.etag import shown_etag
 from peer.http.ranges import Span
 from peer.http.urls import decode_segment
 from peer.objects.callers import acting_for, unrestricted

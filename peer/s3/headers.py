@@ -6,7 +6,7 @@ import re
 from collections.abc import Container, Iterable, Mapping
 from typing import Any
 
-from peer.etag import shown_etag
+from peer.base.etag import shown_etag
 from peer.http.conditions import read_status
 from peer.http.conditions import write_conditions as plain_conditions
 from peer.http.headers import content_type_of, metadata_of

@@ -6,7 +6,7 @@ from functools import lru_cache
 
 from aiohttp import web
 
-from peer.etag import shown_etag
+from peer.base.etag import shown_etag
 from peer.objects.heads import Head
 from peer.objects.listing import Listing, list_objects
 from peer.objects.pages import MAX_LIMIT

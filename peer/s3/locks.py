@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 from aiohttp import web
 
+from peer.base.times import LAST_SECOND
 from peer.errors import Denied, Invalid
 from peer.objects.heads import Head
 from peer.objects.locks import COMPLIANCE, DAYS_MOST, GOVERNANCE, LOCK, UNLOCKED, Default, Lock, no_locks
@@ -17,7 +18,6 @@ from peer.s3.errors import S3Error
 from peer.s3.rights import may
 from peer.s3.versions import version_of
 from peer.s3.xml import Node, Xml, element, malformed
-from peer.times import LAST_SECOND
 
 ENABLED: Final = "x-amz-bucket-object-lock-enabled"
 MODE, UNTIL, HOLD = (

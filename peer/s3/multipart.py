@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from aiohttp import web
 
+from peer.base.etag import shown_etag
 from peer.errors import NotFound
-from peer.etag import shown_etag
 from peer.http.ranges import Span
 from peer.objects.completion import PartsSeal, RequestedPart
 from peer.objects.heads import ACL, Found

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from aiohttp import hdrs, web
 
+from peer.base.etag import shown_etag
 from peer.errors import Invalid
-from peer.etag import shown_etag
 from peer.http.conditions import read_status
 from peer.http.errors import RangeNotSatisfiable
 from peer.http.headers import header_of, http_time, object_headers, sendable

@@ -7,6 +7,7 @@ from contextlib import suppress
 from aiohttp import hdrs, web
 from multidict import istr
 
+from peer.base.times import SECOND_US
 from peer.errors import AtollError, NotFound
 from peer.http.bodies import Body
 from peer.http.context import Call
@@ -22,7 +23,6 @@ from peer.s3.rights import hides
 from peer.s3.routes import READS, TAKEN, Operation, operation_of, query_of
 from peer.s3.senders import known_sender
 from peer.s3.signature import authenticate
-from peer.times import SECOND_US
 
 EXPECTED_OWNER = istr("x-amz-expected-bucket-owner")
 

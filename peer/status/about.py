@@ -7,7 +7,7 @@ import time
 from dataclasses import asdict
 from typing import Any
 
-from peer.failures import FAILURES
+from peer.base.failures import FAILURES
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.status.interface import interface_of
@@ -21,7 +21,7 @@ def about(sources: Sources) -> dict[str, Any]:
     ring.
 
     Peers of older versions may lack these keys: `traffic`, `durations`, `pending`, `believes`, `heard_s`, `called_at`,
-    `forgetful`, `journal`, `wall_us`, `encryption`, `failing` (`peer.failures`), `network` (`interface`),
+    `forgetful`, `journal`, `wall_us`, `encryption`, `failing` (`peer.base.failures`), `network` (`interface`),
     `notifications` and `service` (`Service.look`).
 
     `pending` is a bitmap of the partitions that still move here. `forgetful` has the members that lost their databases

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from peer.remedies import REMEDIES, names, remedy
+from peer.base.remedies import REMEDIES, names, remedy
 from peer.status.health import CALLED_AT
 from peer.status.members import LIVING
 

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
+from peer.base.times import iso_time
 from peer.errors import NotFound, Unavailable
 from peer.membership.service import Membership
 from peer.replication import messages
@@ -18,7 +19,6 @@ from peer.status.members import LIVING, Snapshot, flags_of, in_order
 from peer.status.reasons import lacks_master, read_only
 from peer.status.redundancy import Redundancy
 from peer.status.ringview import RingView
-from peer.times import iso_time
 from ring.members import DRAINING, Member
 
 

@@ -23,8 +23,8 @@ from collections import deque
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from peer.base.failures import caught
 from peer.errors import AtollError, Unavailable
-from peer.failures import caught
 from peer.membership.service import MemberView
 from peer.status.cluster import ClusterView
 from peer.status.history import History

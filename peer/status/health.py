@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
-from peer.addresses import address_text
+from peer.base.addresses import address_text
 from peer.replication.quorum import Owners
 from peer.status.members import LIVING, SKEW_S, Snapshot
 from peer.status.reasons import Sentence, counted, reasons_of, warnings_of

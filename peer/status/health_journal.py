@@ -11,8 +11,8 @@ import logging
 from collections.abc import Mapping
 from typing import Any, NoReturn
 
+from peer.base.failures import caught
 from peer.errors import AtollError
-from peer.failures import caught
 from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
 from peer.status.health import skew_of

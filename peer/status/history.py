@@ -15,9 +15,10 @@ from collections import deque
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Final, NamedTuple, NoReturn
 
-from peer.durations import REQUEST_S, quantile_s
+from peer.base.durations import REQUEST_S, quantile_s
+from peer.base.failures import caught
+from peer.base.times import iso_time
 from peer.errors import AtollError
-from peer.failures import caught
 from peer.replication import messages
 from peer.replication.env import Reply
 from peer.replication.messages import HISTORY, OK
@@ -26,7 +27,6 @@ from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
 from peer.status.members import in_order
 from peer.status.rates import errors_in, requests_in
-from peer.times import iso_time
 
 EVERY_S: Final = 10
 KEPT: Final = 360

@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Any, NamedTuple
 
+from peer.base.times import iso_time
 from peer.replication import messages
 from peer.replication.env import Reply
 from peer.replication.messages import LOG, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.status.members import in_order
-from peer.times import iso_time
 from ring.members import Member
 
 KEPT = 1000

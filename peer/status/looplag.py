@@ -18,7 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from peer.durations import LAG_S, Durations
+from peer.base.durations import LAG_S, Durations
 
 log = logging.getLogger(__name__)
 

@@ -14,7 +14,7 @@ from functools import cached_property
 from statistics import median_low
 from typing import Any
 
-from peer.addresses import address_text
+from peer.base.addresses import address_text
 from peer.membership.service import MemberView
 from peer.replication.agreement.levels import READS
 from peer.status import reasons

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from peer.times import iso_time
+from peer.base.times import iso_time
 
 Report = tuple[str, Mapping[str, Any], Iterable[str]]
 """A peer's name, what it reports about itself ({} if it did not answer just now), and its flags in gossip."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from peer.remedies import listed
+from peer.base.remedies import listed
 from peer.status.reasons import read_only
 from ring.epoch import Epoch
 

@@ -9,8 +9,8 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any, NoReturn
 
-from peer.addresses import address_text
-from peer.failures import caught
+from peer.base.addresses import address_text
+from peer.base.failures import caught
 from peer.membership.service import MemberView
 from peer.status.journal import DAMAGE, DISK, ERROR, INFO, MEMBERSHIP, PROCESS, REPAIR, RING, WARNING, Journal
 from peer.status.reasons import counted

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from peer.buffers import BufferStats
-from peer.remedies import listed
+from peer.base.buffers import BufferStats
+from peer.base.remedies import listed
 from peer.status.reasons import Report, Sentence
 
 REPEATS = 3

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from peer.buffers import BufferPool
+from peer.base.buffers import BufferPool
 from peer.membership.service import Membership
 from peer.objects.bucketkeys import BucketKeys
 from peer.replication.chunks.coordinator import Chunks

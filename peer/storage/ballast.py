@@ -14,9 +14,9 @@ import threading
 from pathlib import Path
 from typing import Protocol
 
+from peer.base.system import exists
 from peer.storage.durable import sync_directory
 from peer.storage.syscalls import NO_ROOM_ERRNOS, fallocate
-from peer.system import exists
 
 log = logging.getLogger(__name__)
 

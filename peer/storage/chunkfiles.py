@@ -20,8 +20,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from peer import system
-from peer.buffers import HEADER_BYTES, Buffer
+from peer.base import system
+from peer.base.buffers import HEADER_BYTES, Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, StartupError, Unavailable
 from peer.storage.durable import end_process
 from peer.storage.monitor import DiskMonitor

@@ -16,12 +16,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from peer.base.system import exists, is_dir
+from peer.base.textfile import read_text
 from peer.errors import Invalid, StartupError
 from peer.storage.ballast import Ballast
 from peer.storage.durable import write_file
 from peer.storage.syscalls import NO_ROOM_ERRNOS, file_system
-from peer.system import exists, is_dir
-from peer.textfile import read_text
 
 log = logging.getLogger(__name__)
 

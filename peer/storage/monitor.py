@@ -23,10 +23,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from statistics import median_low
 
-from peer.durations import DISK_S, Durations
+from peer.base.durations import DISK_S, Durations
+from peer.base.system import is_dir
 from peer.storage.durable import end_process
 from peer.storage.syscalls import NO_ROOM_ERRNOS
-from peer.system import is_dir
 
 log = logging.getLogger(__name__)
 

@@ -16,13 +16,13 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
-from peer.buffers import HEADER_BYTES, Buffer
+from peer.base.buffers import HEADER_BYTES, Buffer
+from peer.base.system import exists
 from peer.errors import Corrupt, NotFound
 from peer.storage.records import Extent, payload_name, unpack_header
 from peer.storage.rows import Key
 from peer.storage.segmentdir import records_in
 from peer.storage.sqlite_connections import GET, SCAN
-from peer.system import exists
 
 PAGE_ROWS = 1000
 _ENDINGS = ("", "-wal", "-shm")

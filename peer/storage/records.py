@@ -21,7 +21,7 @@ from dataclasses import dataclass
 
 from blake3 import blake3
 
-from peer.buffers import HEADER_BYTES, PAGE_BYTES
+from peer.base.buffers import HEADER_BYTES, PAGE_BYTES
 
 MAGIC = b"ATOLLCHK"
 FORMAT = 1

@@ -15,13 +15,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from peer import system
-from peer.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
+from peer.base import system
+from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
+from peer.base.system import exists
 from peer.errors import StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.records import Extent, payload_name, record_bytes, unpack_header
 from peer.storage.syscalls import NO_ROOM_ERRNOS, data_end, fallocate, file_system, punch_hole
-from peer.system import exists
 
 log = logging.getLogger(__name__)
 

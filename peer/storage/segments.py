@@ -37,7 +37,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
 
-from peer.buffers import PAGE_BYTES
+from peer.base.buffers import PAGE_BYTES
 from peer.errors import Full
 from peer.storage.records import Extent, record_bytes
 

@@ -12,10 +12,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from peer.base.system import exists
 from peer.errors import Corrupt, StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.rows import BYTES_TABLES, INT_TABLES, TABLES, Key, Write
-from peer.system import exists
 
 FORMATS = (3, 4, 5)
 """The database formats that this version opens. A new database has the first; `Writer.write` may raise it.

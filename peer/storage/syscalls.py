@@ -12,7 +12,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from peer import system
+from peer.base import system
 
 NO_ROOM_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 """Errors of a write that found no room: the disk is full, or the user's quota is used up."""

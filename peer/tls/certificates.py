@@ -25,9 +25,9 @@ from typing import Any, NoReturn, Protocol
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
-from peer import system
+from peer.base import system
+from peer.base.textfile import plain_bytes
 from peer.errors import Invalid, StartupError
-from peer.textfile import plain_bytes
 
 log = logging.getLogger(__name__)
 

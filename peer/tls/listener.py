@@ -14,8 +14,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import NoReturn
 
-from peer.accepting import accept
-from peer.failures import caught
+from peer.base.accepting import accept
+from peer.base.failures import caught
 from peer.tls.certificates import Certificates
 
 log = logging.getLogger(__name__)

@@ -27,7 +27,7 @@ from tests.screens.content import Content, fill
 from tests.screens.scenes import SCENES, Scene
 from tests.screens.taking import Stage
 from tests.waiting import wait_until
-from tools.devlayout import Layout, live_pid, peer_environment
+from tools.dev.layout import Layout, live_pid, peer_environment
 
 SIZES = ((1440, 900), (900, 900), (390, 844))
 THEMES = ("light", "dark")

@@ -22,7 +22,7 @@ from tests.screens.__main__ import VICTIM, dev_cluster, kill
 from tests.screens.content import fill
 from tests.screens.scenes import SCENES
 from tests.screens.taking import Stage
-from tools.background import Background
+from tools.sim.background import Background
 
 SIZE = (1440, 1020)
 OBJECT_BYTES = 20_000

@@ -7,9 +7,9 @@ import sys
 from functools import partial
 from pathlib import Path
 
-from tools import devrun
-from tools.devcluster import DevCluster
-from tools.devlayout import Layout, Place, peer_command
+from tools.dev import run as devrun
+from tools.dev.cluster import DevCluster
+from tools.dev.layout import Layout, Place, peer_command
 
 
 def command(place: Place, layout: Layout) -> list[str]:

@@ -145,7 +145,7 @@ def run_and_print(options: Options) -> None:
     from tools.bench.run import Access, progress_to_stderr, run
     from tools.bench.target import BenchError, NobodyAnswersError
     from tools.cli import session
-    from tools.devlayout import DevError
+    from tools.dev.layout import DevError
 
     asked = common_options.current()
     access = None

@@ -58,7 +58,7 @@ async def run(options: Options, access: Access | None, progress: Progress) -> Re
     workload runs. With `options.floor`, first measure the machine without Atoll. What was stored is deleted if
     possible; `options.keep` leaves the bucket in an existing cluster.
 
-    Raises BenchError, or tools.devlayout.DevError if the temporary cluster cannot start.
+    Raises BenchError, or tools.dev.layout.DevError if the temporary cluster cannot start.
     """
     writes = options.floor or options.start
     with _directory(options.scratch) if writes else nullcontext(options.scratch) as directory:
@@ -144,8 +144,8 @@ async def own_cluster(
 ) -> AsyncIterator[Access]:
     """Run a temporary cluster of real peers in `directory`, and yield how to reach it. Its files stay after it has
     stopped. Raises DevError."""
-    from tools.devcluster import DevCluster
-    from tools.devlayout import Layout, free_port
+    from tools.dev.cluster import DevCluster
+    from tools.dev.layout import Layout, free_port
 
     layout = Layout(directory / "cluster", peers, free_port(peers), min(peers, 3), "auto" if tls else "")
     cluster = DevCluster(layout)

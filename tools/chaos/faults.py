@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from tools.chaos.ailments import SlowDisk, make_read_only, make_writable
 from tools.chaos.machines import Machines
-from tools.rot import fill_disk, flip_bits
+from tools.dev.rot import fill_disk, flip_bits
 
 FLIPS = 40
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from peer.client.sync import Client
 from tools.chaos.ailments import SlowDisk, make_writable
 from tools.chaos.network import Network
-from tools.devcluster import LAUNCHER
-from tools.devlayout import (
+from tools.dev.cluster import LAUNCHER
+from tools.dev.layout import (
     HOST,
     DevError,
     Layout,

@@ -14,7 +14,7 @@ from tools.chaos.machines import Machines
 from tools.chaos.mixed import Filling, MixedLoad
 from tools.chaos.network import Network, NoNetwork
 from tools.chaos.watch import await_whole
-from tools.devlayout import DevError
+from tools.dev.layout import DevError
 
 WAYS = ("kill", "freeze", "drop")
 CHUNK_BYTES = 1 << 20

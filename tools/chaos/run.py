@@ -17,7 +17,7 @@ from tools.chaos.load import Load, availability, longest_outage_s
 from tools.chaos.machines import Machines, NoDisk, small_disk
 from tools.chaos.network import Network, NoNetwork
 from tools.chaos.watch import Watch, await_whole, moved_bytes
-from tools.devlayout import DevError
+from tools.dev.layout import DevError
 
 CHUNK_BYTES = 128 * 1024
 HEAL_S = 120.0

@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from peer.errors import AtollError
 from peer.recovery.audit import Audit, Lacking, audit
-from tools.background import Background
 from tools.chaos.machines import Machines
+from tools.sim.background import Background
 
 EVERY_S = 1.0
 POLL_S = 0.1

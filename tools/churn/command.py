@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import click
 
 from tools.churn.run import Options, Result, Run
-from tools.hours import VirtualHours
+from tools.sim.hours import VirtualHours
 
 STORY_LINES = 60
 

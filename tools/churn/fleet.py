@@ -12,7 +12,7 @@ from ring.epoch import Epoch
 from ring.members import Member
 from ring.placement import place
 from tools.churn.machine import CLUSTER, Machine, Process, Surroundings
-from tools.gossip_air import Air, Node
+from tools.sim.gossip_air import Air, Node
 from tools.sim.loop import VirtualLoop
 from tools.sim.network import SimNetwork
 from tools.sim.story import Story

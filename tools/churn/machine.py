@@ -29,9 +29,9 @@ from peer.runtime.join import LeftOut, admit, check_membership, join
 from peer.runtime.settings import PeerConfig
 from ring.epoch import Epoch
 from ring.members import Member
-from tools.gossip_air import Air, Node, address_of
 from tools.sim.disk import DiskTraits, SimDisk, SimRows
 from tools.sim.env import SimEnv
+from tools.sim.gossip_air import Air, Node, address_of
 from tools.sim.loop import VirtualLoop
 from tools.sim.network import SimNetwork
 from tools.sim.story import Story

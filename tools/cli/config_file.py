@@ -23,8 +23,8 @@ from typing import Any
 
 import click
 
+from peer.base.textfile import read_text
 from peer.errors import Invalid
-from peer.textfile import read_text
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,7 @@ from tools.cli.exits import DEGRADED, DOWN, remedy, sentence
 from tools.cli.output import Records, clean, count_text, write
 from tools.cli.peer_command import Choice, need_key, peer_options
 from tools.cli.session import client_of, note, resolve
-from tools.devowner import owner_of
+from tools.dev.owner import owner_of
 
 SHOWN = frozenset({"data", "host", "port", "join"})
 """The options of `atoll peer` that --help lists here. The others are accepted as well."""

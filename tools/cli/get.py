@@ -11,12 +11,12 @@ from typing import BinaryIO
 
 import click
 
+from peer.base.system import is_dir
 from peer.client.download import Download
 from peer.client.files import open_stream, through_links
 from peer.client.model import ObjectInfo, Prefix
 from peer.client.sync import Client
 from peer.errors import AtollError, NotFound
-from peer.system import is_dir
 from tools.cli.candidates import objects
 from tools.cli.common_options import connects
 from tools.cli.describing import of_version

@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
+from peer.base.system import exists, is_file
 from peer.runtime import settings
-from peer.system import exists, is_file
 from tools.cli.common_options import Folder, current, lists
 from tools.cli.exits import USAGE
 from tools.cli.output import Column, emit

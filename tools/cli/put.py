@@ -12,12 +12,12 @@ from typing import BinaryIO
 
 import click
 
+from peer.base.system import is_dir, is_file
 from peer.client.bodies import SHRANK
 from peer.client.model import Stored
 from peer.client.parts import worth_parts
 from peer.client.sync import Client
 from peer.errors import Invalid, NotFound
-from peer.system import is_dir, is_file
 from tools.cli.candidates import files_then_objects
 from tools.cli.common_options import connects, lists
 from tools.cli.describing import headers_in, pairs_in

@@ -9,10 +9,10 @@ from typing import Any, TextIO
 
 import click
 
+from peer.base.system import exists
 from peer.errors import AtollError, Conflict, Corrupt
 from peer.recovery.export import Export, Found
 from peer.recovery.override import Override, plan, write
-from peer.system import exists
 from tools.cli.common_options import lists
 from tools.cli.exits import NOT_FOUND, PARTLY, UnsafeRefusal
 from tools.cli.filetimes import modified_ns

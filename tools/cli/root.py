@@ -23,8 +23,8 @@ from tools.cli.output import clean_lines
 COMMANDS: dict[str, tuple[str, str]] = {
     "peer": ("tools.cli.peer_command:peer", "Run one peer in the foreground."),
     "init": ("tools.cli.init_command:init", "Found a cluster once, for containers."),
-    "dev": ("tools.dev:dev", "Found and run a local cluster."),
-    "demo": ("tools.demo:demo", "A tour: found, store, kill, read back, heal."),
+    "dev": ("tools.dev.command:dev", "Found and run a local cluster."),
+    "demo": ("tools.dev.demo:demo", "A tour: found, store, kill, read back, heal."),
     "status": ("tools.cli.status:status", "The state of the cluster."),
     "health": ("tools.cli.status:health", "Exit 0 healthy, 10 degraded, 11 unavailable."),
     "events": ("tools.cli.events:events", "Events, as they happen."),

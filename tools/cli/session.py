@@ -14,12 +14,12 @@ from urllib.parse import urlsplit
 
 import click
 
+from peer.base.textfile import read_text, text_of
 from peer.client.attempts import PATIENCE_S
 from peer.client.peers import normal_url
 from peer.client.profile import Profile, config_path, load_profile, read_profiles
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Invalid, NotFound
-from peer.textfile import read_text, text_of
 from tools.cli.common_options import Settings, current
 from tools.cli.exits import UnsafeRefusal
 from tools.cli.output import clean_lines

@@ -12,17 +12,17 @@ from tools.cli.common_options import of
 from tools.cli.root import LazyGroup, adopt
 
 _SIMULATORS = {
-    "gossip": ("tools.gossip_sim:gossip_sim", "Membership: detection, false deaths, traffic."),
+    "gossip": ("tools.sim.gossip_sim:gossip_sim", "Membership: detection, false deaths, traffic."),
     "ring-churn": (
         "tools.churn.command:ring_churn",
         "Hundreds of members that come and go: gossip and ring.",
     ),
-    "ring": ("tools.ring_table:ring_table", "Placement: balance and movement."),
+    "ring": ("tools.sim.ring_table:ring_table", "Placement: balance and movement."),
 }
 
 
 class SimGroup(LazyGroup):
-    """The simulators in `_SIMULATORS`, and those of tools.sim_command, whose own options are also options of this group."""
+    """The simulators in `_SIMULATORS`, and those of tools.sim.command, whose own options are also options of this group."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Give the group the options of `sim registers`, then parse. To save a slow import, the options are left out if
@@ -60,7 +60,7 @@ class SimGroup(LazyGroup):
 
 def _replication() -> click.Group:
     """The simulators of replication, imported when needed."""
-    group = adopt(import_module("tools.sim_command").sim)
+    group = adopt(import_module("tools.sim.command").sim)
     assert isinstance(group, click.Group)
     return group
 

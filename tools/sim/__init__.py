@@ -11,6 +11,10 @@ Runs:
     version_world    random schedules of that model
     batch, object_batch    many seeds: totals of faults and safeguards
     result, story, spell   the result of a run, and its events in words
+    command          `atoll sim`
+    hours, background      the progress of long runs, from a thread
+    gossip_sim, gossip_world, gossip_air    gossip alone, with thousands of members
+    ring_table       figures of the ring
 
 Clients and faults:
     workload         clients that remember every answer

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
 from peer.errors import AtollError, NotFound, Unavailable
 from peer.replication import fields
 from peer.replication.chunks.store import ChunkStore

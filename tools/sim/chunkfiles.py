@@ -12,7 +12,7 @@ from functools import partial
 
 from blake3 import blake3
 
-from peer.buffers import HEADER_BYTES, PAGE_BYTES
+from peer.base.buffers import HEADER_BYTES, PAGE_BYTES
 from peer.errors import Corrupt, Full, NotFound
 from peer.storage.records import Extent, pack_header, record_bytes, unpack_header
 from peer.storage.segments import Create, Limits, Operation, Punch, Remove, Seal, Segments, Sync

@@ -12,7 +12,7 @@ from itertools import islice
 
 from blake3 import blake3
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.storage.records import Extent
 from tools.sim.cluster import SimPeer

@@ -12,7 +12,7 @@ from functools import partial
 
 from peer.accounts.counting import Counting
 from peer.accounts.usage import Usage, lacks_of
-from peer.buffers import BufferPool
+from peer.base.buffers import BufferPool
 from peer.notifications.sender import Sender
 from peer.objects.naming import NAMING
 from peer.objects.store import Objects

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
 from peer.errors import AtollError, Corrupt, NotFound, Refused, Unavailable
 from peer.replication.chunks.shared import Shared, error_of, has_none, silent_ones, summary_of
 from peer.replication.env import Cancellable

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound, Unavailable
 from peer.replication.chunks.shared import Shared, error_of, silent_ones, summary_of
 from peer.replication.chunks.store import SMALL_BYTES

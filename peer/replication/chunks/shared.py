@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Protocol
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Cancellable, Cluster, Done, Env, Reply

@@ -28,7 +28,7 @@ from typing import Any, Protocol
 
 from blake3 import blake3
 
-from peer.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.rows import (

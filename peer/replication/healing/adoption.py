@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.errors import AtollError
 from peer.replication import meta
 from peer.replication.chunks.store import ChunkStore

@@ -25,7 +25,7 @@ from typing import Any
 
 import msgpack
 
-from peer.buffers import Buffer
+from peer.base.buffers import Buffer
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication import meta
 from peer.replication.chunks.rows import LIVE, LOST, NAME_END, chunk_key, decode_chunk_row, decode_reference

@@ -15,7 +15,7 @@ from click.core import ParameterSource
 from tools.cli.common_options import Folder
 
 if TYPE_CHECKING:
-    from tools.devlayout import Layout, Place
+    from tools.dev.layout import Layout, Place
 
 DATA = Path("atoll-data")
 
@@ -84,7 +84,7 @@ def dev(
                     f"--{name} belongs to `atoll dev` itself; `dev {context.invoked_subcommand}` does not take it"
                 )
     if context.invoked_subcommand is None:
-        from tools.devrun import run
+        from tools.dev.run import run
 
         with _as_command_errors():
             run((data or DATA).absolute(), peers, port, replicas, tls, plain=plain)
@@ -99,7 +99,7 @@ def start(context: click.Context, peer: str, data: Path | None) -> None:
 
     A dead peer is started only while `atoll dev` runs, which shows it and stops it with the others.
     """
-    from tools.devlayout import dev_socket, is_frozen, live_pid, signal_peer
+    from tools.dev.layout import dev_socket, is_frozen, live_pid, signal_peer
 
     layout, place = _find(context, data, peer)
     pid = live_pid(place)
@@ -112,8 +112,8 @@ def start(context: click.Context, peer: str, data: Path | None) -> None:
     _must_run(layout)
     if pid is not None:
         raise click.ClickException(f"{place.name} is running already, pid {pid}")
-    from tools.devrun import start_one
-    from tools.devserver import ask
+    from tools.dev.run import start_one
+    from tools.dev.server import ask
 
     with _as_command_errors():
         if listens:
@@ -132,7 +132,7 @@ def start(context: click.Context, peer: str, data: Path | None) -> None:
 @click.pass_context
 def add(context: click.Context, data: Path | None) -> None:
     """Start one more peer. It joins the ring and takes over its share of the data. `atoll dev` must be running."""
-    from tools.devrun import add_one
+    from tools.dev.run import add_one
 
     layout = _layout(context, data)
     _must_run(layout)
@@ -146,7 +146,7 @@ def add(context: click.Context, data: Path | None) -> None:
 @click.pass_context
 def link(context: click.Context, data: Path | None) -> None:
     """Print an address that signs the operator "admin" in. It works once, within 15 minutes."""
-    from tools.devlink import make_link
+    from tools.dev.firstlink import make_link
 
     layout = _layout(context, data)
     with _as_command_errors():
@@ -159,8 +159,8 @@ def link(context: click.Context, data: Path | None) -> None:
 @click.pass_context
 def freeze(context: click.Context, peer: str, data: Path | None) -> None:
     """Freeze a peer with SIGSTOP: it keeps its connections but does not answer. `atoll dev start` resumes it."""
-    from tools.devlayout import is_frozen, live_pid
-    from tools.devview import atoll_command, start_command
+    from tools.dev.layout import is_frozen, live_pid
+    from tools.dev.view import atoll_command, start_command
 
     layout, place = _find(context, data, peer)
     pid = live_pid(place)
@@ -182,7 +182,7 @@ def corrupt(context: click.Context, peer: str, bits: int, data: Path | None) -> 
     them if another peer has an intact replica."""
     import random
 
-    from tools.rot import flip_bits
+    from tools.dev.rot import flip_bits
 
     _, place = _find(context, data, peer)
     flipped = flip_bits(place.directory / "segments", bits, random.Random())
@@ -202,7 +202,7 @@ def corrupt(context: click.Context, peer: str, bits: int, data: Path | None) -> 
 @click.pass_context
 def kill(context: click.Context, peer: str, data: Path | None) -> None:
     """Kill a peer with SIGKILL, like a crash."""
-    from tools.devview import atoll_command, start_command
+    from tools.dev.view import atoll_command, start_command
 
     layout, place = _find(context, data, peer)
     pid = _signal(layout, place, signal.SIGKILL)
@@ -242,7 +242,7 @@ def reset(context: click.Context, data: Path | None) -> None:
 def _ask(layout: Layout, verb: str, peer: str = "") -> None:
     """Ask the running `atoll dev` to carry out `verb` (see `DevServer.do`) on `peer`, and print its answer. Raises
     ClickException if none is running, or if it refuses or does not answer."""
-    from tools.devserver import ask
+    from tools.dev.server import ask
 
     _must_run(layout)
     with _as_command_errors():
@@ -252,7 +252,7 @@ def _ask(layout: Layout, verb: str, peer: str = "") -> None:
 @contextmanager
 def _as_command_errors() -> Iterator[None]:
     """Turn a DevError into an error of the command."""
-    from tools.devlayout import DevError
+    from tools.dev.layout import DevError
 
     try:
         yield
@@ -266,8 +266,8 @@ def _layout(context: click.Context, data: Path | None) -> Layout:
     Without `--data` it is the cluster in ./atoll-data, or, if that is not running, the running one that the profile
     `dev` names. Raises ClickException if no cluster was founded there, or its layout cannot be read.
     """
-    from tools.devlayout import DevError, is_running, load
-    from tools.devprofile import running_elsewhere
+    from tools.dev.layout import DevError, is_running, load
+    from tools.dev.profile import running_elsewhere
 
     given: Path | None = data or (context.parent.params.get("data") if context.parent is not None else None)
     directory = (given or DATA).absolute()
@@ -290,7 +290,7 @@ def _find(context: click.Context, data: Path | None, peer: str) -> tuple[Layout,
 
 def _signal(layout: Layout, place: Place, number: signal.Signals) -> int:
     """Send a signal to a peer and return its pid. Ends the command with an error if the peer is not running."""
-    from tools.devlayout import signal_peer
+    from tools.dev.layout import signal_peer
 
     pid = signal_peer(place, number)
     if pid is None:
@@ -301,7 +301,7 @@ def _signal(layout: Layout, place: Place, number: signal.Signals) -> int:
 def _must_run(layout: Layout) -> None:
     """End the command with an error unless an `atoll dev` runs this cluster: it shows the peers and stops them at the
     end."""
-    from tools.devlayout import is_running
+    from tools.dev.layout import is_running
 
     if not is_running(layout.data):
         raise click.ClickException(

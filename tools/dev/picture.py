@@ -1,4 +1,4 @@
-"""`python -m tools.picture`: saves the picture of `atoll top` in docs/monitoring.md, taken of a live cluster.
+"""`python -m tools.dev.picture`: saves the picture of `atoll top` in docs/monitoring.md, taken of a live cluster.
 
 Founds five peers in a temporary directory, stores objects through one, kills another with SIGKILL, stores more and reads
 everything back through a third. When gossip has noticed the death, it saves what `atoll top` shows as an SVG. Nothing in the
@@ -19,8 +19,8 @@ from pathlib import Path
 import click
 
 from peer.client import AsyncClient
-from tools.devcluster import DevCluster
-from tools.devlayout import DevError, Layout, Place, check_ports, peer_command
+from tools.dev.cluster import DevCluster
+from tools.dev.layout import DevError, Layout, Place, check_ports, peer_command
 from tui.app import TopApp
 from tui.source import Live
 

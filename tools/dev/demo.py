@@ -21,9 +21,9 @@ import click
 from peer.client import AsyncClient, AtollError, ClusterInfo, NotFound
 from tools.cli.exits import sentence
 from tools.cli.output import seconds_text, size_text, write
-from tools.devcluster import DevCluster, Peer
-from tools.devlayout import DevError, Layout, check_ports
-from tools.devrun import signals
+from tools.dev.cluster import DevCluster, Peer
+from tools.dev.layout import DevError, Layout, check_ports
+from tools.dev.run import signals
 
 PEERS = 3
 FILE_BYTES = 8 << 20

@@ -1,6 +1,6 @@
-"""A cluster of gossip state machines on virtual time, for the experiments of `tools/gossip_sim.py`.
+"""A cluster of gossip state machines on virtual time, for the experiments of `tools/sim/gossip_sim.py`.
 
-The same seed repeats a run exactly. The network and the machines are simulated by `tools/gossip_air.py`.
+The same seed repeats a run exactly. The network and the machines are simulated by `tools/sim/gossip_air.py`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from gossip.members import Member
 from gossip.messages import DEAD, SUSPECT
 from gossip.record import Record, encode_record
 from gossip.swim import Swim
-from tools.gossip_air import Air, Node, address_of
+from tools.sim.gossip_air import Air, Node, address_of
 
 CLUSTER: Final = "5e" * 16
 KEY: Final = bytes(range(32))

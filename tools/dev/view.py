@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tools.cli.output import clean
-from tools.devcluster import Peer
-from tools.devlayout import Layout, Place
-from tools.devlink import ADMIN
+from tools.dev.cluster import Peer
+from tools.dev.firstlink import ADMIN
+from tools.dev.layout import Layout, Place
 
 if TYPE_CHECKING:
     from peer.client import SignInLink

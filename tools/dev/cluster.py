@@ -21,7 +21,7 @@ import aiohttp
 
 from peer.client.trust import Trust
 from tools.cli.exits import UNAVAILABLE
-from tools.devlayout import (
+from tools.dev.layout import (
     DevError,
     Layout,
     Place,
@@ -34,7 +34,7 @@ from tools.devlayout import (
     room_for_one,
     signal_peer,
 )
-from tools.devowner import signal_child
+from tools.dev.owner import signal_child
 
 STARTING_POLL_S = 0.05
 FORMING_POLL_S = 0.2
@@ -294,7 +294,7 @@ class DevCluster:
 
     async def _spawn(self, peer: Peer) -> None:
         """Start the peer, or adopt the process that already runs in its directory. A peer that is started here is
-        killed if this process dies (`tools.launch`)."""
+        killed if this process dies (`tools.dev.launch`)."""
         adopted = live_pid(peer.place)
         if adopted is not None:
             peer.pid = adopted

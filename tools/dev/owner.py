@@ -10,7 +10,7 @@ import os
 import signal
 from pathlib import Path
 
-from peer.system import signal_if
+from peer.base.system import signal_if
 
 
 def owner_of(locked: Path, pid_file: Path) -> int | None:

@@ -1,6 +1,6 @@
 """Measures how fast and how reliably gossip notices a death, what that costs, and how stalled members affect the others.
 
-`measure` and `stalls` are the experiments, on a `tools.gossip_world.World`; `gossip_sim` prints their results.
+`measure` and `stalls` are the experiments, on a `tools.sim.gossip_world.World`; `gossip_sim` prints their results.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 import click
 
 from gossip.config import Config
-from tools.gossip_world import World
+from tools.sim.gossip_world import World
 
 
 def expected_failure(loss: float) -> float:

@@ -6,7 +6,7 @@ import os
 import random
 from pathlib import Path
 
-from peer.system import SEEK_DATA
+from peer.base.system import SEEK_DATA
 
 
 def flip_bits(segments: Path, count: int, chance: random.Random) -> int:

@@ -1,4 +1,4 @@
-"""`python -m tools.ring_table`: measures how even the ring is and how little it moves, on real tables.
+"""`python -m tools.sim.ring_table`: measures how even the ring is and how little it moves, on real tables.
 
 For every size, number of zones and kind of weights one cluster is founded. Then one member joins, and, from the same start,
 one leaves. The output is the lowest and the highest load in relation to the fair share (`ring.shares`), the number of

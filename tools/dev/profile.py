@@ -11,8 +11,8 @@ from pathlib import Path
 
 from peer.client.profile import config_path
 from peer.errors import AtollError
-from tools.devlayout import DevError, Layout, is_running, load
-from tools.devlink import ADMIN
+from tools.dev.firstlink import ADMIN
+from tools.dev.layout import DevError, Layout, is_running, load
 
 PROFILE = "dev"
 PLACE_FILE = "dev.place"

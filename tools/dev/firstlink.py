@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 from peer.errors import AtollError, Denied, NotFound
-from tools.devlayout import DevError, Layout, is_awake
+from tools.dev.layout import DevError, Layout, is_awake
 
 if TYPE_CHECKING:
     from peer.client import SignInLink

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING
 import click
 
 from peer.errors import AtollError
-from tools.devcluster import DevCluster, Peer
-from tools.devlayout import (
+from tools.dev.cluster import DevCluster, Peer
+from tools.dev.firstlink import FIRST_S, make_link
+from tools.dev.layout import (
     DevError,
     Layout,
     Place,
@@ -35,11 +36,10 @@ from tools.devlayout import (
     settle,
     take_lock,
 )
-from tools.devlink import FIRST_S, make_link
-from tools.devprofile import dev_profile, for_founder, root_keys
-from tools.devserver import ask, serving
-from tools.devsettings import notices, peer_settings
-from tools.devview import PlainView, panel_lines
+from tools.dev.profile import dev_profile, for_founder, root_keys
+from tools.dev.server import ask, serving
+from tools.dev.settings import notices, peer_settings
+from tools.dev.view import PlainView, panel_lines
 
 if TYPE_CHECKING:
     from peer.client import SignInLink

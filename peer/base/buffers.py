@@ -18,8 +18,8 @@ import weakref
 from collections import deque
 from dataclasses import dataclass
 
+from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.errors import Unavailable
-from peer.etag import DEFAULT_CHUNK_BYTES
 
 HEADER_BYTES = 64
 """Size of a record's header, which precedes the payload. `peer.storage.records` defines its fields."""

@@ -19,9 +19,9 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
+from peer.base.textfile import read_text
 from peer.errors import Invalid
-from peer.textfile import read_text
-from tools.devowner import owner_of, signal_owner
+from tools.dev.owner import owner_of, signal_owner
 
 if TYPE_CHECKING:
     from peer.client.trust import Trust
@@ -34,7 +34,7 @@ MAX_PEERS = 100
 LOG_KEEP_BYTES = 1 << 20
 
 # Benchmarks and tests start peers, too, and the user's other settings must not change their results. `atoll dev` adds
-# those (`tools.devsettings`).
+# those (`tools.dev.settings`).
 PASSED_ON = frozenset({"ATOLL_ROOT_ACCESS_KEY", "ATOLL_ROOT_SECRET_KEY_FILE", "ATOLL_LOG_LEVEL"})
 
 
@@ -228,7 +228,7 @@ def peer_environment(data: Path | None = None) -> dict[str, str]:
     runs the cluster there, if that socket exists.
     """
     kept = {name: value for name, value in os.environ.items() if name in PASSED_ON or name[:6] != "ATOLL_"}
-    ours = str(Path(__file__).resolve().parent.parent)
+    ours = str(Path(__file__).resolve().parents[2])
     kept["PYTHONPATH"] = os.pathsep.join(filter(None, (ours, kept.get("PYTHONPATH"))))
     kept["PYTHONSAFEPATH"] = "1"
     kept["ATOLL_LOG_FORMAT"] = "text"
@@ -240,7 +240,7 @@ def peer_environment(data: Path | None = None) -> dict[str, str]:
 
 
 def socket_link(data: Path) -> Path:
-    """The path of a link to the socket of the `atoll dev` that runs the cluster (`tools.devserver`)."""
+    """The path of a link to the socket of the `atoll dev` that runs the cluster (`tools.dev.server`)."""
     return data / "dev.sock"
 
 

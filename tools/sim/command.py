@@ -21,12 +21,12 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 from rich.table import Table
 
-from tools.hours import VirtualHours
 from tools.sim.batch import ENOUGH_SEEDS, Outcome, Totals, run_seeds
 from tools.sim.chunk_world import CONTROLS as DISK_CONTROLS
 from tools.sim.chunk_world import ChunkResult, run_chunk_seed
 from tools.sim.chunk_world import hunt as hunt_on_disk
 from tools.sim.controls import CONTROLS, hunt, sound
+from tools.sim.hours import VirtualHours
 from tools.sim.object_batch import ENOUGH_OBJECT_SEEDS, object_totals
 from tools.sim.object_controls import OBJECT_CONTROLS, ObjectControl
 from tools.sim.object_controls import hunt as hunt_objects

@@ -28,9 +28,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tools.devcluster import DevCluster, Peer
-from tools.devlayout import DevError, Layout, dev_socket, is_frozen, live_pid, signal_peer, socket_link
-from tools.rot import flip_bits
+from tools.dev.cluster import DevCluster, Peer
+from tools.dev.layout import DevError, Layout, dev_socket, is_frozen, live_pid, signal_peer, socket_link
+from tools.dev.rot import flip_bits
 
 ASKED_S = 10.0
 """How long a connection may take to send its request."""

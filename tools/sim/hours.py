@@ -8,7 +8,7 @@ from rich.console import Console
 from rich.control import Control
 from rich.segment import ControlType
 
-from tools.background import Background
+from tools.sim.background import Background
 from tools.sim.loop import VirtualLoop
 
 SHORTEST_S = 3600.0

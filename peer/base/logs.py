@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from time import monotonic
 from typing import TextIO
 
-from peer.requestid import CURRENT
+from peer.base.requestid import CURRENT
 
 
 class LoggingPeer:

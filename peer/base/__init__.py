@@ -1,0 +1,12 @@
+"""What all rooms share. It imports no room.
+
+buffers              page-aligned buffers for chunks, from pools with a bound
+failures, logs       unexpected errors; the format of the log
+requestid            the client's request that a task works for
+system               the names of `os` and `socket` that differ between builds of Python
+accepting, addresses     listening sockets; hosts and networks
+caches, durations    dicts with a limit; histograms
+etag, times, textfile    formats: ETags, times, the files that people write
+remedies             what an operator can do about each health code
+moved                the released names of modules that have moved
+"""
