@@ -41,15 +41,15 @@ test-pythons: $(DEV)
 	  [ -x $$python ] || $(CONDA) $$home/conda python=$$one; \
 	  $(MAKE) --silent VENV=$$home/venv PYTHON=$$python $$home/venv/.installed; \
 	  $$home/venv/bin/python -VV; \
-	  TOUR_VENV=$$home/venv $(BIN)/python -m pytest tests/test_pythons.py; \
+	  TOUR_VENV=$$home/venv $(BIN)/python -m pytest tests/cluster/peers/test_pythons.py; \
 	done
 
 acceptance: $(DEV)
-	$(BIN)/python -m pytest -m full tests/test_cluster_*.py
+	$(BIN)/python -m pytest -m full tests/cluster/peers
 
 # ceph/s3-tests against three peers; SUITE is a checkout of it. `K=versioning` runs the tests whose names have that word.
 s3-tests: $(DEV) .venv-s3-tests/bin/pytest
-	$(BIN)/python -m tests.s3_suite.run "$(SUITE)" $(if $(K),-k "$(K)")
+	$(BIN)/python -m tests.support.s3_suite.run "$(SUITE)" $(if $(K),-k "$(K)")
 
 .venv-s3-tests/bin/pytest:
 	@test -f "$(SUITE)/requirements.txt" || { echo "make s3-tests SUITE=DIR: DIR is a checkout of ceph/s3-tests"; exit 1; }
@@ -80,12 +80,12 @@ types: $(DEV)
 
 # The pictures in README and docs, taken of live clusters of five (ports from 7500 on). The first takes a quarter of an hour.
 picture: $(DEV)
-	$(BIN)/python -m tests.screens.first docs/control-room.png
+	$(BIN)/python -m tests.support.screens.first docs/control-room.png
 	$(BIN)/python -m tools.dev.picture docs/atoll-top.svg
 
 # Every screen of the console, in build/screens/index.html (ports from 7600 on). `make screens ONLY=drive`: those that begin so.
 screens: $(DEV)
-	$(BIN)/python -m tests.screens build/screens $(ONLY)
+	$(BIN)/python -m tests.support.screens build/screens $(ONLY)
 
 # Newer versions for everybody: resolve them, then commit the files once `make test` has passed.
 COMPILE := uv pip compile --universal --python-version 3.11 --generate-hashes \

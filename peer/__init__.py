@@ -1,6 +1,6 @@
 """One peer of an Atoll cluster: its disk, its connections, its replication and its HTTP surfaces.
 
-Layers, upper ones import lower ones only (tests/test_layers.py keeps it so):
+Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so):
 
     runtime                      one running peer: settings, start, assembly, joining, coming back
     api  s3  metrics             what clients ask for, and Prometheus

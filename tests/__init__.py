@@ -1,0 +1,15 @@
+"""The tests. No test imports another; docs/internals/testing.md says how to run them.
+
+unit/<room>/      no sockets, no processes: `make check`
+sim/              seeded simulations
+cluster/<room>/   real sockets, peers and clients
+browser/          the page in Chromium
+repo/             layers, documents, released names
+support/          all that tests share
+data/             recordings and stored formats
+"""
+
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+FIXTURES = ROOT / "tests" / "data"

@@ -17,9 +17,9 @@ from hypothesis import settings
 
 from peer.base import failures
 from peer.client import Client
-from tests.client_adapter import BlockingAsyncClient
-from tests.cluster_world import ClusterWorld
-from tests.rpc_world import Run
+from tests.support.client_adapter import BlockingAsyncClient
+from tests.support.cluster_world import ClusterWorld
+from tests.support.rpc_world import Run
 
 settings.register_profile("atoll", deadline=None)  # examples may be slow on a busy machine
 settings.load_profile("atoll")

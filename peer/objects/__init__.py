@@ -39,6 +39,6 @@
     pages        what all listings share: prefix, delimiter, positions
     levels       refuses what the ring's format level does not allow yet
 
-May import `peer.replication`, `peer.base.buffers`, `peer.errors`, `peer.base.etag`. The head of an object is a register. It is the
-commit point: all else that an object has (bytes, manifests, references) is durable before. Start at `store`.
+May import `peer.replication`, `peer.base.buffers`, `peer.errors`, `peer.base.etag`. The head of an object is a register.
+It is the commit point: all else that an object has (bytes, manifests, references) is durable before. Start at `store`.
 """

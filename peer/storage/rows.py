@@ -1,7 +1,7 @@
 """Rows: an ordered key-value store with atomic, durable, first-in first-out commits.
 
 All of a peer's metadata lives behind this interface. `sqlite.SqliteRows` implements it on a disk, the
-simulator in memory with crashes. Both pass `tests/storage_contract.py`.
+simulator in memory with crashes. Both pass `tests/support/storage_contract.py`.
 
 What a caller may rely on:
 

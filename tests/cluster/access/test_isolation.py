@@ -1,0 +1,552 @@
+"""No route of the API and no S3 operation reveals another tenant's buckets, objects or accounts, except that a bucket name
+is taken.
+
+TABLE has every route. Each is requested for data of tenant A, and for names that do not exist. A sender without access must
+get the same answer to both, without any of A's data. At the end A's data are unchanged. The S3 operations come from their
+own table, so that new ones are tested, too.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import http.client
+import json
+import re
+import secrets
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
+
+import pytest
+from botocore.auth import S3SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+
+from peer.api.routes import ROUTES
+from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
+from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.webhook_world import Hook
+
+PASSWORD = "correct horse"
+OPEN, OPERATORS, OWN, CONTENTS = "open", "for operators", "one's own", "contents of a bucket"
+
+
+class Try(NamedTuple):
+    """A request to a route. <bucket>, <user> and so on stand for A's names or for unused ones, <own> for the sender's own
+    bucket."""
+
+    kind: str
+    query: str = ""
+    body: Any = None
+    path: str = ""
+    """The path to request instead of the route."""
+    narrowed: int = 403
+    """The status for a key of A that may only read below `open/` and write below `in/`."""
+
+
+def contents(query: str = "", body: Any = None, path: str = "", narrowed: int = 403) -> Try:
+    return Try(CONTENTS, query, body, path, narrowed)
+
+
+FORM = '--B\r\nContent-Disposition: form-data; name="file"; filename="known"\r\n\r\nstolen\r\n--B--\r\n'
+UPLOAD = "/v1/buckets/<bucket>/uploads/partly"
+TABLE: dict[str, tuple[Try, ...]] = {
+    **dict.fromkeys(
+        (
+            *("GET /health", "HEAD /health", "GET /ready", "HEAD /ready", "GET /health/cluster", "HEAD /health/cluster"),
+            *("GET /ca.pem", "HEAD /ca.pem"),
+        ),
+        (Try(OPEN),),
+    ),
+    "POST /v1/auth/register": (
+        Try(OPEN, body={"user": "<new>", "email": "<email>", "password": PASSWORD}),
+        Try(OPEN, body={"code": "000000"}),
+    ),
+    "POST /v1/auth/login": (
+        Try(OPEN, body={"user": "<user>", "password": "wrong horse"}),
+        Try(OPEN, body={"user": "<email>", "password": "wrong horse"}),
+    ),
+    "POST /v1/auth/link": (Try(OPEN, body={"link": "a" * 32}),),
+    "POST /v1/auth/code": (Try(OPEN, body={"challenge": "x", "code": "000000"}),),
+    "POST /v1/auth/reset": (Try(OPEN, body={"user": "<user>"}), Try(OPEN, body={"user": "<email>"})),
+    "GET /s/{token}": (Try(OPEN, path="/s/<share>"),),
+    "HEAD /s/{token}": (Try(OPEN, path="/s/<share>"),),
+    "GET /s/{token}/{key}": (Try(OPEN, path="/s/<share>/known"),),
+    "HEAD /s/{token}/{key}": (Try(OPEN, path="/s/<share>/known"),),
+    "POST /s/{token}": (Try(OPEN, path="/s/<share>", body="password=x"),),
+    "POST /s/{token}/{key}": (Try(OPEN, path="/s/<share>/known", body="password=x"),),
+    **dict.fromkeys(
+        (
+            *("GET /metrics", "GET /v1/events", "GET /v1/cluster", "GET /v1/cluster/nodes"),
+            *("GET /v1/cluster/nodes/{node}", "GET /v1/cluster/ring", "GET /v1/cluster/views", "GET /v1/cluster/log"),
+            "GET /v1/cluster/history",
+            *("GET /v1/cluster/encryption", "POST /v1/cluster/encryption", "POST /v1/cluster/encryption/rotate"),
+            *("GET /v1/cluster/epochs", "GET /v1/cluster/workers", "POST /v1/cluster/workers/{worker}/{verb}"),
+            *(f"POST /v1/cluster/nodes/{{node}}/{verb}" for verb in ("drain", "undrain", "remove", "set")),
+            *(f"POST /v1/cluster/ring/{verb}" for verb in ("replicas", "upgrade", "abort")),
+            *("GET /v1/users", "POST /v1/users", "GET /v1/tenants", "POST /v1/tenants"),
+            *(f"{method} /v1/users/{{user}}" for method in ("GET", "PATCH", "DELETE")),
+            *(f"{method} /v1/tenants/{{tenant}}" for method in ("GET", "PATCH", "DELETE")),
+            *("PUT /v1/users/{user}/password", "POST /v1/users/{user}/link", "GET /v1/audit"),
+            *("GET /v1/dev", "POST /v1/dev/{verb}"),
+            *("POST /v1/targets", "DELETE /v1/targets/{target}", "POST /v1/targets/{target}/test"),
+        ),
+        (Try(OPERATORS),),
+    ),
+    "GET /v1/cluster/ring/lookup": (Try(OPERATORS, "?bucket=<bucket>&key=known"),),
+    "GET /openapi.json": (Try(OWN, narrowed=200),),
+    "GET /v1/auth/me": (Try(OWN, narrowed=200),),
+    "GET /v1/auth/sessions": (Try(OWN),),
+    "DELETE /v1/auth/sessions": (Try(OWN),),
+    "DELETE /v1/auth/sessions/{session}": (Try(OWN),),
+    "POST /v1/auth/email": (Try(OWN, body={"email": "<email>", "password": "wrong horse"}),),
+    "POST /v1/auth/password": (Try(OWN, body={"old": "wrong horse", "new": PASSWORD}),),
+    "POST /v1/auth/factors/begin": (Try(OWN, body={"kind": "app", "password": "wrong horse"}),),
+    "POST /v1/auth/factors/confirm": (Try(OWN, body={"kind": "app", "code": "000000"}),),
+    "POST /v1/auth/factors/remove": (Try(OWN, body={"kind": "app", "password": "wrong horse"}),),
+    "POST /v1/auth/logout": (Try(OWN, "?everywhere=true"),),
+    "POST /v1/console": (Try(OPEN, body={}),),
+    "POST /v1/sign": (Try(OWN, body={"bucket": "<bucket>", "objects": [{"key": "known"}]}),),
+    "POST /v1/archives": (contents(body={"bucket": "<bucket>"}), contents(body={"bucket": "<bucket>", "names": ["known"]})),
+    "GET /v1/archives/{archive}": (contents(path="/v1/archives/a.zip?bucket=<bucket>"),),
+    "HEAD /v1/archives/{archive}": (contents(path="/v1/archives/a.zip?bucket=<bucket>"),),
+    "GET /v1/usage": (Try(OWN, narrowed=200), Try(OWN, "?all=true")),
+    "GET /v1/uploads": (Try(OWN, narrowed=200), Try(OWN, "?bucket=<bucket>", narrowed=200)),
+    "GET /v1/targets": (Try(OWN, narrowed=200),),
+    "GET /v1/keys": (Try(OWN), Try(OWN, "?user=<user>"), Try(OWN, "?all=true")),
+    "POST /v1/keys": (Try(OWN, body={"user": "<user>"}),),
+    "GET /v1/keys/{key}": (Try(OWN, path="/v1/keys/<access>"),),
+    "DELETE /v1/keys/{key}": (Try(OWN, path="/v1/keys/<access>"),),
+    "GET /v1/shares": (Try(OWN),),
+    "POST /v1/shares": (
+        Try(OWN, body={"bucket": "<bucket>", "key": "known"}),
+        Try(OWN, body={"bucket": "<bucket>", "prefix": ""}),
+    ),
+    "DELETE /v1/shares/{share}": (Try(OWN, path="/v1/shares/<link>"),),
+    "GET /v1/buckets": (Try(OWN, narrowed=200), Try(OWN, "?tenant=<user>")),
+    "PUT /v1/buckets/{bucket}": (contents(),),
+    "GET /v1/buckets/{bucket}": (contents(narrowed=200),),
+    "PATCH /v1/buckets/{bucket}": (Try(OPERATORS), contents(body={"title": "stolen"})),
+    "DELETE /v1/buckets/{bucket}": (contents(),),
+    "GET /v1/buckets/{bucket}/objects": (contents(), contents("?prefix=open/", narrowed=200)),
+    "PUT /v1/buckets/{bucket}/objects/{key}": (contents(body="stolen"),),
+    "GET /v1/buckets/{bucket}/objects/{key}": (contents(), contents("?version=null")),
+    "HEAD /v1/buckets/{bucket}/objects/{key}": (contents(),),
+    "DELETE /v1/buckets/{bucket}/objects/{key}": (contents(), contents("?version=null")),
+    "GET /v1/buckets/{bucket}/versions": (contents(),),
+    "PUT /v1/buckets/{bucket}/encryption": (contents(body={"encrypted": True}),),
+    "PUT /v1/buckets/{bucket}/versioning": (contents(body={"versioning": "suspended"}),),
+    "PUT /v1/buckets/{bucket}/lock": (contents(body={}),),
+    "GET /v1/buckets/{bucket}/tags/{key}": (contents(),),
+    "PUT /v1/buckets/{bucket}/tags/{key}": (contents(body={"tags": {"a": "stolen"}}),),
+    "DELETE /v1/buckets/{bucket}/tags/{key}": (contents(),),
+    "GET /v1/buckets/{bucket}/lifecycle": (contents(),),
+    "PUT /v1/buckets/{bucket}/lifecycle": (contents(body={"rules": [{"expire": {"days": 1}}]}),),
+    "DELETE /v1/buckets/{bucket}/lifecycle": (contents(),),
+    "GET /v1/buckets/{bucket}/notifications": (contents(),),
+    "PUT /v1/buckets/{bucket}/notifications": (contents(body={"rules": []}),),
+    "GET /v1/buckets/{bucket}/uploads": (contents(),),
+    "POST /v1/buckets/{bucket}/uploads/{key}": (contents(), contents("?upload=<upload>", path=UPLOAD)),
+    "PUT /v1/buckets/{bucket}/uploads/{key}": (contents("?upload=<upload>&part=1", "stolen", UPLOAD),),
+    "GET /v1/buckets/{bucket}/uploads/{key}": (contents("?upload=<upload>", path=UPLOAD),),
+    "DELETE /v1/buckets/{bucket}/uploads/{key}": (contents("?upload=<upload>", path=UPLOAD),),
+    "POST /v1/buckets/{bucket}/upload": (contents(body=FORM),),
+    "POST /v1/buckets/{bucket}/copy": (
+        contents(body={"key": "known", "to_key": "in/stolen"}),
+        contents(body={"key": "known", "to_bucket": "<own>", "to_key": "stolen"}),
+        contents(body={"key": "k", "to_bucket": "<bucket>", "to_key": "known"}, path="/v1/buckets/<own>/copy"),
+    ),
+    "POST /v1/buckets/{bucket}/move": (
+        contents(body={"key": "known", "to_bucket": "<own>", "to_key": "stolen"}),
+        contents(body={"key": "k", "to_bucket": "<bucket>", "to_key": "known"}, path="/v1/buckets/<own>/move"),
+    ),
+    "POST /v1/buckets/{bucket}/delete": (contents(body={"objects": [{"key": "known"}]}),),
+}  # fmt: skip
+
+
+@dataclass(slots=True)
+class Sender:
+    """The sender of a request. `key`: ACCESS:SECRET; "" without credentials."""
+
+    key: str
+    own: str = ""
+
+
+@dataclass(slots=True)
+class Scene:
+    """Tenant A with data of every kind, and the senders that try to see them."""
+
+    cluster: ClusterWorld
+    real: dict[str, str] = field(default_factory=dict)
+    free: dict[str, str] = field(default_factory=dict)
+    hidden: list[str] = field(default_factory=list)
+    """Texts that only A may see."""
+    owner: Sender = field(default_factory=lambda: Sender(""))
+    others: dict[str, Sender] = field(default_factory=dict)
+
+    def ask(self, method: str, path: str, body: Any = None, sender: Sender | None = None) -> Answer:
+        """Send a request to a random peer, as `sender` or without credentials."""
+        sent = body if isinstance(body, str | None) else json.dumps(body)
+        headers = {"Content-Type": "multipart/form-data; boundary=B"} if sent == FORM else {}
+        if sender is not None and sender.key:
+            headers["Authorization"] = f"Bearer {sender.key}"
+        data = None if sent is None else sent.encode()
+        return self.cluster.call(method, path, data, headers, peer=secrets.randbelow(3), authorised=False)
+
+    def made(self, method: str, path: str, body: Any = None, sender: Sender | None = None) -> Any:
+        """Send a request that must succeed, by default as the owner. Returns the answer if it is an object."""
+        answer = self.ask(method, path, body, sender or self.owner)
+        assert answer.status in (200, 201, 204), answer
+        return answer.json if answer.body[:1] == b"{" else None
+
+    def tried(
+        self, method: str, route: str, one: Try, sender: Sender, names: Mapping[str, str]
+    ) -> tuple[int, str]:
+        """Return status and body of the answer, without the names and the request's id."""
+        path = one.path or re.sub(r"{(\w+)}", lambda found: f"<{found[1]}>", route)
+        known = {
+            **names,
+            "own": sender.own,
+            "key": "known",
+            "node": "self",
+            "worker": "hints",
+            "verb": "start",
+        }
+        body = one.body if isinstance(one.body, str | None) else json.dumps(one.body)
+        answer = self.ask(method, _filled(path + one.query, known), body and _filled(body, known), sender)
+        text = answer.body.decode("utf-8", "replace")
+        for name, value in names.items():
+            text = text.replace(value, f"<{name}>")
+        return answer.status, re.sub(r'"request_id": "[^"]*"|signed=[^"]*|\d+ min', "", text)
+
+    def state(self) -> list[Any]:
+        """All data of A, as A sees them."""
+        bucket = self.real["bucket"]
+        paths = [
+            f"/v1/buckets/{bucket}{part}"
+            for part in ("", "/versions", "/uploads", "/lifecycle", "/tags/known")
+        ]
+        paths += [
+            "/v1/buckets",
+            "/v1/keys",
+            "/v1/shares",
+            "/v1/auth/me",
+            f"/v1/buckets/{bucket}/objects?metadata=true",
+        ]
+        found = [self.made("GET", path) for path in paths]
+        for share in found[7]["shares"]:
+            share.pop("url")  # contains the address of the answering peer
+        return found
+
+
+def _filled(text: str, names: Mapping[str, str]) -> str:
+    return re.sub(r"<(\w+)>", lambda found: names[found[1]], text)
+
+
+def _user(scene: Scene, name: str, **more: Any) -> Sender:
+    """Create a user with an access key."""
+    root = Sender(":".join(scene.cluster.credentials))
+    scene.made("POST", "/v1/users", {"name": name, **more}, root)
+    key = scene.made("POST", "/v1/keys", {"user": name}, root)
+    return Sender(f"{key['access_key']}:{key['secret_key']}")
+
+
+@pytest.fixture(scope="module")
+def scene(cluster: ClusterWorld) -> Iterator[Scene]:
+    mark, free = secrets.token_hex(5), secrets.token_hex(5)
+    scene = Scene(cluster)
+    ann, email = f"ann-{mark}", f"ann-{mark}@example.org"
+    scene.owner = _user(scene, ann, email=email, password=PASSWORD, phone="+43 1 7654321")
+    bucket = f"/v1/buckets/box-{mark}"
+    scene.made("PUT", bucket, {"shards": 2})
+    scene.made("PUT", f"{bucket}/objects/known", "old hidden words")
+    scene.made("PUT", f"{bucket}/versioning", {"versioning": "enabled"})
+    scene.made("PUT", f"{bucket}/objects/known", "hidden words")
+    scene.made("PUT", f"{bucket}/objects/hidden-key", "x")
+    scene.made("PUT", f"{bucket}/objects/open/door", "x")
+    scene.made("PUT", f"{bucket}/tags/known", {"tags": {"a": "hidden-tag"}})
+    scene.made("PUT", f"{bucket}/lifecycle", {"rules": [{"id": "hidden-rule", "expire": {"days": 9}}]})
+    upload = scene.made("POST", f"{bucket}/uploads/partly")["upload"]
+    share = scene.made("POST", "/v1/shares", {"bucket": f"box-{mark}", "key": "known"})
+    session = scene.made("POST", "/v1/auth/login", {"user": ann, "password": PASSWORD})["token"]
+    sessions = scene.ask("GET", "/v1/auth/sessions", sender=Sender(session)).json["sessions"]
+    access = scene.owner.key.partition(":")[0]
+    target = {"name": f"hooks-{mark}", "url": "http://127.0.0.1:9/", "local": True, "tenant": ann}
+    scene.made("POST", "/v1/targets", target, Sender(":".join(cluster.credentials)))
+    scene.real = {
+        "bucket": f"box-{mark}", "email": email, "user": ann, "tenant": ann, "upload": upload, "access": access,
+        "link": share["id"], "session": sessions[0]["id"], "share": "A" * 32, "new": f"new-{mark}",
+        "target": f"hooks-{mark}",
+    }  # fmt: skip
+    scene.free = {name: value.replace(mark, free) for name, value in scene.real.items()}
+    scene.free |= {"upload": _other(upload), "access": _other(access), "link": _other(share["id"])}
+    scene.free |= {"session": _other(sessions[0]["id"]), "share": "B" * 32}
+    etag = scene.ask("HEAD", f"{bucket}/objects/known", sender=scene.owner).headers["etag"].strip('"')
+    scene.hidden = [
+        *("hidden", "7654321", etag, share["url"][-32:], session, scene.owner.key.partition(":")[2]),
+        *(scene.real[name] for name in ("email", "upload", "access", "link", "session")),
+    ]
+    bob = _user(scene, f"bob-{free}")
+    bob.own = f"bobs-{free}"
+    scene.made("PUT", f"/v1/buckets/{bob.own}", {"shards": 2}, bob)
+    scene.made("PUT", f"/v1/buckets/{bob.own}/objects/k", "bob's", bob)
+    vera = _user(scene, f"vera-{free}", role="viewer")
+    vera.own = f"veras-{free}"
+    scene.made("PUT", f"/v1/buckets/{vera.own}", {"shards": 2}, vera)
+    scene.made("PUT", f"/v1/buckets/{vera.own}/objects/k", "vera's", vera)
+    grants = [{"bucket": f"box-{mark}", "prefix": "open/", "read": True, "write": False}]
+    grants += [{"bucket": f"box-{mark}", "prefix": "in/", "read": False, "write": True}]
+    key = scene.made("POST", "/v1/keys", {"grants": grants})
+    root = Sender(":".join(cluster.credentials), f"roots-{free}")
+    scene.made("PUT", f"/v1/buckets/{root.own}", {"shards": 2}, root)
+    scene.made("PUT", f"/v1/buckets/{root.own}/objects/k", "root's", root)
+    scene.others = {
+        "a stranger": Sender("", bob.own),
+        "another tenant": bob,
+        "a colleague": _user(scene, f"cid-{free}", tenant=ann),
+        "a narrowed key": Sender(f"{key['access_key']}:{key['secret_key']}", f"box-{mark}"),
+        "a viewer": vera,
+        "an operator": root,
+    }
+    yield scene
+
+
+def _other(text: str) -> str:
+    """Another id of the same form."""
+    return text[-2::-1] + text[-1]
+
+
+def test_the_table_has_every_route() -> None:
+    """Goal: TABLE lists every route, so that a new one needs an entry."""
+    assert {f"{method} {route}" for route, methods in ROUTES.items() for method in methods} == TABLE.keys()
+
+
+@pytest.mark.parametrize(
+    "who", ["a stranger", "another tenant", "a colleague", "a narrowed key", "a viewer", "an operator"]
+)
+def test_no_route_reveals_or_changes_data_for_a_sender_without_access(scene: Scene, who: str) -> None:
+    """Goal: a sender without access gets the same answer for existing and missing data, and changes nothing."""
+    sender, before = scene.others[who], scene.state()
+    wrong: list[object] = []
+    for name, tries in TABLE.items():
+        method, _, route = name.partition(" ")
+        for one in tries:
+            if _may(who, one, name):
+                continue
+            status, text = answer = scene.tried(method, route, one, sender, scene.real)
+            leaks = [hidden for hidden in scene.hidden if hidden in text]
+            if who == "another tenant" and not _names_something(one, route):
+                leaks += [name for name in scene.real if f"<{name}>" in text]
+            expected = _expected(who, one, name)
+            if leaks or (expected and status not in expected):
+                wrong.append((name, one.query, status, expected, leaks, text[:200]))
+            elif who != "a narrowed key" and _names_something(one, route) and name != CREATES:
+                same = scene.tried(method, route, one, sender, scene.free)
+                if same != answer:
+                    wrong.append((name, one.query, "differs", answer, same))
+    assert not wrong, "\n".join(map(str, wrong))
+    assert scene.state() == before
+
+
+VIEWS = {
+    *(
+        "GET /v1/events",
+        "GET /v1/cluster",
+        "GET /v1/cluster/nodes",
+        "GET /v1/cluster/nodes/{node}",
+        "GET /v1/cluster/ring",
+    ),
+    *("GET /v1/cluster/views", "GET /v1/cluster/log", "GET /v1/cluster/history", "GET /v1/cluster/epochs"),
+    "GET /v1/cluster/workers",
+}
+"""The routes that viewers may use and other users may not."""
+CREATES = "PUT /v1/buckets/{bucket}"
+"""The only route whose answer differs for a used name, as all tenants share the names of buckets."""
+
+
+def _names_something(one: Try, route: str) -> bool:
+    return "{" in (one.path or route) or "<" in f"{one.path}{one.query}{one.body}"
+
+
+def _may(who: str, one: Try, name: str) -> bool:
+    """Whether the sender has access, so that there is nothing to hide."""
+    if one.kind == OPEN and who != "a stranger":
+        return True  # open routes ignore credentials
+    if who == "a colleague":  # has access to the tenant's buckets like A
+        return one.kind == CONTENTS or name == "POST /v1/shares"
+    if who == "a viewer":  # has access to the views of the cluster
+        return name in VIEWS
+    if who == "an operator":  # manages accounts and buckets, without access to objects
+        return one.kind in (OPERATORS, OWN) or name == "GET /v1/buckets/{bucket}"
+    return False
+
+
+def _expected(who: str, one: Try, name: str) -> tuple[int, ...]:
+    """The allowed statuses; () for any."""
+    if one.kind == OPEN:
+        return ()
+    if who == "a stranger":
+        return (401,)
+    if one.kind == OPERATORS:
+        return (403,)
+    if who == "a narrowed key":
+        return (one.narrowed,)
+    if one.kind == CONTENTS:
+        return (409,) if name == CREATES else (404,)
+    return ()
+
+
+# --- cursors
+
+
+@pytest.fixture(scope="module")
+def paged(cluster: ClusterWorld) -> Scene:
+    """A tenant with the buckets `a` to `e`, and uploads of the keys `a` to `e` in three of them. The narrowed key may read
+    the keys `b` and `d` in the buckets `b` and `d`."""
+    mark, scene = secrets.token_hex(5), Scene(cluster)
+    scene.owner = _user(scene, f"pia-{mark}")
+    scene.real = {letter: f"paged-{mark}-{letter}" for letter in "abcde"}
+    for letter, bucket in scene.real.items():
+        scene.made("PUT", f"/v1/buckets/{bucket}", {"shards": 1})
+        for name in "abcde" if letter in "abd" else "":
+            scene.made("POST", f"/v1/buckets/{bucket}/uploads/{name}", "")
+    grants = [{"bucket": scene.real[one], "prefix": name, "read": True} for one in "bd" for name in "bd"]
+    key = scene.made("POST", "/v1/keys", {"grants": grants})
+    scene.others = {
+        "a narrowed key": Sender(f"{key['access_key']}:{key['secret_key']}"),
+        "an operator": Sender(":".join(cluster.credentials)),
+    }
+    return scene
+
+
+def _pages(scene: Scene, path: str, sender: Sender, **first: str) -> Iterator[Any]:
+    """Yield the pages of a listing with the limit 1. `first`: the arguments of the first request."""
+    following: Any = first
+    while following is not None:
+        query = following if isinstance(following, dict) else {"after": following}
+        page = scene.made("GET", f"{path}?limit=1&{urlencode(query)}", sender=sender)
+        yield page
+        following = page["next"]
+
+
+@pytest.mark.parametrize("path", ["/v1/buckets", "/v1/usage"])
+def test_cursors_name_no_hidden_bucket(paged: Scene, path: str) -> None:
+    """Goal: `next` names no bucket outside of the sender's grants or tenant, and no page stands for such a bucket."""
+    pages = _pages(paged, path, paged.others["a narrowed key"])
+    b, d = paged.real["b"], paged.real["d"]
+    told = [([one["name"] for one in page["buckets"]], page["next"]) for page in pages]
+    assert told == [([b], b), ([d], None)]
+    # The operators' tenant has no index, so its listing passes the buckets of all tenants.
+    assert next(_pages(paged, path, paged.others["an operator"], after=b))["next"] not in paged.real.values()
+
+
+def test_cursors_name_no_hidden_upload(paged: Scene) -> None:
+    """Goal: `next` names no bucket or key outside of the sender's grants, even if the request begins in such a bucket."""
+    sender, known = paged.others["a narrowed key"], [paged.real["b"], paged.real["d"]]
+    pages = list(_pages(paged, "/v1/uploads", sender))
+    told = [[(one["bucket"], one["key"]) for one in page["uploads"]] for page in pages]
+    assert told == [[(bucket, key)] for bucket in known for key in "bd"]
+    for page in pages[:-1]:
+        assert page["next"]["bucket"] in known and page["next"].get("after") in ("b", None)
+    for more in ({}, {"after": "c", "after_upload": "malformed"}):
+        assert list(_pages(paged, "/v1/uploads", sender, bucket=paged.real["a"], **more)) == pages
+
+
+def test_cursors_name_no_hidden_target(paged: Scene) -> None:
+    """Goal: `next` names no target that serves only another tenant."""
+    root = paged.others["an operator"]
+    with Hook() as hook:
+        for letter, name in paged.real.items():
+            target = {"name": name, "url": hook.url, "local": True}
+            paged.made(
+                "POST", "/v1/targets", target | ({} if letter in "bd" else {"tenant": "operators"}), root
+            )
+        pages = list(_pages(paged, "/v1/targets", paged.owner))
+        for name in paged.real.values():
+            paged.made("DELETE", f"/v1/targets/{name}", sender=root)
+    listed = [one["name"] for page in pages for one in page["targets"]]
+    assert [name for name in listed if name in paged.real.values()] == [paged.real["b"], paged.real["d"]]
+    assert {bytes.fromhex(page["next"]).decode().rstrip("\0") for page in pages[:-1]} <= set(listed)
+
+
+# --- S3
+
+ANY = {"uploadId": "<upload>", "partNumber": "1", "list-type": "2", "x-amz-copy-source": "<bucket>/known"}
+"""The values of parameters that operations need; others are empty."""
+DELETION = "<Delete><Object><Key>known</Key></Object></Delete>"
+
+
+def s3_operations() -> list[tuple[str, Operation]]:
+    """The path and table entry of each operation. Copies are tried into A's bucket and out of it."""
+    paths = (("/", SERVICE), ("/<bucket>", BUCKET), ("/<bucket>/known", OBJECT))
+    found = [(path, operation) for path, table in paths for operation in table]
+    copies = [operation for operation in OBJECT if operation.needs == {"x-amz-copy-source"}]
+    return found + [("/<own>/in/stolen", operation) for operation in copies]
+
+
+def s3_ask(
+    scene: Scene, sender: Sender, method: str, path: str, headers: Mapping[str, str], body: str = ""
+) -> tuple[int, str]:
+    """Send a request signed by the sender's key; return status and body."""
+    port = scene.cluster.place(secrets.randbelow(3)).port
+    request = AWSRequest(method, f"http://127.0.0.1:{port}{path}", data=body.encode(), headers=dict(headers))
+    if body:
+        request.headers["Content-MD5"] = base64.b64encode(hashlib.md5(body.encode()).digest()).decode()
+    if sender.key:
+        access, _, secret = sender.key.partition(":")
+        S3SigV4Auth(Credentials(access, secret), "s3", "us-east-1").add_auth(request)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
+    connection.request(method, path, body=body.encode(), headers=dict(request.headers.items()))
+    answer = connection.getresponse()
+    text = answer.read().decode("utf-8", "replace")
+    connection.close()
+    return answer.status, re.sub(r"<RequestId>.*?</RequestId>|<HostId>.*?</HostId>", "", text)
+
+
+@pytest.mark.parametrize("who", ["a stranger", "another tenant", "a narrowed key", "an operator"])
+def test_no_s3_operation_reveals_or_changes_data_for_a_sender_without_access(scene: Scene, who: str) -> None:
+    """Goal: each S3 operation is denied in the same way whether the object exists or not, and changes nothing."""
+    sender, before = scene.others[who], scene.state()
+    wrong: list[object] = []
+    for path, operation in s3_operations():
+        if path == "/" and sender.key:
+            status, text = s3_ask(scene, sender, operation.method, "/", {})
+            if who != "a narrowed key" and scene.real["bucket"] in text:
+                wrong.append((operation.action, status, text))
+            continue
+        given = {name: ANY.get(name, "") for name in operation.needs}
+        headers = {name: value for name, value in given.items() if name.startswith("x-amz-")}
+        query = "&".join(f"{name}={value}" for name, value in given.items() if name not in headers)
+        body = DELETION if operation.action == "" else ""
+        answers = []
+        for key, upload in (("known", scene.real["upload"]), ("none", scene.free["upload"])):
+            names = {"bucket": scene.real["bucket"], "upload": upload, "own": sender.own}
+            sent = {name: _filled(value, names).replace("known", key) for name, value in headers.items()}
+            asked = _filled(path, names).replace("known", key) + (
+                f"?{_filled(query, names)}" if query else ""
+            )
+            status, text = s3_ask(scene, sender, operation.method, asked, sent, body.replace("known", key))
+            answers.append((status, text.replace(key, "known").replace(upload, "")))
+        status, text = answers[0]
+        told = any(hidden in text for hidden in scene.hidden)
+        if told or len(set(answers)) > 1 or status not in _s3_expected(who, operation):
+            wrong.append((operation.method, path, query, *answers))
+    assert not wrong, "\n".join(map(str, wrong))
+    assert scene.state() == before
+
+
+def _s3_expected(who: str, operation: Operation) -> tuple[int, ...]:
+    """The statuses with which an S3 request of this sender may be answered."""
+    if operation.action == "CreateBucket" and who in ("another tenant", "an operator"):
+        return (409,)  # the name is in use
+    if who == "a narrowed key" and (operation.action, operation.method) in OF_KNOWN:
+        return (200,)
+    if operation.action:
+        return (403,)
+    return 200, 403, 412  # 200 with an error for each object to delete, or 412 as the body is not a form
+
+
+OF_KNOWN = {("ListBucket", "HEAD"), ("GetBucketLocation", "GET"), ("GetBucketVersioning", "GET")}
+"""The operations on a bucket that every key with any grant for it may use."""

@@ -1,0 +1,428 @@
+"""Clients that stall: the real server with short limits, on a stand-in for the object store."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import uvloop
+
+from peer.api.context import ApiContext
+from peer.api.server import ApiServer
+from peer.errors import AtollError, Corrupt, NotFound, Unavailable
+from peer.http.bodies import Transfers
+from peer.http.limits import HttpLimits
+from peer.objects.heads import CHUNKS, Found, Head
+from peer.status.events import STATES, Events
+from tests.support.api_listening import FakeCluster
+from tests.support.api_steps import context_of
+from tests.support.waiting import until
+
+AUTH = "Authorization: Bearer AK:SK\r\nHost: x\r\n"
+SIZE = 32 << 20  # more than any socket buffers
+
+
+class Clock:
+    """The clock of the limits; a test moves it."""
+
+    def __init__(self) -> None:
+        self.now_s = 1000.0
+
+    def monotonic(self) -> float:
+        return self.now_s
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    clock = Clock()
+    monkeypatch.setattr("peer.http.bodies.time", clock)
+    return clock
+
+
+class Store:
+    """Reads bodies to their end. Serves an object with other bytes in each mebibyte, and counts the buffers that are in
+    use."""
+
+    def __init__(self) -> None:
+        self.failures: list[AtollError] = []
+        self.received = 0
+        self.in_hand = 0
+        self.break_at = SIZE
+        self.go = asyncio.Event()
+        self.starved_s: float | None = None
+        self.uploads = self
+        self.buckets = SimpleNamespace(find=self._find_bucket)
+
+    async def _find_bucket(self, name: str) -> None:
+        if name != "abc":
+            raise NotFound("no bucket", code="NoSuchBucket")
+
+    async def put(self, bucket: str, key: bytes, body: Any, **_: Any) -> Head:
+        """Read the whole body. For the key `slow` it then waits until the test sets `go`."""
+        body.holds_buffer(key == b"held")
+        try:
+            while piece := await body.read():
+                self.received += len(piece)
+        except AtollError as error:
+            self.failures.append(error)
+            raise
+        if key == b"slow":
+            await self.go.wait()
+        return Head(self.received, "abc-1", 0, "x/y", None, b"", CHUNKS, b"")
+
+    def has(self, count: int) -> bool:
+        return self.received >= count
+
+    async def find(
+        self, bucket: str, key: bytes, *, inline: bool = True, version: str | None = None
+    ) -> Found:
+        return Found(Head(SIZE, "abc-1", 0, "x/y", None, b"", CHUNKS, b""), None)
+
+    async def read(
+        self, found: Found, start: int, stop: int, *, ahead: bool = True
+    ) -> AsyncIterator[tuple[memoryview, Callable[[], None]]]:
+        """The content in blocks of 1 MiB. Fails at `break_at`."""
+        for at in range(start, stop, 1 << 20):
+            if at >= self.break_at:
+                raise Corrupt("a chunk is damaged everywhere") if at else Unavailable("no owner answers")
+            self.in_hand += 1
+            buffer = bytearray(content(at, min(at + (1 << 20), stop)))
+            yield memoryview(buffer), partial(self.release, buffer)
+
+    def release(self, buffer: bytearray) -> None:
+        """Overwrite the buffer, as the next request would, so that a late use of it shows."""
+        self.in_hand -= 1
+        buffer[:] = b"\xee" * len(buffer)
+
+
+def content(start: int, stop: int) -> bytes:
+    """The object's bytes from `start` to `stop`: 1 in the first mebibyte, 2 in the second, ..."""
+    whole = b"".join(bytes([1 + (at >> 20)]) * (1 << 20) for at in range(start >> 20 << 20, stop, 1 << 20))
+    return whole[start - (start >> 20 << 20) :][: stop - start]
+
+
+def test_the_sweep_for_idle_transfers_goes_on_after_an_exception(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Goal: the search for idle bodies goes on after an exception."""
+    looks: list[int] = []
+
+    def fail(transfers: Transfers) -> None:
+        looks.append(1)
+        raise RuntimeError("on purpose")
+
+    monkeypatch.setattr(Transfers, "cut_idle", fail)
+
+    async def act(port: int, context: ApiContext) -> None:
+        await until(lambda: len(looks) >= 2)
+
+    serve(Store(), act)
+    assert "the search for stalled clients failed" in caplog.text
+
+
+def serve(store: Store, act: Callable[[int, ApiContext], Any]) -> None:
+    """Run `act(port, context)` against a server over `store`."""
+
+    async def run() -> None:
+        epoch = SimpleNamespace(root_access_key="AK", root_secret_key="SK")
+        replica: Any = SimpleNamespace(me="ab" * 8, epoch=epoch, epochs=SimpleNamespace(current=None))
+        context = context_of(replica, store, HttpLimits(idle_body_s=60.0))
+        server = ApiServer(context)
+        port = await server.start("127.0.0.1", 0)
+        try:
+            async with asyncio.timeout(30):
+                await act(port, context)
+        finally:
+            await server.stop()
+        assert not context.transfers.moving, "a transfer was not taken off the list"
+
+    uvloop.run(run())  # as peers do: unlike asyncio, uvloop sends from the given memory without copying it
+
+
+@pytest.mark.parametrize("sent", [b"", b"x" * 1000])
+def test_idle_body_is_cut(clock: Clock, sent: bytes) -> None:
+    """Goal: an upload that sends nothing for `idle_body_s` is cut off, and the store gets IncompleteBody with the reason."""
+    store = Store()
+
+    async def act(port: int, context: ApiContext) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        head = f"PUT /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Content-Length: 5000\r\n\r\n"
+        writer.write(head.encode() + sent)
+        await until(lambda: bool(context.transfers.moving) and store.received == len(sent))
+        clock.now_s += 59
+        context.transfers.cut_idle()
+        assert not store.failures
+        clock.now_s += 2
+        context.transfers.cut_idle()
+        with pytest.raises(ConnectionResetError):
+            assert await reader.read() == b""
+            raise ConnectionResetError
+        await until(lambda: bool(store.failures))
+        assert store.failures[0].code == "IncompleteBody"
+        assert "no byte of the body came for 60 s" in str(store.failures[0])
+        assert context.requests.idle_bodies == 1
+        writer.close()
+
+    serve(store, act)
+
+
+@pytest.mark.parametrize("end", ["reset", "half closed", "complete"])
+def test_an_upload_that_breaks_off_counts_as_a_client_that_went_away(end: str) -> None:
+    """Goal: an upload whose connection ends before its body counts as 499, not as 400 like one with a wrong digest."""
+    store = Store()
+
+    async def act(port: int, context: ApiContext) -> None:
+        requests = context.requests
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        head = f"PUT /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Content-Length: 10\r\n"
+        writer.write(f"{head}Content-MD5: {'A' * 22}==\r\n\r\nhello".encode())
+        await until(lambda: store.received == 5)
+        if end == "reset":
+            writer.transport.abort()
+        elif end == "half closed":
+            writer.write_eof()
+        else:
+            writer.write(b"world")
+        if end != "reset":
+            assert b" 400 " in await reader.readline()
+        await until(lambda: not requests.in_flight)
+        gone = end != "complete"
+        assert {code for one in requests.operations.values() for code in one.codes} == {499 if gone else 400}
+        assert requests.clients_gone == gone
+        writer.close()
+
+    serve(store, act)
+
+
+def test_slow_bodies_and_slow_stores_are_not_cut(clock: Clock) -> None:
+    """Goal: an upload that goes on slowly, or that waits for the store, is not cut off."""
+    store = Store()
+
+    async def act(port: int, context: ApiContext) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        head = f"PUT /v1/buckets/abc/objects/slow HTTP/1.1\r\n{AUTH}Content-Length: 20\r\nConnection: close\r\n\r\n"
+        writer.write(head.encode())
+        for number in range(1, 21):
+            writer.write(b"x")
+            await until(lambda number=number: store.received == number)  # type: ignore[misc]
+            clock.now_s += 55
+            context.transfers.cut_idle()
+        clock.now_s += 1000
+        context.transfers.cut_idle()
+        store.go.set()
+        answer = await reader.read()
+        assert answer.startswith(b"HTTP/1.1 200 OK"), answer
+        assert not context.requests.idle_bodies
+        writer.close()
+
+    serve(store, act)
+
+
+@pytest.mark.parametrize(("piece", "cut"), [(1, True), (200_000, False)])
+def test_a_nearly_idle_upload_is_cut_only_while_others_wait_for_buffers(
+    clock: Clock, piece: int, cut: bool
+) -> None:
+    """Goal: while other requests wait for buffers, an upload that holds one is cut off if it is nearly idle, but not if
+    it is only slow. While no request waits, neither is cut off."""
+    store = Store()
+
+    async def act(port: int, context: ApiContext) -> None:
+        _, writer = await asyncio.open_connection("127.0.0.1", port)
+        head = f"PUT /v1/buckets/abc/objects/held HTTP/1.1\r\n{AUTH}Content-Length: {SIZE}\r\n\r\n"
+        writer.write(head.encode())
+
+        async def trickle(seconds: int) -> None:
+            for _ in range(seconds):
+                if context.requests.idle_bodies:
+                    return
+                wanted = store.received + piece
+                writer.write(b"x" * piece)
+                # If the server's own sweep has cut the upload off meanwhile, this piece does not arrive.
+                await until(lambda wanted=wanted: store.has(wanted) or bool(context.requests.idle_bodies))  # type: ignore[misc]
+                clock.now_s += 1
+                context.transfers.cut_idle()
+
+        await trickle(20)
+        assert not context.requests.idle_bodies, "nobody waits"
+        store.starved_s = 0.0
+        await trickle(20)
+        assert context.requests.idle_bodies == cut
+        writer.close()
+        await until(lambda: not context.transfers.moving)
+
+    serve(store, act)
+
+
+def test_slow_reader_gives_its_buffer_back(clock: Clock) -> None:
+    """Goal: while other requests wait for buffers, a slow download gives its buffer back, and still gets every byte
+    right."""
+    store = Store()
+
+    async def act(port: int, context: ApiContext) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=65536)
+        writer.write(f"GET /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Connection: close\r\n\r\n".encode())
+        while await reader.readline() != b"\r\n":
+            pass
+        transfer = next(iter(context.transfers.moving))
+        body = b""
+        while transfer.lease is None:  # until it is known to be slow
+            clock.now_s += 1
+            body += await reader.read(65536)
+        store.starved_s = 0.0
+
+        def given_back() -> bool:
+            clock.now_s += 1
+            context.transfers.cut_idle()
+            return store.in_hand == 0
+
+        await until(given_back)
+        while piece := await reader.read(1 << 20):
+            body += piece
+        assert body == content(0, SIZE)
+        assert not context.requests.idle_bodies
+        assert store.in_hand == 0
+        writer.close()
+
+    serve(store, act)
+
+
+def test_stalled_reader_is_cut_sooner_while_others_wait(clock: Clock) -> None:
+    """Goal: a download that holds a buffer and reads nothing is cut off after 5 s if others wait for buffers."""
+    store = Store()
+
+    async def act(port: int, context: ApiContext) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1024)
+        writer.write(f"GET /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}\r\n".encode())
+        await reader.readline()
+        clock.now_s += 59
+        context.transfers.cut_idle()
+        assert not context.requests.idle_bodies
+        store.starved_s = 0.0
+
+        def cut() -> bool:
+            clock.now_s += 6
+            context.transfers.cut_idle()
+            return context.requests.idle_bodies >= 1
+
+        await until(cut)
+        await until(lambda: store.in_hand == 0)
+        writer.close()
+
+    serve(store, act)
+
+
+def test_stalled_reader_is_cut(clock: Clock) -> None:
+    """Goal: a client that stops reading its download is cut off after `idle_body_s`, and its buffers come back."""
+    store = Store()
+
+    async def act(port: int, context: ApiContext) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1024)
+        writer.write(f"GET /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}\r\n".encode())
+        await reader.readline()
+
+        def cut() -> bool:
+            clock.now_s += 61
+            context.transfers.cut_idle()
+            return context.requests.idle_bodies >= 1
+
+        await until(cut)
+        await until(lambda: store.in_hand == 0 and context.requests.clients_gone == 1)
+        writer.close()
+
+    serve(store, act)
+
+
+def test_a_reader_of_events_that_stalls_is_dropped(clock: Clock) -> None:
+    """Goal: a client that does not read its events delays no other client. A bounded number of events waits for it, and it
+    is cut off after `idle_body_s`."""
+
+    async def act(port: int, context: ApiContext) -> None:
+        fake = FakeCluster()
+        events = context.events = Events(fake, fake, fake.log, fake.history)
+        request = f"GET /v1/events HTTP/1.1\r\n{AUTH}\r\n".encode()
+        (lazy, lazy_writer), (keen, keen_writer) = [
+            await asyncio.open_connection("127.0.0.1", port, limit=1024) for _ in range(2)
+        ]
+        for writer in (lazy_writer, keen_writer):
+            writer.write(request)
+        await lazy.readline()
+        heard = 0
+
+        async def listen() -> None:
+            nonlocal heard
+            while piece := await keen.read(1 << 16):
+                heard += piece.count(b"event: epoch")
+
+        listening = asyncio.create_task(listen())
+        await until(lambda: len(events._clients) == 2)
+        for number in range(60):  # more than any socket buffers
+            events._send_happening("cluster", {"large": "x" * (1 << 20)})
+            events._send_happening("epoch", {"number": number})
+            await until(lambda number=number: heard == number + 1)  # type: ignore[misc]
+        waiting = max(events._clients, key=lambda one: len(one._happened))
+        assert len(waiting._happened) > 0 and len(waiting._states) <= len(STATES)
+
+        def cut() -> bool:
+            clock.now_s += 61
+            context.transfers.cut_idle()
+            return waiting not in events._clients
+
+        await until(cut)
+        assert len(events._clients) == 1 and heard == 60
+        for writer in (lazy_writer, keen_writer):
+            writer.close()
+        await listening
+
+    serve(Store(), act)
+
+
+@pytest.mark.parametrize(("break_at", "status"), [(0, b"503"), (5 << 20, b"200")])
+def test_a_failed_read_gets_an_error_status_or_a_truncated_body(break_at: int, status: bytes) -> None:
+    """Goal: a failure before the first byte gets an error status. After a later one the connection is closed before the body
+    is complete."""
+    store = Store()
+    store.break_at = break_at
+
+    async def act(port: int, context: ApiContext) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(f"GET /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Connection: close\r\n\r\n".encode())
+        answer = b""
+        with pytest.raises(ConnectionResetError):
+            while piece := await reader.read(1 << 20):
+                answer += piece
+            raise ConnectionResetError
+        head, _, body = answer.partition(b"\r\n\r\n")
+        assert head.startswith(b"HTTP/1.1 " + status)
+        assert b"x-request-id: abababab-1" in head
+        if status == b"503":
+            assert json.loads(body)["error"]["code"] == "ServiceUnavailable"
+            assert b"Retry-After" in head
+        else:
+            assert len(body) <= break_at
+        assert store.in_hand == 0
+        writer.close()
+
+    serve(store, act)
+
+
+@pytest.mark.parametrize("expect", ["100-continue", "100-Continue"])
+def test_a_put_that_expects_100_continue_gets_it_once_before_its_body(expect: str) -> None:
+    """Goal: a put with `Expect: 100-continue`, in any letter case, gets 100 Continue once, before it sends its body."""
+    store = Store()
+
+    async def act(port: int, context: ApiContext) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        head = f"PUT /v1/buckets/abc/objects/k HTTP/1.1\r\n{AUTH}Expect: {expect}\r\nContent-Length: 3\r\n"
+        writer.write(f"{head}Connection: close\r\n\r\n".encode())
+        assert await reader.readexactly(25) == b"HTTP/1.1 100 Continue\r\n\r\n"
+        writer.write(b"abc")
+        answer = await reader.read()
+        assert answer.startswith(b"HTTP/1.1 200 OK") and b"100 Continue" not in answer
+        writer.close()
+
+    serve(store, act)

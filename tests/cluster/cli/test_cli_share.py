@@ -1,0 +1,65 @@
+"""`atoll share` and the clients' methods behind it, against real peers."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import timedelta
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from peer.client import AsyncClient
+from peer.errors import NotFound
+from tests.support.cli_runner import Atoll
+from tests.support.cluster_world import ClusterWorld
+
+
+@pytest.fixture
+def atoll(cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    runner = Atoll(tmp_path, monkeypatch)
+    runner.use_real(cluster, 0)
+    return runner
+
+
+def test_the_share_command_creates_lists_and_revokes_links(
+    cluster: ClusterWorld, bucket: str, atoll: Atoll
+) -> None:
+    """Goal: `atoll share TARGET` makes a link to an object, folder or bucket and prints only the link. It can be listed, and
+    revoked by its address or id."""
+    for key in ("a.txt", "dir/b.txt"):
+        cluster.call("PUT", f"/v1/buckets/{bucket}/objects/{key}", b"x")
+    told = atoll("share", f"{bucket}/a.txt", "--downloads", "3", "--for", "2h", "-o", "json").json
+    (link,) = atoll("share", f"{bucket}/dir").lines
+    assert cluster.call("GET", urlsplit(link).path, authorised=False).json["objects"][0]["key"] == "b.txt"
+    mine = {one["id"]: one for one in atoll("share", "list", "-o", "json").json if one["bucket"] == bucket}
+    (other,) = mine.keys() - {told["id"]}
+    assert mine[other]["prefix"] == "dir/" and urlsplit(mine[other]["url"]).path == urlsplit(link).path
+    assert (mine[told["id"]]["key"], mine[told["id"]]["downloads"], mine[told["id"]]["used"]) == (
+        "a.txt",
+        3,
+        0,
+    )
+    assert atoll("share", "revoke", link, told["id"]).code == 0
+    assert bucket not in atoll("share", "list").out
+    assert atoll("share", f"{bucket}/none").code == 3
+
+
+def test_python_clients_create_list_and_revoke_links(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: both clients create and list links, and the asynchronous one revokes a link that the blocking one made."""
+    with cluster.client() as client:
+        client.put(bucket, "k", b"x")
+        made = client.share(bucket, "k", life=None, password="correct horse")
+        assert made.expires is None and made.password and made in client.shares()
+
+    async def scenario() -> None:
+        access, secret = cluster.credentials
+        async with AsyncClient(cluster.api_url(1), access_key=access, secret_key=secret) as client:
+            other = await client.share(bucket, prefix="", life=timedelta(days=1))
+            assert other.expires is not None and other.prefix == ""
+            await client.revoke_share(made.id)
+            with pytest.raises(NotFound):
+                await client.revoke_share(made.url)
+            assert [one for one in await client.shares() if one.bucket == bucket] == [other]
+
+    asyncio.run(scenario())

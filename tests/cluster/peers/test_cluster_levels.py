@@ -1,0 +1,67 @@
+"""Which versions of Atoll can join a ring, before and after `atoll ring upgrade`."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from peer.replication.agreement.levels import READS
+from tests.support.cluster_steps import is_refused
+from tests.support.cluster_world import ClusterWorld
+from tests.support.earlier import earlier_code, replace_code, runs
+from tests.support.waiting import wait_until
+
+
+def database_format(world: ClusterWorld, peer: int) -> int:
+    """The format number of a peer's database."""
+    with closing(sqlite3.connect(world.place(peer).directory / "rows" / "atoll.db")) as connection:
+        return int(connection.execute("pragma user_version").fetchone()[0])
+
+
+def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: Path) -> None:
+    """Goal: in a ring of format level 1, peers of the earlier and the current version can join each other. The upgrade is
+    refused while a member runs the earlier version. After it no peer of the earlier version can start, neither as a new
+    member nor on its former directory."""
+    earlier = earlier_code(tmp_path / "earlier")
+    world = ClusterWorld(tmp_path / "peers", 4, options=["--partition-power", "8"])
+    with closing(world):
+        for peer, code in ((0, earlier), (1, None)):  # the current version joins the earlier one
+            world.code = code
+            world.start(peer)
+            world.wait_ready(peer)
+            assert runs(world, peer, code)
+        replace_code(world, 0, None)
+        world.code = earlier
+        world.start(2)  # the earlier version joins the current one
+        world.wait_ready(2)
+        wait_until(lambda: world.json_of("/v1/cluster")["verdict"] == "healthy", "healthy", 60.0)
+        shown = world.json_of("/v1/cluster")
+        assert (shown["format_level"], shown["upgrade_to"]) == (1, None)
+        refused = world.atoll("ring", "upgrade", "--yes")
+        assert refused.returncode == 6 and "peer-3 (version " in refused.stderr
+        assert "peer-1" not in refused.stderr and world.json_of("/v1/cluster")["format_level"] == 1
+
+        replace_code(world, 2, None)
+        wait_until(lambda: world.json_of("/v1/cluster")["upgrade_to"] == READS, "an upgrade is possible")
+        assert "`atoll ring upgrade`" in world.atoll("status").stdout
+        assert "`atoll ring upgrade`" in world.atoll("ring", "show").stdout
+        planned = json.loads(world.atoll("ring", "upgrade", "--plan", "-o", "json").stdout)
+        assert (planned["applied"], planned["copies"]) == (False, 0)
+        assert [database_format(world, peer) for peer in range(3)] == [3, 3, 3]
+        assert world.atoll("ring", "upgrade", "--yes").returncode == 0
+        for peer in range(3):
+            wait_until(lambda peer=peer: database_format(world, peer) == 5, "its database is upgraded")  # type: ignore[misc]
+            assert world.json_of("/v1/cluster/ring", peer=peer)["format_level"] == READS
+        assert world.atoll("ring", "upgrade", "--yes").returncode == 0, "said twice is once"
+
+        is_refused(
+            world, 3, earlier, "runs an old version of Atoll, which cannot read what this cluster stores"
+        )
+        world.stop(2)
+        is_refused(world, 2, earlier, "format 5, this one reads 3")
+        world.code = None
+        for peer in (2, 3):
+            world.start(peer)
+            world.wait_ready(peer)

@@ -1,0 +1,443 @@
+"""The policy of automatic removal: which member one peer would remove, given what it saw (EVICT-1 to EVICT-6 of
+ring/eviction.py)."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection
+from dataclasses import replace
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from ring.changes import (
+    ChangeRefused,
+    aborted,
+    drained,
+    joined,
+    joint_of,
+    redone_with,
+    redone_without,
+    removed,
+    with_replicas,
+)
+from ring.epoch import Epoch
+from ring.eviction import (
+    PAUSE_S,
+    TURN_S,
+    Prospect,
+    Sightings,
+    duration_text,
+    prospects,
+    turn_s,
+    waits_for,
+)
+from ring.members import ACTIVE, Member
+from ring.placement import place
+from tests.support.ring_samples import POWER, clusters, member, members
+
+AFTER_S = 900.0
+
+
+def epoch_of(cluster: list[Member], replicas: int = 3) -> Epoch:
+    """A final epoch with these members and a balanced table."""
+    return Epoch(
+        generation=0, number=7, kind="final", cluster_id="a7" * 16, members=tuple(cluster), replicas=replicas,
+        partition_power=POWER, format_level=1, chunk_bytes=1 << 22, table=place(None, cluster, replicas, POWER),
+        previous=None, root_access_key="", root_secret_key="",
+    )  # fmt: skip
+
+
+def dead_for(seconds: float, *who: Member) -> dict[str, float]:
+    """The argument `dead_s` of `prospects`: each of these members has been dead for so many seconds."""
+    return {one.id: seconds for one in who}
+
+
+def to_remove(epoch: Epoch, dead_s: dict[str, float], after_s: float) -> Prospect | None:
+    """The member to remove now, or None."""
+    return next((one for one in prospects(epoch, dead_s, after_s) if one.due), None)
+
+
+def why_not(epoch: Epoch, dead_s: dict[str, float], after_s: float = AFTER_S) -> str:
+    """The reason why none of the dead members is removed, which must be the same for all."""
+    (why,) = {one.why_not for one in prospects(epoch, dead_s, after_s)}
+    return why
+
+
+# --- what is removed
+
+
+def test_a_dead_member_is_removed_when_its_time_has_come() -> None:
+    """Goal: a member is removed once it was dead for the set time. Before that the policy says how much is left."""
+    four = members(4)
+    epoch = epoch_of(four)
+    (soon,) = prospects(epoch, dead_for(AFTER_S - 60, four[1]), AFTER_S)
+    assert (soon.member, soon.left_s, soon.why_not, soon.due) == (four[1].id, 60.0, "", False)
+    assert to_remove(epoch, dead_for(AFTER_S - 0.1, four[1]), AFTER_S) is None
+    now = to_remove(epoch, dead_for(AFTER_S, four[1]), AFTER_S)
+    assert now is not None and now.member == four[1].id
+    assert removed(epoch, now.member).member(four[1].id) is None
+    assert to_remove(epoch, {}, AFTER_S) is None
+
+
+def test_a_removal_time_of_0_turns_automatic_removal_off() -> None:
+    """Goal: with the time set to 0 no member is ever removed, and the reason says so."""
+    four = members(4)
+    assert why_not(epoch_of(four), dead_for(1e9, four[0]), 0) == "automatic removal is off"
+
+
+def test_no_member_is_removed_if_fewer_members_than_replicas_would_be_left() -> None:
+    """Goal (EVICT-2): no member is removed if fewer members than replicas would be left. Drained members do not count."""
+    three, five = members(3), members(5)
+    assert why_not(epoch_of(three), dead_for(1e6, three[0])) == "2 peers would be left for 3 replicas"
+    epoch = drained(drained(epoch_of(five), five[0].id), five[1].id)
+    assert "2 peers would be left" in why_not(epoch, dead_for(1e6, five[2]))
+
+
+def test_a_drained_member_that_dies_is_removed() -> None:
+    """Goal: a dead member that was drained is removed, as it owns nothing."""
+    four = members(4)
+    epoch = drained(epoch_of(four), four[0].id)
+    assert epoch.table.partitions_of(four[0].id) == 0
+    now = to_remove(epoch, dead_for(AFTER_S, four[0]), AFTER_S)
+    assert now is not None and now.member == four[0].id
+
+
+def test_no_member_is_removed_while_a_partition_has_lost_its_majority() -> None:
+    """Goal (EVICT-3): no member is removed while the owners of any partition have lost their majority."""
+    six = members(6, zones=2)
+    east = [one for one in six if one.zone == "zone-0"][:2]
+    epoch = epoch_of(six)
+    assert any({one.id for one in east} <= set(owners) for owners in epoch.table.all_owners)
+    assert "lost" in why_not(epoch, dead_for(1e6, *east))
+    two = members(3)
+    assert "lost" in why_not(epoch_of(two, 2), dead_for(1e6, two[0]))  # of two owners both are needed
+
+
+def test_no_member_is_removed_while_more_than_one_zone_is_dead() -> None:
+    """Goal: no member is removed while two whole zones are dead, as that looks like a network partition. Dead members in
+    zones that are otherwise alive do not prevent a removal."""
+    zones = [member(at, zone=f"zone-{at // 4}") for at in range(40)]
+    epoch = epoch_of(zones)
+    scattered = dead_for(AFTER_S, zones[0], zones[5])
+    apart = not any(zones[0].id in owners and zones[5].id in owners for owners in epoch.table.all_owners)
+    assert (to_remove(epoch, scattered, AFTER_S) is not None) == apart
+    hosts = members(40)
+    epoch = epoch_of(hosts)
+    first = hosts[0].id
+    with_first = {owner for owners in epoch.table.all_owners if first in owners for owner in owners}
+    other = next(one for one in hosts if one.id not in with_first)
+    assert why_not(epoch, dead_for(1e6, hosts[0], other)).startswith("2 zones are dead (host-")
+    assert to_remove(epoch, dead_for(1e6, hosts[0]), AFTER_S) is not None
+
+
+def test_the_member_that_was_dead_longest_is_removed_first() -> None:
+    """Goal (EVICT-5): of several members that can be removed, the one that was dead longest is first."""
+    rack = [*members(9), *(member(at, zone="rack") for at in (100, 101))]
+    epoch = epoch_of(rack, 1)  # no partition has two owners
+    one, other = rack[-2:]
+    epoch = drained(drained(epoch, one.id), other.id)
+    now = to_remove(epoch, {one.id: AFTER_S, other.id: AFTER_S + 1}, AFTER_S)
+    assert now is not None and now.member == other.id
+    told = [one.member for one in prospects(epoch, {one.id: AFTER_S, other.id: AFTER_S + 1}, AFTER_S)]
+    assert told == [other.id, one.id]
+
+
+# --- while the ring changes (EVICT-4)
+
+
+def test_a_change_that_does_not_wait_for_a_dead_member_defers_its_removal() -> None:
+    """Goal: during a change of the ring, a dead member that the change does not wait for is not removed."""
+    five = members(5)
+    base = epoch_of(five)
+    joint = joint_of(base, removed(base, five[0].id))
+    assert not waits_for(joint, five[0].id)
+    assert why_not(joint, dead_for(1e6, five[0])) == "the ring is being changed; that must end first"
+
+
+def test_a_join_is_aborted_if_the_joiner_dies() -> None:
+    """Goal: if a joining member dies, its join is given up and the former members are restored."""
+    three, new = members(3), member(9)
+    base = epoch_of(three)
+    joint = joint_of(base, joined(base, new))
+    assert waits_for(joint, new.id)
+    now = to_remove(joint, dead_for(AFTER_S, new), AFTER_S)
+    assert now is not None and now.member == new.id
+    back = aborted(joint)
+    assert back.members == base.members and redone_without(back, joint, new.id) is back
+
+
+def test_a_join_is_made_again_without_a_member_that_died_during_it() -> None:
+    """Goal: if an old member dies during a join, the change is made again without it. The new member takes its place, so
+    that enough are left."""
+    three, new = members(3), member(9)
+    base = epoch_of(three)
+    joint = joint_of(base, joined(base, new))
+    dead = three[1]
+    now = to_remove(joint, dead_for(AFTER_S, dead), AFTER_S)
+    assert now is not None and now.member == dead.id
+    anew = redone_without(aborted(joint), joint, dead.id)
+    assert {one.id for one in anew.members} == {three[0].id, three[2].id, new.id}
+    # Without the join it would not be removed, as too few members would be left.
+    assert to_remove(aborted(joint), dead_for(AFTER_S, dead), AFTER_S) is None
+
+
+def test_a_replacement_during_a_join_needs_a_free_name() -> None:
+    """Goal: the replacement of a member that died during a join may have that member's name, but not the joiner's. It
+    may be the joiner itself."""
+    three, new = members(3), member(9)
+    base = epoch_of(three)
+    joint = joint_of(base, joined(base, new))
+    back, dead = aborted(joint), three[1]
+    with pytest.raises(ChangeRefused, match="has a peer named"):
+        redone_with(back, joint, dead.id, replace(member(8), name=new.name), same=False)
+    for one in (replace(member(8), name=dead.name), new):
+        anew = redone_with(back, joint, dead.id, one, same=False)
+        assert set(anew.members) == {three[0], three[2], new, one}
+
+
+def test_a_change_of_replicas_is_made_anew_without_a_dead_member() -> None:
+    """Goal: during a change of the number of replicas, the new number decides whether enough members would be left."""
+    four = members(4)
+    base = epoch_of(four, 4)
+    joint = joint_of(base, with_replicas(base, 3))
+    dead = four[2]
+    assert waits_for(joint, dead.id)
+    now = to_remove(joint, dead_for(AFTER_S, dead), AFTER_S)
+    assert now is not None
+    anew = redone_without(aborted(joint), joint, dead.id)
+    assert anew.replicas == 3 and anew.member(dead.id) is None
+
+
+def test_raising_the_replicas_is_aborted_if_a_death_leaves_too_few_members() -> None:
+    """Goal: one of four members dies while the replicas are raised to four. It is removed, and the number of replicas stays
+    three."""
+    four = members(4)
+    base = epoch_of(four)
+    joint = joint_of(base, with_replicas(base, 4))
+    now = to_remove(joint, dead_for(AFTER_S, four[2]), AFTER_S)
+    assert now is not None
+    anew = redone_without(aborted(joint), joint, four[2].id)
+    assert anew.replicas == 3 and {one.id for one in anew.members} == {four[at].id for at in (0, 1, 3)}
+
+
+def test_a_drain_is_given_up_if_another_member_dies_during_it() -> None:
+    """Goal: another member dies during a drain, and both together would leave too few. The dead one is removed, and the
+    drain is given up."""
+    four = members(4)
+    base = epoch_of(four)
+    joint = joint_of(base, drained(base, four[0].id, leave=True))
+    now = to_remove(joint, dead_for(AFTER_S, four[1]), AFTER_S)
+    assert now is not None
+    anew = redone_without(aborted(joint), joint, four[1].id)
+    assert {(one.id, one.state) for one in anew.members} == {(four[at].id, ACTIVE) for at in (0, 2, 3)}
+
+
+# --- what one peer saw (EVICT-1)
+
+
+class Watch:
+    """A peer that checks once a second which members of a cluster are dead."""
+
+    def __init__(self, epoch: Epoch, me: Member) -> None:
+        self.epoch = epoch
+        self.seen = Sightings(me.id)
+        self.now_s = 5000.0
+
+    def update(self, dead: Collection[Member], for_s: float = 0.0) -> None:
+        """Check now, and then once a second for `for_s` seconds. The members in `dead` are dead, the others alive."""
+        until_s = self.now_s + for_s
+        gone = {one.id for one in dead}
+        while True:
+            self.seen.update(self.epoch, lambda who: who not in gone, self.now_s)
+            if self.now_s >= until_s:
+                return
+            self.now_s += 1.0
+
+    @property
+    def due(self) -> str | None:
+        """The id of the member that this peer would remove now; None if there is none."""
+        now = to_remove(self.epoch, self.seen.dead_s(), AFTER_S)
+        return now.member if now is not None else None
+
+
+def test_the_time_dead_counts_from_the_first_check_of_this_peer() -> None:
+    """Goal: the time for which a member was dead counts from this peer's first check."""
+    five = members(5)
+    watch = Watch(epoch_of(five), five[0])
+    watch.update([five[1]], AFTER_S - 1)
+    assert watch.due is None
+    watch.update([five[1]], 1)
+    assert watch.due == five[1].id
+
+
+def test_the_time_dead_is_reset_when_a_member_was_alive_in_between() -> None:
+    """Goal: if a dead member was alive in between, the time for which it has been dead counts from 0 again."""
+    five = members(5)
+    watch = Watch(epoch_of(five), five[0])
+    watch.update([five[1]], AFTER_S - 1)
+    watch.update([])
+    watch.update([five[1]], 30)
+    assert watch.due is None and watch.seen.dead_s() == {five[1].id: 29.0 + 1.0}
+
+
+def test_all_times_dead_are_reset_after_a_pause_of_this_peer() -> None:
+    """Goal: after a pause of its process a peer counts from 0 how long each member has been dead, as it cannot know what
+    happened meanwhile."""
+    five = members(5)
+    watch = Watch(epoch_of(five), five[0])
+    watch.update([five[1]], AFTER_S - 1)
+    watch.now_s += PAUSE_S + 2
+    watch.update([five[1]])
+    assert watch.due is None and watch.seen.dead_s() == {five[1].id: 0.0} and watch.seen.restarts == 1
+
+
+def test_all_times_dead_are_reset_after_this_peer_was_cut_off() -> None:
+    """Goal: after a peer was cut off from the majority, it counts from 0 how long each member has been dead."""
+    five = members(5)
+    watch = Watch(epoch_of(five), five[0])
+    watch.update(five[2:], 10 * AFTER_S)
+    assert watch.seen.apart and watch.due is None
+    watch.update(five[4:], AFTER_S - 1)
+    assert not watch.seen.apart and watch.due is None
+
+
+def test_the_time_dead_is_reset_when_a_member_answers_a_call() -> None:
+    """Goal: if a member that gossip considers dead answers a call, the time for which it has been dead counts from 0
+    again."""
+    five = members(5)
+    watch = Watch(epoch_of(five), five[0])
+    watch.update([five[1]], AFTER_S)
+    assert watch.due == five[1].id
+    watch.seen.answered(five[1].id)
+    assert watch.due is None
+
+
+def test_in_a_joint_epoch_a_majority_of_both_rings_must_be_alive() -> None:
+    """Goal: during a change of the ring, a peer counts as cut off unless it sees majorities of both the old and the new
+    members."""
+    seven = members(7)
+    base = epoch_of(seven[:3])
+    grown = replace(base, members=tuple(seven), table=place(base.table, seven, 3, POWER))
+    watch = Watch(joint_of(base, grown), seven[6])
+    watch.update(seven[:2])
+    assert watch.seen.apart
+
+
+def test_only_living_voters_remove_members_and_take_turns_by_id() -> None:
+    """Goal (EVICT-6): only living voters remove members, one after the other in the order of their ids."""
+    nine = members(9)
+    epoch = epoch_of(nine)
+    voters = epoch.voters()
+    turns = [turn_s(epoch, voter, {voters[1]}) for voter in voters]
+    assert turns == [0.0, None, TURN_S, 2 * TURN_S, 3 * TURN_S]
+    assert turn_s(epoch, next(one.id for one in nine if one.id not in voters), ()) is None
+
+
+def test_a_joining_member_never_gives_up_its_own_join() -> None:
+    """Goal (EVICT-6): a joining member never gives up its own join, as it would be out of the ring and could not make the
+    change again."""
+    three, new = members(3), member(9)
+    base = epoch_of(three)
+    joint = joint_of(base, joined(base, new))
+    assert new.id in joint.voters() and turn_s(joint, new.id, ()) is None
+    assert sorted(turn_s(joint, one.id, ()) or 0.0 for one in three) == [0.0, TURN_S, 2 * TURN_S]
+
+
+@pytest.mark.parametrize(
+    "seconds, words", [(4.2, "4 s"), (99, "99 s"), (240, "4 min"), (900, "15 min"), (9000, "2.5 h")]
+)
+def test_durations_are_rounded_to_a_readable_unit(seconds: float, words: str) -> None:
+    """Goal: times are rounded to a readable unit for `status`."""
+    assert duration_text(seconds) == words
+
+
+# --- properties
+
+
+@settings(deadline=None, max_examples=150)
+@given(clusters(least=2, most=10), st.integers(1, 4), st.data())
+def test_a_removal_keeps_enough_members_and_living_majorities(
+    cluster: list[Member], replicas: int, data: st.DataObject
+) -> None:
+    """Goal: for any ring and any dead members, a removal by the policy keeps enough members, and every partition has a
+    living majority. For a member that is not removed there is a reason or a time."""
+    epoch = epoch_of(cluster, replicas)
+    if data.draw(st.booleans()) and len(cluster) > replicas:
+        epoch = drained(epoch, data.draw(st.sampled_from(cluster)).id)
+    gone = data.draw(st.lists(st.sampled_from(cluster), unique=True, max_size=4))
+    dead_s = {one.id: data.draw(st.sampled_from((0.0, 10.0, AFTER_S, 1e6))) for one in gone}
+    now = to_remove(epoch, dead_s, AFTER_S)
+    for one in prospects(epoch, dead_s, AFTER_S):
+        assert (one.left_s is None) == bool(one.why_not)
+    if now is None:
+        return
+    assert dead_s[now.member] >= AFTER_S
+    after = removed(epoch, now.member)
+    assert sum(one.state == ACTIVE for one in after.members) >= min(replicas, len(cluster) - 1)
+    for owners in epoch.table.all_owners:
+        assert 2 * sum(owner not in dead_s for owner in owners) > len(owners)
+    whole = {one.zone for one in epoch.members if one.id not in dead_s}
+    assert len({one.zone for one in epoch.members} - whole) <= 1
+    rest = {who: for_s for who, for_s in dead_s.items() if who != now.member}
+    assert not any(2 * sum(o not in rest for o in owners) <= len(owners) for owners in epoch.table.all_owners)
+
+
+@settings(deadline=None, max_examples=60)
+@given(clusters(least=4, most=9, kinds=("equal",)), st.data())
+def test_during_a_change_only_a_member_that_it_waits_for_is_removed(
+    cluster: list[Member], data: st.DataObject
+) -> None:
+    """Goal: for any joint epoch, a member is removed only if the change waits for it, and the change can then be made again
+    without it."""
+    base = epoch_of(cluster[:-1])
+    change = data.draw(st.sampled_from(("join", "drain", "remove")))
+    victim = data.draw(st.sampled_from(cluster[:-1]))
+    try:
+        wanted = {
+            "join": lambda: joined(base, cluster[-1]),
+            "drain": lambda: drained(base, victim.id),
+            "remove": lambda: removed(base, victim.id),
+        }[change]()
+    except ChangeRefused:
+        return
+    if wanted is base:
+        return
+    joint = joint_of(base, wanted)
+    gone = data.draw(st.lists(st.sampled_from(list(joint.everybody)), unique=True, max_size=3))
+    now = to_remove(joint, {one.id: AFTER_S for one in gone}, AFTER_S)
+    if now is not None:
+        assert waits_for(joint, now.member)
+        anew = redone_without(aborted(joint), joint, now.member)
+        assert anew.member(now.member) is None
+
+
+@settings(deadline=None, max_examples=100)
+@given(
+    st.lists(
+        st.tuples(st.sets(st.integers(1, 4), max_size=4), st.sampled_from((1.0, 2.0, 4.0, 6.0, 900.0))),
+        max_size=60,
+    )
+)
+@example([({1, 2, 3}, 1.0), ({3}, 2.0), ({3}, 4.0)])
+def test_no_member_is_removed_early(story: list[tuple[set[int], float]]) -> None:
+    """Goal: a peer removes a member only if it has checked at least every PAUSE_S for the whole time, and each time saw a
+    majority alive and that member dead."""
+    five = members(5)
+    epoch = epoch_of(five)
+    seen = Sightings(five[0].id)
+    now_s, after_s = 0.0, 6.0
+    looks: list[tuple[float, set[str]]] = []
+    for who, passed_s in story:
+        now_s += passed_s
+        gone = {five[at].id for at in who}
+        seen.update(epoch, lambda one, gone=gone: one not in gone, now_s)  # type: ignore[misc]
+        looks.append((now_s, gone))
+        now = to_remove(epoch, seen.dead_s(), after_s)
+        if now is None:
+            continue
+        since = max(at for at, (when_s, _) in enumerate(looks) if when_s <= now_s - after_s)
+        span = looks[since:]
+        assert all(now.member in dead and len(dead) <= 2 for _, dead in span)
+        assert all(b[0] - a[0] <= PAUSE_S for a, b in itertools.pairwise(span))

@@ -1,0 +1,327 @@
+"""`atoll chaos`: audits find missing copies, wrong answers are noticed, and a short run ends without problems."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from random import Random
+from unittest.mock import Mock
+
+import pytest
+
+from peer.errors import NotFound
+from peer.recovery.audit import audit
+from tests.support.cluster_steps import command
+from tests.support.cluster_tools import content
+from tests.support.cluster_world import ClusterWorld
+from tests.support.waiting import wait_until
+from tools.chaos.faults import Fault
+from tools.chaos.load import DELETED, Operation, State, Worker, availability, body, longest_outage_s
+from tools.chaos.network import Network, NoNetwork
+from tools.chaos.run import Plan, Run
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterWorld]:
+    """Three peers whose workers are paused, so that missing copies stay missing."""
+    with ClusterWorld(tmp_path_factory.mktemp("audited"), options=["--chunk-size", "64KiB"]) as cluster:
+        command(cluster, "all/pause")
+        assert cluster.call("PUT", "/v1/buckets/audited", b'{"shards": 4}').status == 201
+        yield cluster
+
+
+def directories(world: ClusterWorld) -> list[Path]:
+    return [world.place(peer).directory for peer in range(3)]
+
+
+def put(world: ClusterWorld, key: str, number: int, size: int, peer: int = 0) -> None:
+    path = f"/v1/buckets/audited/objects/{key}"
+    assert world.call("PUT", path, content(number, size), peer=peer).status == 200
+
+
+AUDIT_LOG = (11).to_bytes(8, "big")
+"""The space of the audit log, to which the commands of these tests add rows at any time."""
+
+
+def lacking(world: ClusterWorld, *, deep: bool = False) -> list[tuple[str, bytes]]:
+    """What an audit finds missing, without rows of the audit log."""
+    found = audit(directories(world), deep=deep).lacking
+    return [one for one in found if AUDIT_LOG not in one[1][:16]]
+
+
+def settle(world: ClusterWorld) -> None:
+    """Resume the workers until every copy is where it belongs, then pause them again."""
+    command(world, "all/resume")
+    command(world, "all/start")
+    wait_until(lambda: not lacking(world, deep=True), "everything is everywhere", 120.0)
+    command(world, "all/pause")
+
+
+def test_an_audit_finds_what_an_owner_lacks(world: ClusterWorld) -> None:
+    """Goal: an audit counts each head, chunk and deletion that a dead peer missed, and none once the peer has fetched
+    them."""
+    put(world, "small", 1, 500)
+    put(world, "large", 2, 200_000)
+    put(world, "gone", 3, 300)
+    settle(world)
+    assert audit(directories(world)).objects == 3
+    world.kill(2)
+    put(world, "small", 4, 600)
+    put(world, "new", 5, 70_000)
+    assert world.call("DELETE", "/v1/buckets/audited/objects/gone").status == 204
+    found = audit(directories(world))
+    assert len({member for member, _ in lacking(world)}) == 1
+    assert len(lacking(world)) == 5, "three registers and two chunks"
+    assert 70_000 < found.bytes < 75_000 and found.objects == 3
+    world.start(2)
+    world.wait_ready(2)
+    assert len(lacking(world)) == 5, "its workers are paused"
+    settle(world)
+
+
+def test_a_deep_audit_finds_flipped_bits(world: ClusterWorld) -> None:
+    """Goal: damaged bytes of a chunk are found by a deep audit alone, and a damaged row by every audit."""
+    put(world, "rot", 6, 65_000)
+    settle(world)
+    world.kill(1)
+    directory = world.place(1).directory
+    for segment in (directory / "segments").iterdir():
+        data = segment.read_bytes()
+        at = data.find(content(6, 65_000))
+        if at >= 0:
+            with segment.open("r+b") as file:
+                file.seek(at + 100)
+                file.write(bytes((data[at + 100] ^ 1,)))
+    assert not lacking(world)
+    assert len(lacking(world, deep=True)) == 1
+    with closing(sqlite3.connect(directory / "rows" / "atoll.db")) as database, database:
+        key, value = database.execute("select k, v from rows where k >= x'03' limit 1").fetchone()
+        database.execute("update rows set v = ? where k = ?", (value[:-1] + bytes((value[-1] ^ 1,)), key))
+    assert len(lacking(world)) == 1
+    world.start(1)
+    world.wait_ready(1)
+
+
+def test_an_audit_counts_a_register_without_an_intact_copy(world: ClusterWorld, tmp_path: Path) -> None:
+    """Goal: if all rows of a register are damaged, every owner lacks it. A damaged key that names no partition has no
+    owners."""
+    key, nowhere = b"\x03\x00\x00damaged", b"\x03\xff\xffdamaged"
+    copies = [tmp_path / str(peer) for peer in range(3)]
+    for directory, copy in zip(directories(world), copies, strict=True):
+        (copy / "rows").mkdir(parents=True)
+        with (
+            closing(sqlite3.connect(directory / "rows" / "atoll.db")) as original,
+            closing(sqlite3.connect(copy / "rows" / "atoll.db")) as database,
+        ):
+            original.backup(database)
+            database.executemany("insert into rows (k, v) values (?, zeroblob(80))", [(key,), (nowhere,)])
+            database.commit()
+    keys = [one for _, one in audit(copies).lacking]
+    assert (keys.count(key), keys.count(nowhere)) == (3, 0)
+
+
+def test_an_audit_of_directories_without_data_raises_not_found(tmp_path: Path) -> None:
+    """Goal: an audit of directories without a peer's data raises NotFound."""
+    with pytest.raises(NotFound):
+        audit([tmp_path])
+
+
+# --- judging
+
+
+class FakeClient:
+    """A client that reads the same value for every key."""
+
+    def __init__(self, value: bytes | None) -> None:
+        self.value = value
+
+    def get(self, bucket: str, key: str) -> FakeClient:
+        if self.value is None:
+            raise NotFound("no")
+        return self
+
+    def read(self) -> bytes:
+        assert self.value is not None
+        return self.value
+
+
+def test_a_read_must_return_the_last_acknowledged_write_or_one_of_unknown_outcome() -> None:
+    """Goal: a read has to return a version that the key may hold: the last acknowledged one, or any whose write had an
+    unknown outcome."""
+    worker = Worker(0, lambda: pytest.fail("it connects to nobody"), 1)
+    (key,) = worker.keys
+    cases: list[tuple[set[int], bytes | None, bool]] = [
+        ({DELETED}, None, True),
+        ({DELETED}, body(key, 1), False),
+        ({1}, body(key, 1), True),
+        ({1}, None, False),
+        ({1}, body(key, 2), False),
+        ({1, 2}, body(key, 2), True),
+        ({1, DELETED}, None, True),
+        ({2}, body(key, 2)[:-1], False),
+    ]
+    for may, value, right in cases:
+        worker.keys[key] = State(may)
+        worker.wrong.clear()
+        worker.check(FakeClient(value), key)
+        assert (not worker.wrong) is right, (may, right)
+
+
+@pytest.mark.parametrize("away", ["silent", "restarted", "restarted after it answered"])
+def test_moved_bytes_exclude_what_peers_received_before_the_fault(
+    away: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Goal: what a peer had received before a fault does not count, whether its process goes on or is a new one."""
+    received = {"struck": 5000, "other": 7000}
+    silent: set[str] = set()
+    machines = Mock(small={0: tmp_path})
+    machines.place.return_value.name = "struck"
+    machines.pid.return_value = 1
+
+    def end(*_: object) -> None:
+        silent.clear()
+        if away != "silent":
+            machines.pid.return_value, received["struck"] = 2, 0
+
+    def heal(*_: object) -> float:
+        received["struck"] += 300
+        received["other"] += 20
+        return 1.0
+
+    def begin(*_: object) -> None:
+        if away != "restarted after it answered":
+            silent.add("struck")
+
+    monkeypatch.setattr("tools.chaos.run.CALM_S", 0.0)
+    monkeypatch.setattr("tools.chaos.run.audit", lambda _: Mock(bytes=0))
+    monkeypatch.setattr("tools.chaos.run.await_whole", heal)
+    monkeypatch.setattr(
+        "tools.chaos.run.moved_bytes",
+        lambda _: {name: n for name, n in received.items() if name not in silent},
+    )
+    run = Run(Plan(hold_s=0.0), tmp_path, lambda _: None)
+    run._strike(machines, Mock(operations=[]), Fault(away, "", begin, end, small=True))
+    assert run.outcome.struck[0].moved_bytes == 320
+
+
+def test_failed_and_slow_operations_lower_availability_and_count_as_an_outage() -> None:
+    """Goal: failed and very slow operations lower the availability. An outage lasts from one success to the next."""
+    told = [(0.0, 0.1, ""), (1.0, 0.1, ""), (1.2, 6.0, ""), (2.0, 0.1, "Unavailable: no"), (4.0, 0.1, "")]
+    operations = [Operation("get", begun_s, took_s, failure) for begun_s, took_s, failure in told]
+    assert availability(operations) == 3 / 5
+    assert longest_outage_s(operations) == pytest.approx(3.1)
+    assert availability([]) == 0.0 and longest_outage_s([]) == 0.0
+
+
+# --- namespaces
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+def test_packets_to_a_cut_off_machine_are_lost_silently_until_it_is_restored() -> None:
+    """Goal: packets to a machine that was cut off are lost without an error, and arrive again once it is restored."""
+
+    def ping(network: Network, by: int, to: int) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            [*network.words(by), "python3", "-c", SEND, network.address(to)],
+            capture_output=True,
+            text=True,
+            timeout=30,
+        )
+
+    try:
+        with Network(2) as network:
+            listener = subprocess.Popen(
+                [*network.words(1), "python3", "-c", ANSWER, network.address(1)], stdout=subprocess.PIPE
+            )
+            try:
+                assert listener.stdout is not None and listener.stdout.readline() == b"ready\n"
+                assert ping(network, 0, 1).stdout == "answered\n"
+                network.drop(1)
+                assert ping(network, 0, 1).stdout == "silence\n"
+                network.restore(1)
+                assert ping(network, 0, 1).stdout == "answered\n"
+            finally:
+                listener.kill()
+                listener.communicate()
+    except NoNetwork as why:
+        pytest.skip(f"no network namespaces here: {why}")
+
+
+ANSWER = """
+import socket, sys
+listener = socket.create_server((sys.argv[1], 7000))
+print("ready", flush=True)
+while True:
+    connection, _ = listener.accept()
+    connection.sendall(b"hello")
+    connection.close()
+"""
+SEND = """
+import socket, sys
+try:
+    with socket.create_connection((sys.argv[1], 7000), timeout=4) as connection:
+        print("answered" if connection.recv(5) == b"hello" else "nothing")
+except TimeoutError:
+    print("silence")
+except OSError as error:
+    print(error)
+"""
+
+
+# --- whole runs
+
+
+def chaos(directory: Path, plan: Plan) -> None:
+    """Run a plan, and check that it found no problem and used or skipped each of its faults."""
+    told: list[str] = []
+    with suppress(FileExistsError):
+        directory.mkdir()
+    outcome = Run(plan, directory, told.append).run()
+    assert outcome.problems == [], (outcome.problems, told)
+    assert outcome.verified > 0 and outcome.operations > 0 and outcome.audits > 0
+    assert {struck.fault for struck in outcome.struck} | set(outcome.skipped) == set(plan.faults)
+
+
+def test_a_short_run_with_a_killed_peer_and_damaged_bytes_loses_no_data(tmp_path: Path) -> None:
+    """Goal: no data is lost when one peer is killed and one has damaged bytes under load."""
+    chaos(
+        tmp_path / "run",
+        Plan(
+            clients=2, keys=12, seconds=0, hold_s=2.0, port=7790, faults=("kill", "corrupt"), kill_each=False
+        ),
+    )
+
+
+@pytest.mark.full
+def test_a_run_with_every_fault_loses_no_data(large_path: Path) -> None:
+    """Goal: no data is lost in a run of three minutes with every fault that this machine allows."""
+    chaos(large_path / "run", Plan(seconds=180.0, port=7790))
+
+
+def test_the_seed_chooses_the_same_peers_whatever_a_fault_draws(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: `corrupt` draws as many numbers as the stored data asks for. That does not change the later choices."""
+    monkeypatch.setattr("tools.chaos.run.CALM_S", 0.0)
+    monkeypatch.setattr("tools.chaos.run.audit", lambda _: Mock(bytes=0))
+    monkeypatch.setattr("tools.chaos.run.await_whole", lambda *_: 1.0)
+    monkeypatch.setattr("tools.chaos.run.moved_bytes", lambda _: {})
+
+    def struck(draws: int) -> list[int]:
+        peers: list[int] = []
+
+        def begin(_: object, peer: int, chance: Random) -> None:
+            peers.append(peer)
+            chance.randbytes(4 * draws)
+
+        fault = Fault("draws", "", begin, lambda *_: None)
+        run = Run(Plan(hold_s=0.0), tmp_path, lambda _: None)
+        for _ in range(10):
+            run._strike(Mock(peers=range(5)), Mock(operations=[]), fault)
+        return peers
+
+    assert struck(1) == struck(40)

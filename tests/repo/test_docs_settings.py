@@ -1,0 +1,149 @@
+"""Goal: docs/settings.md agrees with `atoll peer`: options, variables, keys, defaults, limits, and the example."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from pathlib import Path
+from typing import NamedTuple
+
+import click
+import pytest
+
+from peer.errors import Invalid
+from peer.runtime.settings import PeerConfig, parse_size, parse_time
+from tests import ROOT
+from tests.support.documents import fences
+from tools.cli.peer_command import Choice
+from tools.cli.root import cli
+
+PAGE = ROOT / "docs" / "settings.md"
+SHOWS = {"--print-config", "--output", "--config"}
+"""Options that are not settings of a peer."""
+SWITCHES = {"--found": [], "--insecure": ["--secure"], "--metrics-public": ["--metrics-private"]}
+"""Options without a value -> the words that set them to false."""
+
+
+class Row(NamedTuple):
+    """A row of the table of options, with the text of its cells."""
+
+    option: str
+    variable: str
+    key: str
+    default: str
+    limits: str
+
+
+def rows() -> list[Row]:
+    """The rows of the table of options."""
+    table = PAGE.read_text().partition("| option | variable | key |")[2].partition("\n\n")[0]
+    cells = [[cell.strip() for cell in line.strip("|").split(" | ")] for line in table.splitlines()[2:]]
+    return [Row(line[0].strip("` "), line[1].strip("`"), line[2].strip("`"), *line[3:5]) for line in cells]
+
+
+def command() -> click.Command:
+    found = cli.get_command(click.Context(cli), "peer")
+    assert found is not None
+    return found
+
+
+def decided(*words: str, parent: click.Context | None = None) -> PeerConfig:
+    """The configuration with which `atoll peer` would run. Raises click.UsageError or Invalid if it refuses the options."""
+    words = words if parent else ("--data", "anywhere", *words)
+    with command().make_context("peer", list(words), parent=parent) as context:
+        told = dict(context.params)
+        del told["print_config"]
+        return Choice(told, told.pop("more_seeds")).config()
+
+
+def refused(*words: str) -> bool:
+    """Whether `atoll peer` refuses these arguments."""
+    try:
+        decided(*words)
+    except (click.UsageError, Invalid):
+        return True
+    return False
+
+
+@pytest.fixture(autouse=True)
+def _elsewhere(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Keep saved options and variables of this machine out of the tests."""
+    monkeypatch.chdir(tmp_path)
+    for option in command().params:
+        monkeypatch.delenv(str(option.envvar), raising=False)
+
+
+def test_the_table_lists_exactly_the_options_of_atoll_peer() -> None:
+    """Goal: the table has one row for each option, with its variable and its key."""
+    known = {}
+    for param in command().params:
+        if isinstance(param, click.Option):
+            known[param.opts[-1]] = param.envvar
+    told = rows()
+    assert {row.option: row.variable for row in told} == known
+    assert len(told) == len(known)
+    for row in told:
+        assert row.key == ("–" if row.option == "--config" else row.option.removeprefix("--"))
+
+
+def test_documented_defaults_match_the_code() -> None:
+    """Goal: passing a documented default changes nothing. Where the table has none, the setting is empty."""
+    bare = decided()
+    for row in rows():
+        value = re.fullmatch(r"`(.+)`", row.default)
+        if row.option in SHOWS | {"--data"}:
+            continue
+        if row.option in SWITCHES:
+            assert row.default == "`false`" and not refused(row.option), row
+            assert decided(*SWITCHES[row.option]) == bare != decided(row.option), row
+        elif value:
+            assert decided(row.option, value[1]) == bare, row
+        else:
+            field = {"--capacity": "capacity_bytes"}.get(row.option, row.option[2:].replace("-", "_"))
+            if field in ("root_secret_key_file", "first_user_password_file"):
+                field = field.removesuffix("_file")
+            assert not getattr(bare, field), row
+
+
+def test_documented_limits_are_accepted_and_values_beyond_them_refused() -> None:
+    """Goal: both ends of a documented range are accepted and values beyond them are refused, also for lengths of texts.
+    Documented choices are complete."""
+    seen = 0
+    for row in rows():
+        if row.option in SHOWS:
+            continue
+        if ends := re.fullmatch(r"`(\S+)` to `(\S+)`", row.limits):
+            seen += 1
+            step = 1 if re.fullmatch(r"\d+|.*i?B", ends[2]) else 0.01
+            read = parse_size if step == 1 else parse_time
+            assert not refused(row.option, ends[1]) and not refused(row.option, ends[2]), row
+            assert refused(row.option, str(read(ends[1]) - step)), row
+            assert refused(row.option, str(read(ends[2]) + step)), row
+        elif most := re.fullmatch(r"(\d+) bytes", row.limits):
+            seen += 1
+            assert not refused(row.option, "x" * int(most[1])), row
+            assert refused(row.option, "x" * (int(most[1]) + 1)), row
+        elif row.limits.startswith("`") and row.option != "--join":
+            seen += 1
+            (choice,) = (param.type for param in command().params if row.option in param.opts)
+            assert isinstance(choice, click.Choice)
+            assert re.findall(r"`(\w+)`", row.limits) == list(choice.choices), row
+    assert seen > 20
+
+
+def test_the_example_file_is_accepted_and_its_values_are_used(tmp_path: Path) -> None:
+    """Goal: `atoll --config FILE peer` accepts the example and uses its values."""
+    (example,) = fences(PAGE, "toml")
+    file = tmp_path / "peer.toml"
+    file.write_text(example)
+    with cli.make_context("atoll", ["--config", str(file), "peer"]) as root:
+        config = decided(parent=root)
+    said = tomllib.loads(example)["peer"]
+    assert (str(config.data), config.host, config.advertise) == (
+        said["data"],
+        said["host"],
+        said["advertise"],
+    )
+    assert config.join == (("10.0.0.1", 7402),) and config.tls == said["tls"]
+    assert str(config.cluster_key_file) == said["cluster-key-file"]
+    assert config.evict_after_s == parse_time(said["evict-after"])

@@ -1,0 +1,329 @@
+"""Goal: each room imports only the rooms below it, and the pure packages stay pure (docs/internals/architecture.md,
+Rooms)."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests import ROOT
+
+PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
+
+BASE = ("peer.errors", "peer.base")
+"""Every room may import these, and they import no room."""
+
+BELOW_REPLICATION = ("ring", *BASE, "peer.storage.records")
+REPLICATION_BASE = tuple(
+    f"peer.replication.{module}"
+    for module in (
+        "env",
+        "fields",
+        "messages",
+        "ballot",
+        "keys",
+        "value",
+        "meta",
+        "quorum",
+        "selection",
+        "throttle",
+        "workers",
+        "hints",
+    )
+)
+
+
+def replication(*rooms: str) -> tuple[str, ...]:
+    """What a room of replication may import: the base of replication and these rooms."""
+    return (*BELOW_REPLICATION, *REPLICATION_BASE, *(f"peer.replication.{room}" for room in rooms))
+
+
+def peer_rooms(*rooms: str) -> tuple[str, ...]:
+    """What a room of `peer/` may import: the base and these rooms."""
+    return (*BASE, *(f"peer.{room}" for room in rooms))
+
+
+# The project's modules that each room may import. The longest matching prefix counts.
+ALLOWED: dict[str, tuple[str, ...]] = {
+    "ring": ("ring",),
+    "gossip": ("gossip",),
+    **dict.fromkeys(BASE, BASE),
+    "peer.client": ("peer.client", "peer.errors", "peer.base.etag", "peer.base.textfile"),
+    "peer.storage": peer_rooms("storage"),
+    "peer.rpc": peer_rooms("rpc"),
+    "peer.tls": peer_rooms("tls"),
+    "peer.membership": (*peer_rooms("membership", "rpc.resolver"), "gossip"),
+    "peer.replication": replication(),
+    "peer.replication.agreement": replication("agreement"),
+    "peer.replication.registers": replication("registers"),
+    "peer.replication.chunks": replication("chunks"),
+    "peer.replication.copying": replication("copying", "registers"),
+    "peer.replication.garbage": replication("garbage", "registers", "chunks"),
+    "peer.replication.replica": replication("agreement", "registers", "copying", "garbage"),
+    "peer.replication.ownrows": (*BELOW_REPLICATION, "peer.replication"),
+    "peer.replication.healing": (*BELOW_REPLICATION, "peer.replication"),
+    "peer.objects": peer_rooms("objects", "replication"),
+    "peer.accounts": (*peer_rooms("accounts", "objects", "replication"), "ring"),
+    "peer.notifications": peer_rooms("notifications", "objects", "accounts", "replication", "rpc.resolver"),
+    "peer.recovery": (*peer_rooms("recovery", "storage", "replication", "objects"), "ring"),
+    "peer.http": peer_rooms("http", "tls", "objects", "accounts"),
+    "peer.status": (
+        *peer_rooms("status", "membership", "objects", "replication", "storage", "tls"),
+        "ring",
+    ),
+    "peer.console": peer_rooms("console"),
+    "peer.api": (
+        *peer_rooms(
+            "api", "http", "status", "objects", "replication", "accounts", "console", "notifications"
+        ),
+        "ring",
+    ),
+    "peer.s3": (*peer_rooms("s3", "http", "objects", "replication", "accounts", "notifications"), "ring"),
+    "peer.metrics": ("peer", "ring"),
+    "peer.runtime": ("peer", "ring", "gossip"),
+    "atoll": ("peer.client",),
+    "atoll.__main__": ("tools.cli",),
+    "tui": ("tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.base.system"),
+    "tools.sim": ("tools.sim", "peer", "ring", "gossip"),
+    "tools.sim.command": ("tools", "peer", "ring", "gossip"),
+    "tools.sim.gossip_sim": ("tools.sim.gossip_world", "gossip"),
+    "tools.sim.gossip_world": ("tools.sim.gossip_air", "gossip"),
+    "tools.sim.gossip_air": ("gossip",),
+    "tools.sim.hours": ("tools.sim.background", "tools.sim"),
+    "tools.churn": (
+        "tools.churn",
+        "tools.sim.hours",
+        "tools.sim.gossip_air",
+        "tools.sim",
+        "peer",
+        "ring",
+        "gossip",
+    ),
+    "tools.sim.ring_table": ("ring",),
+    "tools.chaos": ("tools", "peer.client", "peer.recovery", "peer.errors"),
+    "tools.cli.recover": ("tools.cli", "peer.recovery", "peer.errors", "peer.base.system"),
+    "tools.cli.peer_command": (
+        "tools",
+        "peer.base.system",
+        "peer.runtime.settings",
+        "peer.errors",
+        "peer.runtime.run",
+    ),
+    **dict.fromkeys(
+        ("tools.cli.doctor", "tools.cli.checkup"),
+        (
+            *("tools", "tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.runtime.settings"),
+            "peer.runtime.examine",
+        ),
+    ),
+    "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
+    "tools": (
+        "tools",
+        "peer.base.moved",
+        "tui",
+        "peer.client",
+        "peer.errors",
+        "peer.base.etag",
+        "peer.runtime.settings",
+        "peer.base.system",
+        "peer.base.textfile",
+    ),
+}
+
+# Rooms that get clock, random numbers, network and disk from their callers.
+PURE = ("ring", "gossip", "peer/replication")
+IMPURE_MODULES = {"time", "random", "socket", "threading", "os", "select", "subprocess", "secrets", "uuid"}
+LOOPLESS = ("ring", "gossip")
+"""These packages have only functions and state machines, without even an event loop."""
+
+
+def modules() -> Iterator[tuple[str, Path]]:
+    for package in PACKAGES:
+        for path in sorted((ROOT / package).rglob("*.py")):
+            yield ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"), path
+
+
+def imports(path: Path, module: str) -> Iterator[tuple[int, str]]:
+    """Yield line and name of each imported package and module."""
+    for line, base, names in statements(path, module):
+        yield line, base
+        for name in names:
+            if is_module(f"{base}.{name}"):
+                yield line, f"{base}.{name}"
+
+
+def statements(path: Path, module: str) -> Iterator[tuple[int, str, list[str]]]:
+    """Yield each import, also those for type hints and within functions: line, source, and imported names."""
+    package = module if path.name == "__init__.py" else module.rpartition(".")[0]
+    for node in ast.walk(ast.parse(path.read_text())):
+        if isinstance(node, ast.Import):
+            for alias in node.names:
+                yield node.lineno, alias.name, []
+        elif isinstance(node, ast.ImportFrom):
+            base = node.module or ""
+            if node.level:
+                parts = package.split(".")
+                base = ".".join([*parts[: len(parts) - node.level + 1], *([base] if base else [])])
+            yield node.lineno, base, [alias.name for alias in node.names]
+
+
+def is_module(name: str) -> bool:
+    return (ROOT / Path(*name.split("."))).with_suffix(".py").exists()
+
+
+def rule_for(module: str) -> tuple[str, ...] | None:
+    """What a module may import, by the rule of the module itself or of the nearest package around it; None if there is no
+    rule."""
+    parts = module.split(".")
+    for length in range(len(parts), 0, -1):
+        rule = ALLOWED.get(".".join(parts[:length]))
+        if rule is not None:
+            return rule
+    return None
+
+
+def within(name: str, rooms: tuple[str, ...]) -> bool:
+    """Whether the module is one of these rooms or lies in one."""
+    return any(name == room or name.startswith(room + ".") for room in rooms)
+
+
+@pytest.mark.parametrize(
+    ("module", "path"), list(modules()), ids=lambda value: value if isinstance(value, str) else ""
+)
+def test_imports_go_down_only(module: str, path: Path) -> None:
+    """Goal: a module imports only what ALLOWED lists for its room."""
+    rule = rule_for(module)
+    if rule is None:
+        return  # package docstrings
+    for line, name in imports(path, module):
+        if name.split(".")[0] in PACKAGES and "." in name and not within(name, rule):
+            target = ROOT / Path(*name.split("."))
+            if (
+                target.is_dir()
+                and (target / "__init__.py").exists()
+                and any(room.startswith(name) for room in rule)
+            ):
+                continue
+            pytest.fail(
+                f"{path.relative_to(ROOT)}:{line} imports {name}; allowed for {module}: {', '.join(rule) or 'nothing'}"
+            )
+
+
+def needed(path: Path, module: str) -> set[str]:
+    """The modules and packages whose names this module uses."""
+    found = set()
+    for _, base, names in statements(path, module):
+        parts = {f"{base}.{name}" for name in names}
+        found |= {part if is_module(part) else base for part in parts} or {base}
+    return found - {module}
+
+
+def circles() -> set[frozenset[str]]:
+    """The groups of modules that import each other, directly or indirectly (Tarjan's algorithm)."""
+    graph = {module: needed(path, module) for module, path in modules()}
+    found: set[frozenset[str]] = set()
+    order: dict[str, int] = {}
+    lowest: dict[str, int] = {}
+    stack: list[str] = []
+
+    def visit(module: str) -> None:
+        order[module] = lowest[module] = len(order)
+        stack.append(module)
+        for other in graph[module] & graph.keys():
+            if other not in order:
+                visit(other)
+            if other in stack:
+                lowest[module] = min(lowest[module], lowest[other])
+        if lowest[module] == order[module]:
+            at = stack.index(module)
+            group = frozenset(stack[at:])
+            del stack[at:]
+            if len(group) > 1:
+                found.add(group)
+
+    for module in graph:
+        if module not in order:
+            visit(module)
+    return found
+
+
+def test_no_circle_of_imports() -> None:
+    """Goal: no modules import each other in a circle, type hints included."""
+    assert not [" <-> ".join(sorted(circle)) for circle in circles()]
+
+
+@pytest.mark.parametrize("room", PURE)
+def test_pure_packages_import_no_clock_randomness_or_io(room: str) -> None:
+    """Goal: ring, gossip and replication import no module for clocks, random numbers, sockets, threads or processes. The
+    first two also use no event loop."""
+    banned = IMPURE_MODULES | ({"asyncio"} if room in LOOPLESS else set())
+    for path in sorted((ROOT / room).rglob("*.py")):
+        module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
+        for line, name in imports(path, module):
+            assert name.split(".")[0] not in banned, f"{path.relative_to(ROOT)}:{line} imports {name}"
+
+
+def test_no_file_names_a_path_of_the_development_machine() -> None:
+    """Goal: no file refers to the machine or the folders where the project is developed."""
+    words = ("../" + "shared", "/wo" + "rk/", "/op" + "t/wheels")
+    for path in sorted(ROOT.rglob("*")):
+        if path.suffix in {".py", ".md", ".toml", ".sh", ".json", ".tcss"} and not within_ignored(path):
+            text = path.read_text("utf-8", "replace")
+            assert not any(word in text for word in words), f"{path.relative_to(ROOT)} names the workplace"
+
+
+def within_ignored(path: Path) -> bool:
+    ignored = {
+        ".git",
+        ".notes",
+        "build",
+        "dist",
+        ".mypy_cache",
+        ".ruff_cache",
+        ".hypothesis",
+        "atoll-data",
+    }
+    parts = path.relative_to(ROOT).parts
+    return parts[0].startswith(".venv") or bool(ignored.intersection(parts))
+
+
+@pytest.mark.parametrize(
+    "package",
+    [
+        *("ring", "gossip", "tools/sim", "tools/chaos", "tools/churn"),
+        *sorted(str(path.parent.relative_to(ROOT)) for path in (ROOT / "peer").rglob("__init__.py")),
+    ],
+    ids=str,
+)
+def test_a_package_docstring_lists_exactly_its_modules(package: str) -> None:
+    """Goal: the table in a package's docstring lists exactly the modules and packages in it."""
+    folder = ROOT / package
+    text = ast.get_docstring(ast.parse((folder / "__init__.py").read_text())) or ""
+    beside = {path.stem for path in folder.glob("*.py")} | {
+        path.parent.name for path in folder.glob("*/__init__.py")
+    }
+    assert in_table(text) == beside - {"__init__"}
+
+
+def in_table(text: str) -> set[str]:
+    """The names at the beginning of lines such as `name, other  their purpose`."""
+    found: set[str] = set()
+    for line in text.splitlines():
+        for column in re.split(r" {2,}", line.strip().removeprefix("- "))[:-1]:
+            names = [name.strip("`/") for name in column.split(", ")]
+            if not all(re.fullmatch(r"[a-z_0-9]+", name) for name in names):
+                break
+            found.update(names)
+    return found
+
+
+def test_no_test_imports_another() -> None:
+    """Goal: what tests share is in tests/support."""
+    for path in sorted((ROOT / "tests").rglob("*.py")):
+        for line, name in imports(path, "tests"):
+            shared = name == "tests" or within(name, ("tests.support",))
+            assert shared or not name.startswith("tests."), f"{path.relative_to(ROOT)}:{line} imports {name}"

@@ -1,0 +1,232 @@
+"""The dashboard, the alerts and the example configuration agree with the metrics of a live peer and with the documents."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from prometheus_client import Metric
+from prometheus_client.parser import text_string_to_metric_families
+from prometheus_client.samples import Sample
+
+from peer.api.context import OPERATIONS
+from peer.metrics.cluster import FLAGS, PARTITIONS, STATES, VERDICTS
+from peer.metrics.healing import HINTS
+from tests import ROOT
+from tests.support.cluster_world import ClusterWorld
+from tests.support.documents import anchors
+from tests.support.waiting import wait_until
+
+DASHBOARD = ROOT / "deploy" / "grafana" / "atoll.json"
+ALERTS = ROOT / "deploy" / "prometheus" / "alerts.yaml"
+EXAMPLE = ROOT / "deploy" / "prometheus" / "prometheus.yaml"
+
+WIDTH = 24
+SELECTOR = re.compile(r"\b((?:atoll|process)_[a-z_]+)(?:\{([^}]*)\})?")
+MATCHER = re.compile(r'([a-z_]+)(=~|!=|!~|=)"([^"]*)"')
+OUTSIDE = {"job", "instance"}
+"""Labels that Prometheus adds."""
+VALUES: dict[tuple[str, str], tuple[str, ...]] = {
+    ("atoll_gossip_members", "state"): STATES,
+    ("atoll_ring_partitions", "state"): PARTITIONS,
+    ("atoll_cluster_verdict", "verdict"): VERDICTS,
+    ("atoll_peer_flag", "flag"): FLAGS,
+    ("atoll_hints_total", "event"): HINTS,
+    ("atoll_http_requests_total", "operation"): tuple(OPERATIONS),
+    ("atoll_http_request_duration_seconds_bucket", "operation"): tuple(OPERATIONS),
+}
+"""All values that these labels can have: an expression with another value would never match."""
+LABELS = {
+    "atoll_cluster_conditions": {"kind", "code"},
+    "atoll_http_requests_total": {"api", "operation", "code"},
+}
+"""The labels of families that may have no sample yet."""
+LATER = ("atoll_cluster_conditions", "atoll_http_requests_total", "atoll_tls_")
+"""Families whose samples appear only with a condition, the first answer with a status, or a certificate."""
+
+
+@pytest.fixture(scope="module")
+def page(cluster: ClusterWorld) -> list[Metric]:
+    """The metrics of a live peer."""
+    wait_until(
+        lambda: b"atoll_worker_queue_items{" in cluster.call("GET", "/metrics").body, "the workers run"
+    )
+    answer = cluster.call("GET", "/metrics")
+    assert answer.status == 200
+    return list(text_string_to_metric_families(answer.body.decode()))
+
+
+@pytest.fixture(scope="module")
+def told(page: list[Metric]) -> dict[str, set[str]]:
+    """The names of all samples that a live peer may export, each with its labels."""
+    found: dict[str, set[str]] = {name: set(labels) for name, labels in LABELS.items()}
+    for family in page:
+        names = {"counter": ["_total"], "histogram": ["_bucket", "_sum", "_count"]}.get(family.type, [""])
+        for suffix in names:
+            found.setdefault(family.name + suffix, set())
+        for sample in family.samples:
+            found.setdefault(sample.name, set()).update(sample.labels)
+    return found
+
+
+def rules() -> list[dict[str, Any]]:
+    document = yaml.safe_load(ALERTS.read_text())
+    return [rule for group in document["groups"] for rule in group["rules"]]
+
+
+def panels() -> list[dict[str, Any]]:
+    return list(json.loads(DASHBOARD.read_text())["panels"])
+
+
+def expressions() -> Iterator[tuple[str, str]]:
+    """Yield (title, expression) for every alert, panel, variable and annotation."""
+    for rule in rules():
+        yield rule["alert"], rule["expr"]
+    for panel in panels():
+        for target in panel.get("targets", ()):
+            yield panel["title"], target["expr"]
+    dashboard = json.loads(DASHBOARD.read_text())
+    for variable in dashboard["templating"]["list"]:
+        yield variable["name"], variable["query"]
+    for annotation in dashboard["annotations"]["list"]:
+        yield annotation["name"], annotation["expr"]
+
+
+def test_a_peer_exports_every_metric_that_alerts_and_panels_read(told: dict[str, set[str]]) -> None:
+    """Goal: a live peer exports every metric that alerts and panels read, with the labels and values that they select by."""
+    seen = set()
+    for where, expression in expressions():
+        for name, matchers in SELECTOR.findall(expression):
+            assert name in told, f"{where}: no peer tells {name}"
+            seen.add(name)
+            for label, operator, value in MATCHER.findall(matchers):
+                assert label in told[name] | OUTSIDE, f"{where}: {name} has no label {label}"
+                known = VALUES.get((name, label))
+                if known is not None:
+                    matches = [one for one in known if re.fullmatch(value, one)]
+                    assert matches, f"{where}: {label} of {name} is never {operator} {value}"
+    assert len(seen) > 40
+
+
+def chosen(sample: Sample, matchers: str) -> bool:
+    """Whether a selector with these matchers selects the sample."""
+    for label, operator, value in MATCHER.findall(matchers):
+        told = sample.labels.get(label, "")
+        matches = re.fullmatch(value, told) is not None if "~" in operator else told == value
+        if label not in OUTSIDE and matches == operator.startswith("!"):
+            return False
+    return True
+
+
+def test_selectors_match_a_sample_before_any_event_has_happened(page: list[Metric]) -> None:
+    """Goal: each selector, except those of LATER, matches a sample of a peer to which nothing has happened yet. If a
+    counter appeared only with its first event, Prometheus would see no increase and the alert would stay silent."""
+    samples = [sample for family in page for sample in family.samples]
+    for where, expression in expressions():
+        for name, matchers in SELECTOR.findall(expression):
+            taken = (sample for sample in samples if sample.name == name and chosen(sample, matchers))
+            assert name.startswith(LATER) or any(taken), f"{where}: {name}{{{matchers}}} has no sample"
+
+
+def test_groupings_and_legends_use_only_existing_labels(told: dict[str, set[str]]) -> None:
+    """Goal: expressions group by, and legends show, only labels that the samples have."""
+    for where, expression in expressions():
+        labels = set().union(*(told[name] for name, _ in SELECTOR.findall(expression)), OUTSIDE)
+        for names in re.findall(r"\b(?:by|on) \(([a-z_, ]*)\)", expression):
+            assert set(names.split(", ")) <= labels, f"{where}: {names}"
+    for panel in panels():
+        for target in panel.get("targets", ()):
+            shown = set(re.findall(r"{{([a-z_]+)}}", target["legendFormat"]))
+            names = [name for name, _ in SELECTOR.findall(target["expr"])]
+            assert shown <= set().union(*(told[name] for name in names), OUTSIDE), panel["title"]
+
+
+def test_alerts_say_what_to_do() -> None:
+    """Goal: each alert has a severity, a summary, a description, and a link to an existing section of a document."""
+    names = [rule["alert"] for rule in rules()]
+    assert len(names) == len(set(names)) > 20
+    for rule in rules():
+        assert set(rule) <= {"alert", "expr", "for", "labels", "annotations"}, rule
+        assert re.fullmatch(r"Atoll[A-Z][A-Za-z]+", rule["alert"])
+        assert rule["labels"]["severity"] in ("critical", "warning")
+        assert re.fullmatch(r"\d+[smhd]", rule.get("for", "0s"))
+        notes = rule["annotations"]
+        assert set(notes) == {"summary", "description", "runbook"} and all(notes.values())
+        path, _, fragment = notes["runbook"].partition("#")
+        assert fragment in anchors(ROOT / path), f"{rule['alert']}: {notes['runbook']}"
+
+
+def test_alerts_are_documented() -> None:
+    """Goal: the table in docs/monitoring.md lists every alert with its severity and its section."""
+    text = (ROOT / "docs" / "monitoring.md").read_text()
+    told = re.findall(r"^\| `(Atoll\w+)` \| (\w+) \|.*\]\(([a-z.#-]+)\) \|$", text, re.MULTILINE)
+    known = [
+        (rule["alert"], rule["labels"]["severity"], rule["annotations"]["runbook"].removeprefix("docs/"))
+        for rule in rules()
+    ]
+    assert told == known
+
+
+def test_dashboard_panels_are_complete_and_do_not_overlap() -> None:
+    """Goal: the dashboard is valid Grafana JSON: unique ids, panels that fit the page without overlap, and a data source, a
+    unit and queries for each panel."""
+    dashboard = json.loads(DASHBOARD.read_text())
+    assert dashboard["uid"] == "atoll" and dashboard["schemaVersion"] >= 36
+    variables = {variable["name"] for variable in dashboard["templating"]["list"]}
+    assert variables == {"datasource", "job", "instance"}
+    found = panels()
+    assert len({panel["id"] for panel in found}) == len(found)
+    taken: set[tuple[int, int]] = set()
+    for panel in found:
+        place = panel["gridPos"]
+        cells = {
+            (x, y)
+            for x in range(place["x"], place["x"] + place["w"])
+            for y in range(place["y"], place["y"] + place["h"])
+        }
+        assert not cells & taken and all(0 <= x < WIDTH for x, _ in cells), panel["title"]
+        taken |= cells
+        if panel["type"] == "row":
+            continue
+        assert panel["type"] in ("timeseries", "stat") and panel["targets"] and panel["title"]
+        assert panel["datasource"] == {"type": "prometheus", "uid": "${datasource}"}
+        assert panel["fieldConfig"]["defaults"]["unit"]
+        letters = [target["refId"] for target in panel["targets"]]
+        assert len(set(letters)) == len(letters)
+        for target in panel["targets"]:
+            assert set(re.findall(r"\$([a-z_]+)", target["expr"])) <= {*variables, "__rate_interval"}
+            assert target["expr"].count("(") == target["expr"].count(")")
+    titles = [panel["title"] for panel in found if panel["type"] != "row"]
+    assert len(titles) > 30
+
+
+def test_the_example_configuration_matches_the_rules_and_job_name() -> None:
+    """Goal: the example scrapes /metrics with a bearer token, loads the rules beside it, and uses the job name that the
+    expressions select."""
+    example = yaml.safe_load(EXAMPLE.read_text())
+    (job,) = example["scrape_configs"]
+    assert job["metrics_path"] == "/metrics" and job["authorization"]["type"] == "Bearer"
+    assert all((EXAMPLE.parent / name).is_file() for name in example["rule_files"])
+    named = {value for _, expression in expressions() for value in re.findall(r'job="(\w+)"', expression)}
+    assert named <= {job["job_name"]}
+
+
+def test_promtool_accepts_the_rules_and_the_example(tmp_path: Path) -> None:
+    """Goal: `promtool` accepts the rules and the example."""
+    promtool = shutil.which("promtool")
+    if promtool is None:
+        pytest.skip("promtool is not here; `apt-get install prometheus` brings it")
+    for file in (ALERTS, EXAMPLE):
+        shutil.copy(file, tmp_path / file.name)
+    (tmp_path / "atoll.key").write_text("ACCESS:SECRET\n")
+    done = subprocess.run(
+        [promtool, "check", "config", EXAMPLE.name], cwd=tmp_path, capture_output=True, text=True, timeout=60
+    )
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -1,0 +1,146 @@
+"""Whole peers under random faults, in rings that change: stored objects stay, garbage goes, and each safeguard is needed."""
+
+from __future__ import annotations
+
+import os
+from unittest.mock import AsyncMock
+
+import pytest
+from click.testing import CliRunner
+
+from peer.errors import Corrupt
+from tests.support.sim_repeats import digests_elsewhere
+from tests.support.sim_totals import whole
+from tools.sim import linear
+from tools.sim.batch import Totals, run_seeds
+from tools.sim.command import sim
+from tools.sim.object_batch import EXPECTED_SAFEGUARDS, object_totals
+from tools.sim.object_controls import EXPIRING, OBJECT_CONTROLS, hunt
+from tools.sim.object_day import long_options
+from tools.sim.object_end import Ending
+from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
+
+SEEDS = 12
+PARTS = 4
+FOUND_BUGS = {
+    22: "a chunk let go, named and let go again had no second time of grace",
+    51: "a timer that ran in the turn in which the last copies were stored looked for fewer than none",
+    74: "a digest that was dropped while a pull waited ended anti-entropy",
+}
+"""With three peers, a bucket without versions, puts in one piece, and nothing that expires."""
+RARE = (
+    "removed by itself", "removal held back", "came back removed", "chunk corrupt", "bad_references", "overload refused",
+    "adopted", "rebuilt", "kept", "bad_rows", "strays", "events settled",
+)  # fmt: skip
+"""Safeguards that a few seeds may do without; the long batch may not."""
+
+
+def explain(totals: Totals) -> str:
+    return "\n".join(f"seed {bad.seed}: " + "\n".join(bad.problems) for bad in totals.bad[:3])
+
+
+@pytest.mark.parametrize("part", range(PARTS))
+def test_referenced_data_survives_faults_and_all_garbage_is_collected(
+    part: int, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """Goal (P2, P3, P5 to P8): clients put, copy, overwrite, remove and read objects and versions that share chunks.
+    Meanwhile three to twelve peers join, leave and die. No object loses a byte, and in the end the owners hold exactly what
+    heads and histories name, and no other peer holds anything."""
+    totals = object_totals()
+    for result in run_seeds(range(part, SEEDS, PARTS), run_object_seed, ObjectOptions()):
+        totals.add(result)
+    assert not totals.bad, explain(totals)
+    together = whole(tmp_path_factory, "objects", PARTS, part, totals)
+    if together is None:
+        return
+    assert together.seeds == SEEDS
+    never = [name for name in EXPECTED_SAFEGUARDS if not together.safeguards[name] and name not in RARE]
+    assert never == []
+    assert sum(together.faults[name] for name in ("peer joins", "peer drains", "peer leaves")) > 0
+    assert together.faults["peer removed"] + together.faults["peer replaced"] > 0
+
+
+@pytest.mark.parametrize("peers", [1, 2])
+def test_clusters_of_one_and_two_peers_pass_all_checks(peers: int) -> None:
+    """Goal: the simulation of objects finds no problem with one and with two peers."""
+    for seed in range(4):
+        result = run_object_seed(seed, ObjectOptions(peers=peers))
+        assert not result.problems, f"seed {seed}: {result.problems[:3]}"
+
+
+def test_expiry_removes_old_objects_and_spares_those_that_replaced_them() -> None:
+    """Goal: objects expire by lifecycle rules while clients replace them and peers die. Newer objects stay, and the chunks
+    of expired ones are removed."""
+    expired = 0
+    for seed in range(3):
+        world = ObjectWorld(seed, ObjectOptions(peers=3, **EXPIRING))
+        result = world.run()
+        assert not result.problems, f"seed {seed}: {result.problems[:3]}"
+        expired += sum(op.outcome == linear.OK for op in world.expiry.operations)
+    assert expired
+
+
+@pytest.mark.parametrize("seed", FOUND_BUGS)
+def test_found_bugs_stay_fixed(seed: int) -> None:
+    """Goal: seeds that once found a bug pass."""
+    result = run_object_seed(seed, ObjectOptions(peers=3, versions=0.0, in_parts=0.0, expiring=0.0))
+    assert not result.problems, f"{FOUND_BUGS[seed]}: {result.problems[:3]}"
+
+
+@pytest.mark.parametrize("name", OBJECT_CONTROLS)
+def test_a_missing_safeguard_is_caught(name: str) -> None:
+    """Goal (negative controls): without the safeguard a check fails within a few seeds. With it the same seed passes."""
+    control = OBJECT_CONTROLS[name]
+    caught = hunt(control)
+    assert caught is not None, f"nobody noticed within {control.seeds} seeds: {control.breaks}"
+    assert control.run(caught[0], unsafe=False).problems == []
+
+
+def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
+    """Goal: the same seed gives the same run in another process, with and without its story."""
+    told = run_object_seed(9, story=True)
+    assert digests_elsewhere("tools.sim.object_world", "run_object_seed", 9) == {told.digest}
+
+
+@pytest.mark.full
+def test_eight_peers_lose_no_object_and_leave_no_garbage_in_half_a_virtual_hour() -> None:
+    """Goal: over half an hour with real periods no acknowledged object is lost, and no garbage is left."""
+    result = run_object_seed(0, long_options(0.5, 8))
+    assert not result.problems, result.problems[:3]
+    assert result.operations > 500 and result.virtual_s > 1800
+
+
+def test_the_command_reports_a_batch() -> None:
+    """Goal: `atoll sim objects` prints faults, safeguards and the verdict, and exits with 0."""
+    result = CliRunner().invoke(sim, ["objects", "--seeds", "2", "--jobs", "1", "--peers", "3"])
+    assert result.exit_code == 0, result.output
+    for words in ("every promise held", "hints delivered", "partition", "seeds a minute"):
+        assert words in result.output
+
+
+@pytest.mark.full
+def test_hundreds_of_seeds_pass_and_exercise_every_fault_and_safeguard() -> None:
+    """Goal: hundreds of seeds pass, and every fault and safeguard occurred."""
+    totals = object_totals()
+    for result in run_seeds(range(1000, 1600), run_object_seed, ObjectOptions(), jobs=os.cpu_count() or 1):
+        totals.add(result)
+    assert not totals.bad, explain(totals)
+    assert totals.missing() == []
+
+
+@pytest.mark.full
+def test_twelve_peers_lose_no_object_in_a_virtual_day() -> None:
+    """Goal: over a virtual day 12 peers lose no acknowledged object."""
+    result = run_object_seed(1, long_options(24))
+    assert not result.problems, result.problems[:3]
+    assert result.virtual_s > 24 * 3600 and result.operations > 20_000
+
+
+def test_a_cluster_that_does_not_become_clean_is_reported_although_its_rows_cannot_be_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: if damaged rows remain at the end, the run reports that, and does not fail at reading the versions from them."""
+    monkeypatch.setattr(Ending, "differences", AsyncMock(return_value=["a damaged row"]))
+    monkeypatch.setattr(Ending, "standing", AsyncMock(side_effect=Corrupt("a damaged row")))
+    options = ObjectOptions(peers=3, versions=1.0, calm_s=1.0, schedule=AsyncMock())
+    assert run_object_seed(1, options).problems == ["P7 not clean 1 s after the last fault: a damaged row"]

@@ -1,0 +1,222 @@
+"""Registers keep their guarantees under every simulated fault, and runs can be repeated exactly."""
+
+from __future__ import annotations
+
+import io
+import os
+from collections import Counter
+
+import pytest
+from click.testing import CliRunner
+from rich.console import Console
+
+from tests.support.sim_repeats import digests_elsewhere
+from tests.support.sim_totals import whole
+from tools.sim import ringschedules
+from tools.sim.batch import Totals, run_seeds
+from tools.sim.command import sim, tell
+from tools.sim.controls import CONTROLS, hunt, sound
+from tools.sim.result import Result
+from tools.sim.workload import Habits
+from tools.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
+
+SEEDS = 200
+PARTS = 8
+OTHER_SIZES = {1: 6, 2: 8, 5: 12, 7: 6}
+FOUND_BUGS = {
+    0: "an old copy of a disk voted when it was started twice",
+    1: "a queued change that timed out was removed from its queue twice",
+    14: "an old copy of a disk voted when it was started twice",
+    11073: "the evidence against an old copy was overwritten by its own answers",
+    11462: "the evidence against an old copy was overwritten by its own answers",
+    502: "a digest that was dropped while it was built ended anti-entropy",
+    1166: "a peer that had joined by itself could not take another one's place any more",
+    20380: "the evidence against an old copy was overwritten by its own answers",
+}
+
+
+def explain(totals: Totals) -> str:
+    return "\n".join(f"seed {bad.seed}: " + "\n".join(bad.problems) for bad in totals.bad[:3])
+
+
+@pytest.mark.parametrize("part", range(PARTS))
+def test_promises_hold_under_faults(part: int, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Goal: P2 to P4 hold over many seeds with at least LEAST_OPERATIONS operations and LEAST_FAULTS kinds of faults each.
+    Every fault and safeguard occurred."""
+    totals = Totals()
+    for result in run_seeds(range(part, SEEDS, PARTS), run_seed, Options()):
+        totals.add(result)
+        assert result.operations >= LEAST_OPERATIONS
+        assert len(result.faults) >= LEAST_FAULTS
+    assert not totals.bad, explain(totals)
+    together = whole(tmp_path_factory, "registers", PARTS, part, totals)
+    if together is not None:
+        assert together.seeds == SEEDS and together.missing() == []
+
+
+@pytest.mark.parametrize("peers", OTHER_SIZES)
+def test_promises_hold_in_clusters_of_other_sizes(peers: int) -> None:
+    """Goal: P2 to P4 hold with one and two owners, and with more peers than replicas."""
+    totals = Totals()
+    for result in run_seeds(range(OTHER_SIZES[peers]), run_seed, Options(peers=peers, habits=Habits(keys=8))):
+        totals.add(result)
+    assert not totals.bad, explain(totals)
+
+
+@pytest.mark.full
+def test_promises_hold_over_thousands_of_seeds() -> None:
+    """Goal: P2 to P4 hold over thousands of seeds."""
+    totals = Totals()
+    for result in run_seeds(range(10_000, 13_000), run_seed, Options(), jobs=os.cpu_count() or 1):
+        totals.add(result)
+    assert not totals.bad, explain(totals)
+
+
+@pytest.mark.parametrize("seed", FOUND_BUGS)
+def test_found_bugs_stay_fixed(seed: int) -> None:
+    """Goal: seeds that once found a bug pass."""
+    result = run_seed(seed, Options(evict_after_s=0))
+    assert result.ok, f"{FOUND_BUGS[seed]}: {result.problems}"
+
+
+def test_the_same_seed_gives_the_same_run() -> None:
+    """Goal: the same seed gives the same run, with and without its story, and another seed another one."""
+    first, again, told = run_seed(7), run_seed(7), run_seed(7, story=True, details=True)
+    assert first.digest == again.digest == told.digest
+    assert first.virtual_s == told.virtual_s
+    assert first.lines == [] and len(told.lines) > 1000
+    assert run_seed(8).digest != first.digest
+
+
+def test_the_same_seed_gives_the_same_run_in_another_process() -> None:
+    """Goal: the same seed gives the same run in another process."""
+    assert digests_elsewhere("tools.sim.world", "run_seed", 9) == {run_seed(9).digest}
+
+
+@pytest.mark.parametrize("name", CONTROLS)
+def test_a_missing_safeguard_is_caught(name: str) -> None:
+    """Goal (negative controls): without the safeguard a check fails within a few seeds. With it the same seed passes."""
+    control = CONTROLS[name]
+    caught = hunt(control)
+    assert caught is not None, f"nobody noticed within {control.seeds} seeds: {control.breaks}"
+    healthy = sound(control, caught.seed)
+    assert healthy.ok, healthy.problems
+
+
+def ends_well(schedule: Schedule, seeds: int = 20, evict_after_s: float | None = None) -> list[Result]:
+    """Run the schedule with several seeds, check that none has a problem, and return the results."""
+    options = Options(schedule=schedule, evict_after_s=evict_after_s)
+    results = [run_seed(seed, options) for seed in range(seeds)]
+    for result in results:
+        assert result.ok, f"seed {result.seed}: {result.problems}"
+    return results
+
+
+def noticed(schedule: Schedule, unsafe: str) -> bool:
+    """Whether a check fails for one of twenty seeds without this safeguard."""
+    options = Options(schedule=schedule, unsafe=frozenset({unsafe}))
+    return not all(run_seed(seed, options).ok for seed in range(20))
+
+
+def test_partitions_that_move_away_and_back_lose_no_row_and_leave_no_stray_copy() -> None:
+    """Schedule 1: partitions move from one peer to another and back, and both hear late of the changes. No peer deletes the
+    last copy of a row, reads are right, and in the end only the owners hold the rows. (For chunks see test_schedules.)"""
+    results = ends_well(ringschedules.there_and_back, 5)
+    assert sum(result.safeguards["stale epoch refused"] for result in results) > 0
+    assert sum(result.safeguards["partitions or rows discarded"] for result in results) > 0
+    assert noticed(ringschedules.there_and_back, "keep_former_rows")
+
+
+def test_a_restart_with_one_peer_down_one_joining_and_one_behind_loses_nothing() -> None:
+    """Schedule 3: all peers restart, except for one that stays down, while a new one joins and another is in an old epoch.
+    Placement is right and nothing is lost, also if another peer dies later. (Without the merge, or if former owners keep
+    rows, a check fails.)"""
+    ends_well(ringschedules.restart_with_one_behind)
+    for unsafe in ("final_before_merged", "keep_former_rows"):
+        assert noticed(ringschedules.restart_with_one_behind, unsafe), unsafe
+
+
+def test_reads_agree_after_one_of_two_owners_that_accepted_a_change_is_replaced() -> None:
+    """Schedule 4: two owners accept a change. One of them, its coordinator, dies and is replaced. Later reads agree, as the
+    new owner merges the rows of a majority."""
+    results = ends_well(ringschedules.accepted_on_two)
+    assert sum(result.safeguards["accepted on two"] for result in results) >= 10, "or it was not tested"
+    assert noticed(ringschedules.accepted_on_two, "merge_one_source")
+
+
+def test_a_ring_change_that_waits_for_a_dead_peer_ends_by_itself() -> None:
+    """Goal: a fourth peer joins three, and one of the four dies for good. The change of the ring ends without it."""
+    ends_well(ringschedules.dies_over_a_join, evict_after_s=2.0)
+
+
+def test_the_command_reports_a_batch() -> None:
+    """Goal: `atoll sim` prints faults, safeguards and the verdict, and exits with 0."""
+    result = CliRunner().invoke(sim, ["--seeds", "3", "--jobs", "1"])
+    assert result.exit_code == 0, result.output
+    assert "every promise held" in result.output
+    assert "conflict refused" in result.output and "partition" in result.output
+
+
+def test_the_story_option_prints_the_faults_operations_and_messages_of_a_seed() -> None:
+    """Goal: `--story` prints the faults and operations of one seed, and with `--messages` also its messages."""
+    result = CliRunner().invoke(sim, ["--seed", "3", "--story", "--messages"])
+    assert result.exit_code == 0, result.output
+    for words in ("!! ", "serves", "put-if-absent", "answers p", "digest"):
+        assert words in result.output
+
+
+def test_the_story_of_a_failed_seed_names_the_broken_promise_and_the_faults() -> None:
+    """Goal: the story of a failed seed names the broken guarantee, the operations that contradict each other, and the faults
+    around them."""
+    control = CONTROLS["no_identity_round"]
+    caught = hunt(control)
+    assert caught is not None
+    result = run_seed(caught.seed, control.options(True), story=True)
+    output = io.StringIO()
+    tell(result, Console(file=output, width=200))
+    text = output.getvalue()
+    assert "P3 broken at k" in text and "none of these can come next" in text
+    assert "!! " in text and " -> " in text
+    assert len(text.splitlines()) < 120
+
+
+def test_the_unsafe_option_names_the_seed_that_fails_without_the_safeguard() -> None:
+    """Goal: `--unsafe` names the seed that failed without the safeguard. An unknown name is a usage error that lists the
+    names."""
+    result = CliRunner().invoke(sim, ["--unsafe", "no_identity_round", "--seeds", "4"])
+    assert result.exit_code == 0, result.output
+    assert "caught by seed" in result.output
+    wrong = CliRunner().invoke(sim, ["--unsafe", "seatbelt"])
+    assert wrong.exit_code == 2
+    assert "h_not_durable" in wrong.output
+
+
+def test_a_run_limited_to_few_operations_is_short_and_passes() -> None:
+    """Goal: a run with `--operations 100` is short and passes."""
+    result = run_seed(3, Options(operations=100))
+    assert result.ok and 100 <= result.operations < 500, result.problems
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "registers --peers 5 --operations 40",
+        "--peers 5",
+        "objects",
+        "objects --peers 4",
+        "objects --hours 0.5",
+    ],
+)
+def test_the_replay_command_of_a_failed_seed_has_the_options_of_its_run(
+    command: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: the command that is printed for a bad seed has the options that shaped the run."""
+
+    def bad(seed: int, options: object, story: bool = False) -> Result:
+        return Result(seed, ["broken"], 0, 0.0, "", Counter(), Counter(), Counter(), [])
+
+    monkeypatch.setattr("tools.sim.command.run_seed", bad)
+    monkeypatch.setattr("tools.sim.command._run_with_progress", bad)
+    result = CliRunner().invoke(sim, [*command.split(), "--seed", "7"])
+    named = f"registers {command}" if command.startswith("--") else command
+    assert f"(replay: atoll sim {named} --seed 7 --story)" in result.output

@@ -1,0 +1,25 @@
+"""Clients and clocks for tests of the client."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster
+
+BIG = random.Random(1).randbytes(3_000_000)
+
+
+def open_client(kind: Any, cluster: FakeCluster, **options: Any) -> Any:
+    options = {"patience_s": 0.3} | options
+    return kind(options.pop("urls", cluster.urls), access_key=ACCESS_KEY, secret_key=SECRET_KEY, **options)
+
+
+class Clock:
+    """Virtual time."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+
+    def __call__(self) -> float:
+        return self.now

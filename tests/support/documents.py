@@ -1,0 +1,59 @@
+"""Reads the documents: prose, anchors, examples, options."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import click
+
+from tools.cli.root import cli
+
+FENCE = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+
+
+def fences(path: Path, *languages: str) -> list[str]:
+    return [body for language, body in FENCE.findall(path.read_text()) if language in languages]
+
+
+def prose(path: Path) -> str:
+    return FENCE.sub("", path.read_text())
+
+
+def anchors(path: Path) -> set[str]:
+    """The fragments of a document's headings, as GitHub and similar sites make them."""
+    found = set()
+    for heading in re.findall(r"^#+ (.+)$", prose(path), re.MULTILINE):
+        kept = re.sub(r"[^\w\- ]", "", heading.lower())
+        found.add(kept.replace(" ", "-"))
+    return found
+
+
+def parse(words: list[str]) -> None:
+    """Parse a command line with all its options, without running it. Raises click.UsageError."""
+    command: click.Command = cli
+    parent: click.Context | None = None
+    name, rest = "atoll", words
+    while True:
+        context = command.make_context(name, list(rest), parent=parent)
+        rest = [*getattr(context, "_protected_args", []), *context.args]
+        if not isinstance(command, click.Group) or not rest:
+            return
+        found, following, rest = command.resolve_command(context, rest)
+        assert found is not None and following is not None
+        name, command, parent = found, following, context
+
+
+def every_option() -> set[str]:
+    """The options of all commands."""
+    found = {"--help"}
+    todo: list[click.Command] = [cli]
+    while todo:
+        command = todo.pop()
+        for param in command.params:
+            found.update((*param.opts, *param.secondary_opts))
+        if isinstance(command, click.Group):
+            context = click.Context(command)
+            children = [command.get_command(context, name) for name in command.list_commands(context)]
+            todo.extend(child for child in children if child is not None)
+    return found

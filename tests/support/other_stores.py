@@ -1,0 +1,98 @@
+"""MinIO and Garage, each one process on loopback that calls nobody."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.support.ports import free_base
+from tests.support.s3_comparison import Account
+from tests.support.s3_programs import found
+from tests.support.waiting import wait_until
+
+START_S = 120
+
+
+def _program(name: str) -> str:
+    return found(name) or pytest.skip(f"{name} is missing; make clients installs it")
+
+
+def _run(home: Path, *command: str | Path, **environment: str) -> str:
+    done = subprocess.run(
+        command, env={"HOME": str(home), **environment}, capture_output=True, text=True, timeout=START_S
+    )
+    assert done.returncode == 0, f"{command}: {done.stdout}\n{done.stderr}"
+    return done.stdout
+
+
+@contextmanager
+def _serving(home: Path, account: Account, *command: str | Path, **environment: str) -> Iterator[None]:
+    def answers() -> bool:
+        assert server.poll() is None, (home / "log").read_text()
+        with suppress(OSError):
+            return account.send("GET", "").status < 500
+        return False
+
+    with (home / "log").open("w") as log:
+        server = subprocess.Popen(command, env={"HOME": str(home), **environment}, stdout=log, stderr=log)
+    try:
+        wait_until(answers, f"the start of {command[0]}", START_S)
+        yield
+    finally:
+        server.kill()
+        server.wait()
+
+
+@contextmanager
+def minio(home: Path) -> Iterator[Account]:
+    """Start MinIO with one drive, `home`/drive; yield its root user."""
+    address = f"127.0.0.1:{free_base(1)}"
+    root = Account(f"http://{address}", "root", secrets.token_hex(16))
+    with _serving(
+        home, root, _program("minio"), "server", "--quiet", "--address", address, home / "drive",
+        MINIO_UPDATE="off", MINIO_BROWSER="off", MINIO_CALLHOME_ENABLE="off", MINIO_ROOT_USER=root.access,
+        MINIO_ROOT_PASSWORD=root.secret,
+    ):  # fmt: skip
+        yield root
+
+
+def minio_user(root: Account, home: Path, name: str, *actions: str) -> Account:
+    """Make a user of MinIO who may do only these actions."""
+    user = Account(root.url, name, secrets.token_hex(16))
+    statement = {"Effect": "Allow", "Action": actions, "Resource": ["arn:aws:s3:::*"]}
+    (home / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    alias = root.url.replace("//", f"//{root.access}:{root.secret}@")
+    for command in (
+        ("user", "add", "old", name, user.secret),
+        ("policy", "create", "old", name, str(home / "policy.json")),
+        ("policy", "attach", "old", name, "--user", name),
+    ):
+        mc = (_program("mc"), "--config-dir", home / "mc")
+        _run(home, *mc, "admin", *command, MC_HOST_old=alias, MC_UPDATE="off", PATH="/usr/bin:/bin")
+    return user
+
+
+@contextmanager
+def garage(home: Path) -> Iterator[Account]:
+    """Start Garage with its usual region; yield a key that may create buckets."""
+    port = free_base(1)
+    key = Account(f"http://127.0.0.1:{port}", f"GK{secrets.token_hex(12)}", secrets.token_hex(32), "garage")
+    (home / "garage.toml").write_text(
+        f'metadata_dir = "{home}/meta"\ndata_dir = "{home}/data"\ndb_engine = "sqlite"\nreplication_factor = 1\n'
+        f'rpc_bind_addr = "127.0.0.1:{port + 1}"\nrpc_public_addr = "127.0.0.1:{port + 1}"\n'
+        f'rpc_secret = "{secrets.token_hex(32)}"\n[s3_api]\ns3_region = "garage"\napi_bind_addr = "127.0.0.1:{port}"\n'
+    )
+    program = (_program("garage"), "-c", home / "garage.toml")
+    with _serving(home, key, *program, "server"):
+        node = _run(home, *program, "node", "id", "-q").partition("@")[0]
+        _run(home, *program, "layout", "assign", "-z", "here", "-c", "1G", node)
+        _run(home, *program, "layout", "apply", "--version", "1")
+        _run(home, *program, "key", "import", "--yes", "-n", "old", key.access, key.secret)
+        _run(home, *program, "key", "allow", "--create-bucket", "old")
+        yield key

@@ -1,0 +1,161 @@
+"""Users, drives and files that look real, stored through the public HTTP API."""
+
+from __future__ import annotations
+
+import json
+import struct
+import zlib
+from typing import Any, Final, NamedTuple
+from urllib.parse import quote
+
+from tests.support.cluster_world import Answer, ClusterWorld
+
+PASSWORD: Final = "correct horse battery"
+OPERATOR: Final = "olga"
+USER: Final = "ann"
+OTHERS: Final = ("ben", "clara", "david", "emma")
+KB: Final = 1000
+MB: Final = 1000 * KB
+FOLDER: Final = "2026/Lofoten/"
+SKIES: Final = {
+    "hamnoy-sunrise-01.jpg": ("#f6c9a0", "#eaa08a", "#54789a", "#14303f"),
+    "hamnoy-sunrise-02.jpg": ("#f3d9b0", "#e7b28f", "#6a88a3", "#1c3947"),
+    "hamnoy-sunrise-03.jpg": ("#e8b4a0", "#c97f80", "#465f86", "#10243a"),
+    "kvalvika-beach.jpg": ("#bcd9e8", "#e3eef0", "#4f8f94", "#c9b48c"),
+    "svolvaer-panorama.jpg": ("#9fb9cf", "#d8e0e4", "#39586b", "#1a2c36"),
+}
+"""Name of a picture -> two colours of its sky and two of its sea."""
+FILES: Final = {
+    "aurora-over-reine.mp4": 96 * MB,
+    "boat-trip.mp4": 41 * MB,
+    "ferry-tickets.pdf": 184 * KB,
+    "route.gpx": 642 * KB,
+    "sketches-2025.zip": 31 * MB,
+    "storm-at-night.wav": 9 * MB,
+    **dict.fromkeys(SKIES, 2 * MB),
+    "Cabin and harbour/cabin.jpg": 1 * MB,
+    "Prints for Grandma/kitchen-wall.jpg": 1 * MB,
+    "Raw/DSC_0412.nef": 24 * MB,
+}
+TEXTS: Final = {
+    "equipment.md": "# Equipment\n\n- two cameras, four batteries\n- tripod\n- filters: ND8, ND64\n- dry bags\n",
+    "to-do-before-printing.txt": "1. Straighten the horizon of kvalvika-beach\n2. Ask Ben which frame he likes\n",
+}
+TYPES: Final = {
+    "jpg": "image/jpeg", "mp4": "video/mp4", "pdf": "application/pdf", "gpx": "application/gpx+xml",
+    "zip": "application/zip", "wav": "audio/wav", "nef": "image/x-nikon-nef", "md": "text/markdown", "txt": "text/plain",
+}  # fmt: skip
+
+
+class Person(NamedTuple):
+    """A user, with the token of a session."""
+
+    name: str
+    token: str
+
+
+class Content:
+    """What `fill` has stored. `drives` has the name of each drive's bucket by title. Under `file` and `folder` it has the
+    last parts of two share links."""
+
+    def __init__(self, world: ClusterWorld, mark: str) -> None:
+        self._world = world
+        self._mark = mark
+        self.people: dict[str, Person] = {}
+        self.drives: dict[str, str] = {}
+
+    def name(self, name: str) -> str:
+        """The user's name on the cluster. On a shared cluster it ends with a mark."""
+        return name + self._mark
+
+    def call(self, method: str, path: str, body: Any = None, person: str = "", **headers: str) -> Answer:
+        """Send a request, which must succeed, as `person` or with the root key. A `body` that is not bytes is sent as
+        JSON."""
+        if person:
+            headers["Authorization"] = f"Bearer {self.people[person].token}"
+        if body is not None and not isinstance(body, bytes):
+            body = json.dumps(body).encode()
+        answer = self._world.call(method, path, body, headers)
+        assert answer.status < 300, f"{method} {path}: {answer.status} {answer.body[:500]!r}"
+        return answer
+
+    def account(self, name: str, role: str = "user") -> None:
+        """Create a user, and sign in."""
+        wanted = {"name": self.name(name), "password": PASSWORD, "role": role}
+        self.call("POST", "/v1/users", wanted | {"email": f"{self.name(name)}@example.org"})
+        signed = self.call("POST", "/v1/auth/login", {"user": self.name(name), "password": PASSWORD})
+        self.people[name] = Person(self.name(name), signed.json["token"])
+
+    def drive(self, title: str) -> None:
+        """Create a drive of USER that keeps old versions."""
+        bucket = f"{title}-{self._mark or 'home'}".replace("_", "-").strip("-")
+        self.call("PUT", f"/v1/buckets/{bucket}", {"title": title, "shards": 4}, USER)
+        self.call("PUT", f"/v1/buckets/{bucket}/versioning", {"versioning": "enabled"}, USER)
+        self.drives[title] = bucket
+
+    def put(self, drive: str, key: str, content: bytes) -> None:
+        path = f"/v1/buckets/{self.drives[drive]}/objects/{quote(key, safe='')}"
+        self.call("PUT", path, content, USER, **{"Content-Type": TYPES.get(key.rpartition(".")[2], "")})
+
+
+def fill(world: ClusterWorld, mark: str = "", *, small: bool = False) -> Content:
+    """Create users, drives, files with old versions, a deleted file, and links.
+
+    `mark` is added to all names, for clusters that others use as well. `small` makes files of about 100 bytes and leaves
+    out OTHERS.
+    """
+    content = Content(world, mark)
+    content.account(OPERATOR, "operator")
+    for name in (USER, *(() if small else OTHERS)):
+        content.account(name)
+    limits = {"bytes": 500 * MB}
+    content.call("PATCH", f"/v1/tenants/{content.name(USER)}", {"limits": limits})
+    for title in ("family", "music", "photos", "work"):
+        content.drive(title)
+    for name, size in FILES.items():
+        content.put("photos", FOLDER + name, _bytes(name, 100 if small else size))
+    for name, text in TEXTS.items():
+        content.put("photos", FOLDER + name, text.encode())
+    for _ in range(2):
+        name = "hamnoy-sunrise-01.jpg"
+        content.put("photos", FOLDER + name, _bytes(name, 100 if small else FILES[name]))
+    content.put("photos", FOLDER + "blurred.jpg", b"blurred")
+    content.call("DELETE", _path(content, "blurred.jpg"), None, USER)
+    shared = {"bucket": content.drives["photos"]}
+    for name, what in {
+        "file": {"key": f"{FOLDER}hamnoy-sunrise-01.jpg"},
+        "folder": {"prefix": f"{FOLDER}Prints for Grandma/"},
+    }.items():
+        made = content.call("POST", "/v1/shares", shared | what, USER).json
+        content.drives[name] = made["url"].partition("/s/")[2]
+    content.call("POST", "/v1/keys", {"label": "laptop, restic"}, USER)
+    return content
+
+
+def _path(content: Content, name: str) -> str:
+    return f"/v1/buckets/{content.drives['photos']}/objects/{quote(FOLDER + name, safe='')}"
+
+
+def _bytes(name: str, size: int) -> bytes:
+    """The content of a file: a picture if SKIES has its name, filled up with zeros to `size`."""
+    colours = SKIES.get(name)
+    return (picture(*colours) if colours else b"").ljust(size, b"\0")
+
+
+def picture(*colours: str, width: int = 600, height: int = 400) -> bytes:
+    """A PNG with two gradients, one above the other."""
+    edges = [tuple(bytes.fromhex(colour[1:])) for colour in colours]
+    rows = []
+    for y in range(height):
+        half, at = divmod(2 * y / height, 1)
+        first, second = edges[2 * int(half)], edges[2 * int(half) + 1]
+        pixel = bytes(round(a + (b - a) * at) for a, b in zip(first, second, strict=True))
+        rows.append(b"\0" + pixel * width)
+    head = struct.pack(">IIBBBBB", width, height, 8, 2, 0, 0, 0)
+    parts = ((b"IHDR", head), (b"IDAT", zlib.compress(b"".join(rows))), (b"IEND", b""))
+    packed = (struct.pack(">I", len(data)) + kind + data + _sum(kind + data) for kind, data in parts)
+    return b"\x89PNG\r\n\x1a\n" + b"".join(packed)
+
+
+def _sum(data: bytes) -> bytes:
+    return struct.pack(">I", zlib.crc32(data))

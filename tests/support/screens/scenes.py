@@ -1,0 +1,190 @@
+"""The list of the console's screens. To add one, add a line to SCENES."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from tempfile import NamedTemporaryFile
+from typing import Final
+
+from playwright.sync_api import Page
+
+from tests.support.browser import until
+from tests.support.screens.content import FOLDER, OPERATOR, OTHERS, USER
+
+Steps = Callable[[Page], object]
+
+
+@dataclass(frozen=True, slots=True)
+class Scene:
+    """How to reach a screen from a new page.
+
+    name:   the first part of its pictures' names
+    who:    the user who has signed in; "" for none
+    place:  the address after the `#`, or a path; `{photos}` stands for the bucket of that drive
+    seen:   words that are on the screen as soon as it is complete
+    steps:  what to do then
+    down:   whether a peer must have been killed before
+    costly: whether tests leave it out; only pictures are taken of it
+    """
+
+    name: str
+    who: str
+    place: str
+    seen: str
+    steps: Steps = lambda page: None
+    down: bool = False
+    costly: bool = False
+
+
+def click(name: str, seen: str = "") -> Steps:
+    """Click a button, and wait for the words `seen`."""
+
+    def steps(page: Page) -> None:
+        page.get_by_role("button", name=name).first.click()
+        until(page, seen)
+
+    return steps
+
+
+def choose(name: str, *more: Steps) -> Steps:
+    """Select a file, then do more steps. The click holds the Control key, because on phones a plain tap opens the file."""
+
+    def steps(page: Page) -> None:
+        page.locator("virtual-list").get_by_text(name, exact=True).click(modifiers=["Control"])
+        for step in more:
+            step(page)
+
+    return steps
+
+
+def keys(*pressed: str, seen: str = "") -> Steps:
+    """Press keys one after the other, and wait for the words `seen`."""
+
+    def steps(page: Page) -> None:
+        for key in pressed:
+            page.keyboard.press(key)
+        until(page, seen)
+
+    return steps
+
+
+def _upload(page: Page) -> None:
+    """Open the dialog that chooses files. On phones, a folder that has files offers this in a menu."""
+    button = page.get_by_role("button", name="Upload", exact=True)
+    add = page.get_by_role("button", name="Add", exact=True)
+    button.or_(add).first.wait_for()
+    if button.count():
+        button.first.click()
+    else:
+        add.click()
+        page.get_by_text("Upload files").click()
+
+
+def upload(page: Page) -> None:
+    """Begin an upload that is so large that it still runs when the picture is taken."""
+    film = NamedTemporaryFile(prefix="aurora-over-reine-", suffix=".mp4")  # noqa: SIM115 (until the page closes)
+    page.on("close", lambda _: film.close())
+    film.truncate(4_200_000_000)
+    with page.expect_file_chooser() as chooser:
+        _upload(page)
+    chooser.value.set_files(film.name)
+    until(page, "MB of 4.2 GB")
+
+
+def upload_again(page: Page) -> None:
+    """Upload a file whose name is already there."""
+    with page.expect_file_chooser() as chooser:
+        _upload(page)
+    chooser.value.set_files({"name": SUNRISE, "mimeType": "image/jpeg", "buffer": b"another picture"})
+    until(page, "exists here")
+
+
+LOFOTEN: Final = "{photos}/" + FOLDER
+SUNRISE: Final = "hamnoy-sunrise-01.jpg"
+ROOM: Final = "~control"
+OTHER: Final = OTHERS[0]
+
+SCENES: Final = (
+    Scene("sign-in", "", "", "Password forgotten?"),
+    Scene("sign-in-new", "", "", "Sign in", click("Create an account", "Create it")),
+    Scene(
+        "sign-in-forgotten", "", "", "Sign in", click("Password forgotten?", "Mail me a code"), costly=True
+    ),
+    Scene("drive", USER, LOFOTEN, SUNRISE, costly=True),
+    Scene("drive-empty", USER, "{work}/", "Upload", costly=True),
+    Scene("drive-selected", USER, LOFOTEN, SUNRISE, choose(SUNRISE)),
+    Scene(
+        "drive-several",
+        USER,
+        LOFOTEN,
+        SUNRISE,
+        choose(SUNRISE, keys("Shift+ArrowDown", "Shift+ArrowDown")),
+        costly=True,
+    ),
+    Scene("drive-preview", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("Enter", seen="of "))),
+    Scene(
+        "drive-text",
+        USER,
+        LOFOTEN,
+        SUNRISE,
+        choose("equipment.md", keys("Enter", seen="Equipment")),
+        costly=True,
+    ),
+    Scene("drive-rename", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("F2", seen="Name")), costly=True),
+    Scene("drive-share", USER, LOFOTEN, SUNRISE, choose(SUNRISE, click("Share", "Make a link"))),
+    Scene(
+        "drive-menu", USER, LOFOTEN, SUNRISE, choose(SUNRISE, keys("Shift+F10", seen="Move to")), costly=True
+    ),
+    Scene(
+        "drive-move",
+        USER,
+        LOFOTEN,
+        SUNRISE,
+        choose(SUNRISE, keys("Shift+F10", "m", "Enter", seen="Into photos / ")),
+        costly=True,
+    ),
+    Scene("drive-palette", USER, LOFOTEN, SUNRISE, keys("Control+k", seen="New folder")),
+    Scene("drive-keys", USER, LOFOTEN, SUNRISE, keys("?", seen="Go to a name"), costly=True),
+    Scene("drives", USER, "~drives", "New drive", costly=True),
+    Scene("drive-search", USER, "~find/{photos}/sunrise", SUNRISE),
+    Scene("recent", USER, "~recent", SUNRISE),
+    Scene("links", USER, "~links", "Prints for Grandma"),
+    Scene("deleted", USER, "~deleted", "blurred.jpg"),
+    Scene("you", USER, "~you", "laptop, restic"),
+    Scene("you-new-key", USER, "~you", "laptop, restic", click("New key", "What is it for?"), costly=True),
+    Scene("upload", OTHER, "", "Upload", upload, costly=True),
+    Scene("upload-names", USER, LOFOTEN, SUNRISE, upload_again, costly=True),
+    Scene("shared-file", "", "/s/{file}", SUNRISE, costly=True),
+    Scene("shared-folder", "", "/s/{folder}", "kitchen-wall"),
+    Scene("overview", OPERATOR, ROOM, "Can people work?"),
+    Scene("peers", OPERATOR, f"{ROOM}/peers", "peer-2"),
+    Scene("peer", OPERATOR, f"{ROOM}/peers/peer-2", "MAC address"),
+    Scene(
+        "peer-remove",
+        OPERATOR,
+        f"{ROOM}/peers/peer-2",
+        "MAC address",
+        click("Remove", "May another peer fail"),
+        costly=True,
+    ),
+    Scene("ring", OPERATOR, f"{ROOM}/ring", "with all copies"),
+    Scene("beliefs", OPERATOR, f"{ROOM}/ring/beliefs", "peers agree", costly=True),
+    Scene("object", OPERATOR, f"{ROOM}/objects/{LOFOTEN}{SUNRISE}", "Every copy is there"),
+    Scene("repair", OPERATOR, f"{ROOM}/repair", "Comparing copies"),
+    Scene("objects", OPERATOR, f"{ROOM}/objects", "Which peers have the bytes", costly=True),
+    Scene("log", OPERATOR, f"{ROOM}/log", "says peer-"),
+    Scene("people", OPERATOR, f"{ROOM}/people", USER),
+    Scene("break", OPERATOR, f"{ROOM}/break", "What follows", costly=True),
+    Scene("people-tenants", OPERATOR, f"{ROOM}/people/tenants", USER, costly=True),
+    Scene("overview-down", OPERATOR, ROOM, "one peer down", down=True),
+    Scene("peers-down", OPERATOR, f"{ROOM}/peers", "dead", down=True),
+    Scene("peer-down", OPERATOR, f"{ROOM}/peers/peer-2", "dead", down=True),
+    Scene("ring-down", OPERATOR, f"{ROOM}/ring", "with 2 of 3 copies", down=True),
+    Scene("repair-down", OPERATOR, f"{ROOM}/repair", "peer-2", down=True),
+    Scene(
+        "beliefs-down", OPERATOR, f"{ROOM}/ring/beliefs", "Which peers consider each other alive", down=True
+    ),
+    Scene("break-down", OPERATOR, f"{ROOM}/break", "Bring", down=True),
+    Scene("log-down", OPERATOR, f"{ROOM}/log", "is dead", down=True),
+)

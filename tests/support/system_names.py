@@ -1,0 +1,51 @@
+"""The names that the source takes from those modules of the standard library whose contents depend on the build."""
+
+from __future__ import annotations
+
+import ast
+from functools import cache
+
+from tests import ROOT
+
+PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
+MODULES = {
+    "errno",
+    "fcntl",
+    "hashlib",
+    "mmap",
+    "os",
+    "resource",
+    "select",
+    "signal",
+    "socket",
+    "sqlite3",
+    "ssl",
+    "termios",
+    "time",
+}
+
+
+@cache
+def used() -> dict[tuple[str, str], list[str]]:
+    """For each (module, name), the files that use it. `peer/base/system.py` is left out."""
+    found: dict[tuple[str, str], list[str]] = {}
+    for path in (path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))):
+        if path == ROOT / "peer" / "system.py":
+            continue
+        nodes = list(ast.walk(ast.parse(path.read_text())))
+        imported = {
+            alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names
+        } & MODULES
+        names = set()
+        for node in nodes:
+            if (
+                isinstance(node, ast.Attribute)
+                and isinstance(node.value, ast.Name)
+                and node.value.id in imported
+            ):
+                names.add((node.value.id, node.attr))
+            elif isinstance(node, ast.ImportFrom) and node.module in MODULES:
+                names |= {(node.module, alias.name) for alias in node.names}
+        for name in names:
+            found.setdefault(name, []).append(str(path.relative_to(ROOT)))
+    return found

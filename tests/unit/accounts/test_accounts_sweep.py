@@ -1,0 +1,146 @@
+"""The worker that deletes expired records: it deletes no others, and only in the shards of its peer."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from peer.accounts.audit import KEPT_S
+from peer.accounts.service import Accounts
+from peer.accounts.sweep import KEY_SHOWN_S, PASSES, Sweep, rules
+from peer.accounts.users import NEW_FOR_S, SLACK_S, NewUser
+from peer.objects.buckets import Buckets
+from tests.support.accounts_world import accounts_of
+from tests.support.replication_world import Peer, World, simulate
+
+DAY_S = 86_400
+
+
+class Cluster:
+    """Three peers, each with its accounts and its sweep."""
+
+    def __init__(self, *peers: Peer) -> None:
+        self.peers = peers
+        self.all = [accounts_of(peer, session_idle_s=DAY_S) for peer in peers]
+        self.buckets = [Buckets(peer.replica) for peer in peers]
+        self.sweeps = [
+            Sweep(peer.replica, peer.rows, rules(accounts, buckets))
+            for peer, accounts, buckets in zip(peers, self.all, self.buckets, strict=True)
+        ]
+
+    def wait(self, seconds: float) -> None:
+        """Advance the wall clocks of all peers."""
+        for peer in self.peers:
+            peer.env.wall_us = lambda was=peer.env.wall_us: was() + int(seconds * 1e6)  # type: ignore[method-assign]
+
+    async def sweep(self, passes: int = 1) -> int:
+        """Run whole passes on all peers. Return how many records they deleted."""
+        before = sum(one.detail["removed"] for one in self.sweeps)
+        await asyncio.gather(*(complete(one, passes) for one in self.sweeps))
+        assert not any(one.last_error for one in self.sweeps)
+        return sum(one.detail["removed"] for one in self.sweeps) - before
+
+
+async def complete(one: Sweep, passes: int) -> None:
+    """Run the sweep until it has completed so many further passes."""
+    last = one.detail["passes"] + passes
+    while one.detail["passes"] < last:
+        one.start()
+        await one.step()
+
+
+async def left(accounts: Accounts) -> dict[str, int]:
+    """Count the records of each kind."""
+    tables: dict[str, Any] = vars(accounts.tables)
+    return {name: len((await table.page()).records) for name, table in tables.items()}
+
+
+def test_keys_sessions_and_audit_entries_are_deleted_only_when_due() -> None:
+    """Goal: the sweep deletes a key KEY_SHOWN_S after it expired, a session once it was unused for too long, and an audit
+    entry after KEPT_S. It deletes nothing earlier, and nothing else."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        cluster = Cluster(*peers)
+        one = cluster.all[0]
+        for number in range(5):
+            user = await one.users.create(NewUser(f"user{number}", f"{number}@example.org"))
+            await one.keys.create(user.id)
+            await one.keys.create(user.id, until_us=peers[0].env.wall_us() + 1_000_000)
+            await one.sessions.begin(user)
+            await one.audit.note("user.create", "root", user.name)
+        whole = await left(one)
+        assert (whole["keys"], whole["sessions"], whole["audit"]) == (10, 5, 5)
+        assert await cluster.sweep() == 0
+        cluster.wait(DAY_S + 1)
+        assert await cluster.sweep() == 5
+        assert await left(one) == whole | {"sessions": 0}
+        cluster.wait(KEY_SHOWN_S)
+        assert await cluster.sweep() == 5
+        cluster.wait(KEPT_S)
+        assert await cluster.sweep() == 5
+        assert await left(one) == whole | {"sessions": 0, "keys": 5, "audit": 0}
+
+    simulate(scenario)
+
+
+def test_a_user_who_was_never_activated_is_deleted_with_the_tenant() -> None:
+    """Goal: a user who was never activated is deleted after a day, together with the user's tenant."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        cluster = Cluster(*peers)
+        one = cluster.all[0]
+        await one.users.create(NewUser("ann", "ann@example.org"))
+        whole = await left(one)
+        await one.users.create(NewUser("bob", "bob@example.org"), activate=False)
+        cluster.wait(NEW_FOR_S)
+        assert await cluster.sweep() == 0
+        cluster.wait(SLACK_S + 1)
+        assert await cluster.sweep() == 1
+        assert await left(one) == whole
+
+    simulate(scenario)
+
+
+def test_what_a_crash_left_of_a_user_is_removed() -> None:
+    """Goal (SWEEP-2): a peer died after it deleted a user's record and before it deleted the user's keys, sessions, names
+    and tenant. The sweep deletes these within a day, but keeps a tenant that has a bucket."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        cluster = Cluster(*peers)
+        one = cluster.all[0]
+        await one.users.create(NewUser("ann", "ann@example.org"))
+        whole = await left(one)
+        for name in ("bob", "eve"):
+            user = await one.users.create(NewUser(name, f"{name}@example.org"))
+            await one.keys.create(user.id)
+            await one.sessions.begin(user)
+            await one.tables.users.delete(user.id)
+        eves = user.tenant
+        await cluster.buckets[0].create("eves")
+        await cluster.buckets[0].set_tenant("eves", eves)
+        await cluster.sweep(PASSES)
+        assert await left(one) == whole | {"tenants": 2, "names": whole["names"] + 1}
+        assert await one.tenants.get(eves) is not None
+
+    simulate(scenario)
+
+
+def test_a_tenant_that_never_got_its_name_is_removed() -> None:
+    """Goal: a peer died after it wrote a tenant's record and before it reserved the name, so operators cannot find the
+    tenant to delete it. The sweep deletes it, and keeps other tenants."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        cluster = Cluster(*peers)
+        one, dying = cluster.all[:2]
+        made = await one.tenants.create("made")
+        whole = await left(one)
+        dying.tenants._claim = lambda _: asyncio.Event().wait()  # type: ignore[method-assign,assignment]
+        making = asyncio.create_task(dying.tenants.create("dead"))
+        await asyncio.sleep(1.0)
+        making.cancel()
+        assert await left(one) != whole
+        await cluster.sweep(PASSES)
+        assert await left(one) == whole
+        assert await one.tenants.find("made") == made
+
+    simulate(scenario)

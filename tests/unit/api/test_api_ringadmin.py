@@ -1,0 +1,274 @@
+"""Changes of the ring by operators while a peer dies. Peers run on virtual time, and the test sets what gossip says."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, cast
+from unittest.mock import Mock
+
+import pytest
+
+from peer.api.admin import abort
+from peer.api.ringadmin import SUSPECT_S, RingAdmin
+from peer.errors import AtollError, Invalid, NotFound, Unavailable, UnknownOutcome
+from peer.replication.agreement.proposals import RingRefused
+from peer.status.cluster import ClusterView
+from ring.changes import aborted, completed, joined, revised
+from ring.members import ACTIVE, LEAVING, Member
+from tests.support.replication_healed import Healed
+from tests.support.replication_world import Peer, World, error_of, member, simulate
+from tests.support.waiting import until
+
+
+class Gossip:
+    """The part of a `ClusterView` that a RingAdmin uses. `states` has the members that are not alive."""
+
+    def __init__(self, peer: Peer) -> None:
+        self.states: dict[str, str] = {}
+        self._replica = peer.replica
+
+    def state(self, who: str) -> str:
+        return self.states.get(who, "alive")
+
+    def lives(self, who: str) -> bool:
+        return self.state(who) in ("alive", "suspect")
+
+    def find(self, name: str) -> Member:
+        found = next((one for one in self._replica.epoch.members if name in (one.id, one.name)), None)
+        if found is None:
+            raise NotFound(name)
+        return found
+
+    def used_bytes(self, who: str) -> int:
+        return 1000
+
+    async def refresh(self) -> None:
+        return
+
+
+def admin_of(peer: Peer) -> tuple[RingAdmin, Gossip]:
+    gossip = Gossip(peer)
+    return RingAdmin(peer.replica, cast(ClusterView, gossip)), gossip
+
+
+def state_of(peer: Peer, who: Peer) -> str | None:
+    """The state of the member `who` in the epoch of `peer`; None if it is no member."""
+    known = peer.replica.epoch.member(who.id)
+    return known.state if known is not None else None
+
+
+@pytest.mark.parametrize("lives", [False, True])
+def test_a_removal_waits_until_gossip_knows_whether_a_suspect_lives(lives: bool) -> None:
+    """Goal: the removal of a suspected peer waits for gossip. If the peer is dead it is removed at once; if it lives it
+    first moves its data away."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        admin, gossip = admin_of(a)
+        gossip.states[d.id] = "suspect"
+        asked = asyncio.ensure_future(admin.remove("p4", plan=False))
+        await asyncio.sleep(5)
+        assert not asked.done() and state_of(a, d) == ACTIVE
+        gossip.states[d.id] = "alive" if lives else "dead"
+        answer: dict[str, Any] = await asked
+        assert answer["applied"] and answer["epoch"]["kind"] == "joint" and answer["copies"] > 0
+        assert state_of(a, d) == (LEAVING if lives else None)
+
+    simulate(scenario, 4)
+
+
+def test_a_removal_treats_a_peer_that_stays_suspect_as_alive() -> None:
+    """Goal: a peer that stays suspect for SUSPECT_S is asked to leave as if it lived."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        admin, gossip = admin_of(a)
+        gossip.states[d.id] = "suspect"
+        begun_s = world.now
+        await admin.remove("p4", plan=False)
+        assert state_of(a, d) == LEAVING and SUSPECT_S <= world.now - begun_s < SUSPECT_S + 5
+
+    simulate(scenario, 4)
+
+
+def test_a_peer_that_dies_while_leaving_is_removed_without_another_command() -> None:
+    """Goal: a peer that dies while it leaves is removed without another command, although automatic removal is off."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        healed = Healed(world, 0)
+        admin, _ = admin_of(a)
+        await admin.remove("p4", plan=False)
+        healed.dies(d)
+        await until(lambda: healed.members(a, b, c) == [{a.id, b.id, c.id}] * 3)
+        assert [peer.holds() for peer in (a, b, c)] == [b"value"] * 3
+
+    simulate(scenario, 4)
+
+
+def test_a_drained_peer_that_dies_stays_a_member() -> None:
+    """Goal: a drained peer that dies stays a member, as it was not asked to leave. An operator can still remove it."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        healed = Healed(world, 0)
+        admin, gossip = admin_of(a)
+        await admin.drain("p4", plan=False)
+        healed.dies(d)
+        gossip.states[d.id] = "dead"
+        await until(lambda: a.replica.epoch.kind == "final")
+        await asyncio.sleep(60)
+        assert state_of(a, d) == "draining" and [peer.holds() for peer in (a, b, c)] == [b"value"] * 3
+        assert (await admin.remove("p4", plan=False))["epoch"]["kind"] == "final"
+
+    simulate(scenario, 4)
+
+
+def test_more_replicas_are_refused_while_too_few_peers_live() -> None:
+    """Goal: a number of replicas above that of living peers is refused, as the change would wait for the dead one. The
+    message names that peer, and the ring stays as it was. With a further peer the change is accepted."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
+        await world.found(a, b, c, d)
+        await a.put(b"value")
+        admin, gossip = admin_of(a)
+        gossip.states[d.id] = "dead"
+        before = a.replica.epoch
+        for plan in (True, False):
+            error = await error_of(admin.set_replicas({"replicas": 4}, plan=plan))
+            assert isinstance(error, RingRefused) and error.code == "TooFewPeers"
+            assert "4 replicas need 4 living peers, and there are 3: start p4" in str(error)
+        assert a.replica.epoch is before
+        healed = Healed(world, 0)
+        await e.join(a)
+        healed.heal(e)
+        await until(lambda: a.replica.epoch.kind == "final")
+        assert (await admin.set_replicas({"replicas": 4}, plan=False))["epoch"]["kind"] == "joint"
+
+    simulate(scenario, 5, founded=False)
+
+
+def test_removing_a_dead_peer_cancels_an_increase_of_replicas_that_needs_it() -> None:
+    """Goal: a peer dies while the replicas are raised to the number of peers. Its removal also restores the former number of
+    replicas. A plan of the removal changes nothing and counts the copies to make."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        admin, gossip = admin_of(a)
+        joint = (await admin.set_replicas({"replicas": 4}, plan=False))["epoch"]
+        gossip.states[d.id] = "dead"
+        healed = Healed(world, 0)
+        healed.dies(d)
+        planned = await admin.remove("p4", plan=True)
+        assert not planned["applied"] and planned["epoch"] == joint and planned["copies"] == 192
+        assert (await admin.remove("p4", plan=False))["applied"]
+        await until(lambda: healed.members(a, b, c) == [{a.id, b.id, c.id}] * 3)
+        assert a.replica.epoch.replicas == 3 and [peer.holds() for peer in (a, b, c)] == [b"value"] * 3
+
+    simulate(scenario, 4)
+
+
+def test_a_removal_that_another_change_overtakes_is_refused() -> None:
+    """Goal: if another change of the ring comes first, a removal raises ChangeUnderWay, and the peer stays a member."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        admin, gossip = admin_of(a)
+        gossip.states[d.id] = "dead"
+
+        async def overtaken() -> None:
+            await b.replica.change_ring(lambda base: revised(base, b.id, capacity=2 * b.member.weight))
+            await until(lambda: a.replica.tag == b.replica.tag)
+
+        gossip.refresh = overtaken  # type: ignore[method-assign]
+        error = await error_of(admin.remove("p4", plan=False))
+        assert isinstance(error, RingRefused) and error.code == "ChangeUnderWay" and "try again" in str(error)
+        assert state_of(a, d) == ACTIVE
+
+    simulate(scenario, 4)
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "refusal"),
+    [
+        ("nothing", None),
+        ("aborted", None),
+        ("aborted, then another change", None),
+        ("completed", "NoChangeUnderWay"),
+        ("completed, then another change", "ChangeUnderWay"),
+    ],
+)
+def test_an_abort_is_applied_only_if_the_change_was_given_up(meanwhile: str, refusal: str | None) -> None:
+    """Goal: an abort is refused if the change completes first, and succeeds if another peer aborts it first. It never
+    gives up a later change."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        admin, gossip = admin_of(a)
+        await admin.drain("p4", plan=False)
+        joint = a.replica.epoch
+
+        async def overtaken() -> None:
+            if meanwhile != "nothing":
+                end = aborted if meanwhile.startswith("aborted") else completed
+                await b.replica.change_ring(lambda base: end(base) if base == joint else base)
+            if meanwhile.endswith("another change"):
+                await b.replica.change_ring(lambda base: joined(base, member(9)))
+            await until(lambda: a.replica.tag == b.replica.tag)
+
+        gossip.refresh = overtaken  # type: ignore[method-assign]
+        if refusal is None:
+            assert (await admin.abort())["applied"] and state_of(a, d) == ACTIVE
+        else:
+            error = await error_of(admin.abort())
+            assert isinstance(error, RingRefused) and error.code == refusal and state_of(a, d) == "draining"
+        assert (a.replica.epoch.kind == "joint") == meanwhile.endswith("another change")
+
+    simulate(scenario, 4)
+
+
+def test_a_removal_is_refused_if_a_majority_of_owners_is_dead() -> None:
+    """Goal: a removal is refused if a majority of owners is dead, as their data could not be copied. A dead peer that was
+    still joining can be removed."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        a = peers[0]
+        await a.put(b"value")
+        admin, gossip = admin_of(a)
+        gossip.states = {peers[2].id: "dead", peers[3].id: "dead"}
+        error = await error_of(admin.remove("p4", plan=False))
+        assert isinstance(error, RingRefused) and error.code == "MajorityLost"
+        assert "have lost their majority, from which what p4 held would have to be copied" in str(error)
+        gossip.states = {peers[2].id: "dead"}
+        await a.replica.change_ring(lambda base: joined(base, member(9)))
+        gossip.states |= {peers[3].id: "dead", member(9).id: "dead"}
+        assert (await admin.remove("p9", plan=False))["epoch"]["kind"] == "final"
+
+    simulate(scenario, 4)
+
+
+def test_a_zone_that_is_not_unicode_is_invalid() -> None:
+    """Goal: a zone with half of a surrogate pair, which JSON can contain, is refused as invalid."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        admin, _ = admin_of(a)
+        error = await error_of(admin.change_member("p2", {"zone": "rack\ud800"}, plan=False))
+        assert isinstance(error, Invalid) and "zone is not valid Unicode" in str(error)
+        assert (await admin.change_member("p2", {"zone": "Zürich"}, plan=False))["applied"]
+
+    simulate(scenario, 3)
+
+
+@pytest.mark.parametrize(
+    ("kind", "code"),
+    [(RingRefused, "abort_refused"), (Unavailable, "abort_unknown"), (UnknownOutcome, "abort_unknown")],
+)
+def test_a_change_that_may_take_effect_is_not_logged_as_refused(kind: type[AtollError], code: str) -> None:
+    """Goal: the journal calls a change refused only if it cannot take effect. It has the error in either case."""
+    call = Mock(method="POST", id="r-1", request=Mock(raw_path="/v1/cluster/ring/abort"))
+    call.context.ring.abort.side_effect = kind("the cause")
+    with pytest.raises(kind):
+        asyncio.run(abort(call))
+    _, _, noted, message = call.context.journal.note.call_args.args
+    assert noted == code and "the cause" in message
+    assert ("was refused" in message) == (kind is RingRefused)

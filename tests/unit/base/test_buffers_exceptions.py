@@ -1,0 +1,195 @@
+"""Goal (BUF-1): no exception keeps a buffer. One is raised in turn in each line that runs while a buffer is lent."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import FrameType
+from typing import Any
+
+import pytest
+
+import peer
+from peer.base.buffers import BufferPool
+from peer.base.failures import FAILURES
+from peer.errors import AtollError
+from peer.objects.masters import Masters
+from peer.objects.store import Objects
+from peer.replication.copying.sync import Pulled
+from peer.replication.healing.chunksync import ChunkDataset
+from peer.runtime.housekeeping import replace_lost_buffers
+from tests.support.replication_chunks import LARGE, Store
+from tests.support.replication_world import World
+from tests.support.s3_inside import Inside
+
+ROOMS = tuple(
+    str(Path(peer.__file__).parent / room)
+    for room in ("http/", "s3/", "objects/", "replication/chunks/", "replication/healing/")
+)
+CONTENT = bytes(range(251)) * 300  # two chunks
+SETTLE_S = 200.0
+Place = tuple[str, int]
+Story = tuple[World, list[BufferPool], Callable[[], Any]]
+"""A cluster, its pools, and a function that runs the operation to its end."""
+
+
+class InjectedError(Exception):
+    pass
+
+
+class Body:
+    def __init__(self) -> None:
+        self._left = [b"", CONTENT]
+
+    async def read(self, *, few: bool = False) -> bytes:
+        return self._left.pop() if self._left else b""
+
+    def holds_buffer(self, yes: bool) -> None: ...
+
+
+def through_s3(method: str, target: str, headers: dict[str, str] | None = None, body: bytes = b"") -> Story:
+    port = Inside()
+    assert port.ask("PUT", "/box").status == port.ask("PUT", "/box/old", body=CONTENT).status == 200
+    upload = port.ask("POST", "/box/new?uploads").body.split(b"UploadId>")[1][:-2].decode()
+    return port.world, [port.objects.pool], lambda: port.ask(method, target.format(upload), headers, body)
+
+
+def among_peers(operation: str) -> Story:
+    """Three peers with encrypted buckets; the first has lost its copies."""
+    world = World(3)
+    run = world.loop.run_until_complete
+    run(world.found())
+
+    async def prepare() -> tuple[list[Store], Objects, bytes]:
+        stores = [Store(one) for one in world.peers]
+        objects = Objects(
+            world.peers[0].replica, stores[0].chunks, stores[0].pool, masters=Masters([bytes(32)])
+        )
+        await objects.keys.set_policy(True)
+        for bucket in ("box", "other"):
+            await objects.buckets.create(bucket, 1)
+        await objects.put("box", b"old", Body(), size=len(CONTENT), content_type="x/y")
+        world.isolate(world.peers[0])
+        missed = await stores[1].put(LARGE)
+        await asyncio.sleep(10)
+        world.join_up()
+        return stores, objects, missed
+
+    stores, objects, missed = run(prepare())
+    first = stores[0]
+
+    async def act() -> None:
+        if operation == "put":
+            await objects.put("box", b"new", Body(), size=len(CONTENT), content_type="x/y")
+            await first.put(LARGE + b"!")
+        elif operation == "get":
+            async for _, release in objects.read(await objects.find("box", b"old"), 0, len(CONTENT)):
+                release()
+            await first.chunks.load(missed)
+        elif operation == "copy":
+            await objects.copies.copy(await objects.find("box", b"old"), "other", b"new")
+        else:
+            named: Any = None
+            chunks = ChunkDataset(first.peer.env, first.chunks, named, named, first.peer.replica.throttle)
+            key = first.chunks.store.key_of(missed) + b"attempt1"
+            await chunks.fetch_reference(key, b"back", Pulled())
+
+    pools = [pool for store in stores for pool in (store.pool, store.replica_pool)]
+    return world, pools, lambda: run(asyncio.wait_for(act(), SETTLE_S))
+
+
+RANGE = {"x-amz-copy-source": "/box/old", "x-amz-copy-source-range": "bytes=5-70000"}
+STORIES: dict[str, Callable[[], Story]] = {
+    "s3 put": lambda: through_s3("PUT", "/box/new", body=CONTENT[::-1]),
+    "s3 get": lambda: through_s3("GET", "/box/old"),
+    "s3 copy": lambda: through_s3("PUT", "/box/new?partNumber=1&uploadId={}", RANGE),
+    **{name: lambda name=name: among_peers(name) for name in ("put", "get", "copy", "repair")},
+}
+
+
+@contextlib.contextmanager
+def traced(pools: list[BufferPool], at: Callable[[Place], None]) -> Iterator[None]:
+    """Call `at` for each line in ROOMS while a buffer is lent."""
+
+    def trace(frame: FrameType, event: str, _: object) -> Any:
+        if not frame.f_code.co_filename.startswith(ROOMS):
+            return None
+        if event == "line" and any(pool.stats.lent for pool in pools):
+            at((frame.f_code.co_filename, frame.f_lineno))
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        yield
+    finally:
+        sys.settrace(before)
+
+
+def lent_after_an_exception(story: Story, place: Place) -> int:
+    world, pools, act = story
+    world.loop.call_exception_handler = lambda context: None  # a real peer logs these, and goes on
+    for one in world.peers:
+        one.env.failed = lambda what, error: AtollError(what)
+
+    def fail(reached: Place) -> None:
+        if reached == place:
+            raise InjectedError  # this also ends the tracing
+
+    with contextlib.suppress(Exception), traced(pools, fail):
+        act()
+    world.loop.run_until_complete(asyncio.sleep(SETTLE_S))
+    for _ in range(2):
+        replace_lost_buffers(pools)
+    lent = sum(pool.stats.lent for pool in pools)
+    world.loop.run(asyncio.sleep(0))
+    return lent
+
+
+@pytest.fixture
+def quiet() -> Iterator[None]:
+    """Log nothing, as pytest keeps the records with their tracebacks. Keep the searches for cycles short."""
+    logging.disable()
+    gc.freeze()
+    yield
+    gc.collect()
+    logging.disable(logging.NOTSET)
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=() if name in ("s3 get", "repair") else pytest.mark.full) for name in STORIES],
+)
+def test_all_buffers_come_back_after_an_exception_at_any_place(name: str, quiet: None) -> None:
+    places: dict[Place, None] = {}
+    world, pools, act = STORIES[name]()
+    with traced(pools, lambda place: places.setdefault(place)):
+        act()
+    world.loop.run(asyncio.sleep(0))
+    assert len(places) > 10
+    assert [place for place in places if lent_after_an_exception(STORIES[name](), place)] == []
+
+
+def test_a_lost_buffer_is_reported_and_goes_to_the_next_in_the_queue() -> None:
+    """Goal: a request that waits gets the new buffer, a view of the lost one stays as it is, and the loss is a fault."""
+
+    async def story() -> None:
+        pool = BufferPool(2, chunk_bytes=4096)
+        kept, view = await pool.take(1), (await pool.take(1)).payload(5)
+        view[:] = b"mine!"
+        waiting = asyncio.ensure_future(pool.take(60))
+        await asyncio.sleep(0)
+        replace_lost_buffers([pool])
+        new = await waiting
+        new.payload(5)[:] = b"other"
+        assert view == b"mine!" and new is not kept and pool.stats.lent == pool.stats.created == 2
+        assert [fault["error"] for fault in FAILURES.latest()] == ["BufferError"]
+
+    asyncio.run(story())

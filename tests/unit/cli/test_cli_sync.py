@@ -1,0 +1,490 @@
+"""Goal: `atoll sync` makes one tree equal to another and transfers only differences. `atoll du` sums up sizes."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from peer.client.model import META_PREFIX
+from peer.errors import Unavailable
+from tests.support.cli_runner import Atoll
+from tests.support.fake_api import FakeCluster, fake_cluster
+from tools.cli import sync
+from tools.cli.differences import Entry, Protected, pairs
+from tools.cli.filetimes import METADATA_BYTES, MTIME, same_time, with_time
+from tools.cli.localtree import LocalFile, LocalTree, Unmappable, walk
+from tools.cli.sync_ways import Down
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    with fake_cluster(bucket="box") as running:
+        yield running
+
+
+@pytest.fixture
+def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster: FakeCluster) -> Atoll:
+    """A runner in a home directory whose folder `src` has a few files."""
+    atoll = Atoll(tmp_path, monkeypatch)
+    atoll.use(cluster)
+    write(tmp_path / "src", {"a": "1", "b/c": "22", "b/d": "333", "b-": "4", "ü x": "5"})
+    return atoll
+
+
+def write(root: Path, files: dict[str, str]) -> None:
+    for name, text in files.items():
+        path = root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+
+
+def tree(root: Path) -> dict[str, str]:
+    return {str(path.relative_to(root)): path.read_text() for path in root.rglob("*") if path.is_file()}
+
+
+def stored(cluster: FakeCluster, prefix: str = "p/") -> dict[str, str]:
+    """The objects below a prefix of the bucket `box`: rest of the key -> text."""
+    held = cluster.buckets["box"].items()
+    return {key[len(prefix) :]: one.data.decode() for key, one in held if key.startswith(prefix)}
+
+
+def moved(cluster: FakeCluster, method: str) -> int:
+    """Count the requests for objects with this method since the last call."""
+    count = sum(m == method and "/objects/" in path for m, path in cluster.seen)
+    for peer in cluster.peers:
+        peer.seen.clear()
+    return count
+
+
+def test_only_new_and_changed_files_are_transferred_in_either_direction(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    """Goal: sync transfers new and changed files in either direction, and nothing on a second run."""
+    source, back = atoll.home / "src", atoll.home / "back"
+    first = atoll("sync", "src", "box/p")
+    assert first.code == 0 and "stored 5 objects" in first.err and stored(cluster) == tree(source)
+    assert moved(cluster, "PUT") == 5
+    assert "5 unchanged" in atoll("sync", "src", "box/p").err and moved(cluster, "PUT") == 0
+    assert atoll("sync", "box/p", "./back").code == 0 and tree(back) == tree(source)
+    assert moved(cluster, "GET") == 5
+    assert "5 unchanged" in atoll("sync", "box/p", "back").err and moved(cluster, "GET") == 0
+    write(source, {"b/c": "23", "new/n": "6"})
+    os.utime(source / "b/c", ns=(5, 5))
+    told = atoll("sync", "src", "box/p", "-o", "json")
+    assert sorted((row["action"], row["name"]) for row in told.json) == [("store", "b/c"), ("store", "new/n")]
+    assert atoll("sync", "box/p", "back").code == 0 and tree(back) == tree(source)
+    assert (back / "b/c").stat().st_mtime_ns == 5
+
+
+def test_a_file_whose_time_alone_differs_is_compared_and_not_transferred(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    """Goal: if only a file's time differs, its content is compared and not transferred. --checksum finds changes that keep
+    size and time."""
+    source, back = atoll.home / "src", atoll.home / "back"
+    atoll("sync", "src", "box/p")
+    atoll("sync", "box/p", "./back")
+    moved(cluster, "PUT")
+    for root in (source, back):
+        os.utime(root / "a", ns=(7, 7))
+    assert "5 unchanged" in atoll("sync", "src", "box/p").err and moved(cluster, "PUT") == 0
+    assert cluster.buckets["box"]["p/a"].meta == {META_PREFIX + "mtime": "0.000000007"}
+    os.utime(back / "a", ns=(8, 8))
+    assert "5 unchanged" in atoll("sync", "box/p", "back").err and moved(cluster, "GET") == 0
+    assert (back / "a").stat().st_mtime_ns == 7  # the next run need not compare the contents again
+    before = (source / "b/c").stat().st_mtime_ns
+    write(source, {"b/c": "xx"})
+    os.utime(source / "b/c", ns=(before, before))
+    assert atoll("sync", "src", "box/p").code == 0 and stored(cluster)["b/c"] == "22"
+    assert atoll("sync", "src", "box/p", "--checksum").code == 0 and stored(cluster)["b/c"] == "xx"
+
+
+def test_a_sync_within_the_cluster_copies_without_uploading(atoll: Atoll, cluster: FakeCluster) -> None:
+    """Goal: a sync between two places of the cluster copies objects there, without a transfer to this machine."""
+    atoll("sync", "src", "box/p")
+    for key in ("p/b/c", "p/new"):
+        atoll("put", "-", f"box/{key}", stdin=b"77")
+    atoll("put", "-", "box/q/old", stdin=b"x")
+    moved(cluster, "PUT")
+    assert "copied 6 objects" in atoll("sync", "--delete", "box/p", "box/q").err
+    assert stored(cluster, "q/") == stored(cluster) and "7" in stored(cluster, "q/")["b/c"]
+    assert "6 unchanged" in atoll("sync", "--delete", "box/p", "box/q").err
+    assert moved(cluster, "PUT") == 0
+    assert atoll("sync", "box/p", "box").code == 2
+
+
+def test_a_second_run_transfers_nothing_although_listings_have_no_file_times(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    """Goal: a second run transfers nothing, although listings of earlier versions have no modification times."""
+    cluster.released = True
+    atoll("sync", "src", "box/p")
+    assert moved(cluster, "PUT") == 5
+    assert "5 unchanged" in atoll("sync", "src", "box/p").err and moved(cluster, "PUT") == 0
+
+
+def test_deleting_needs_the_option_stays_below_the_target_and_waits_for_transfers(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    """Goal: sync deletes only with --delete, only below the target, and after all transfers succeeded. It keeps the copies
+    of files that it could not read."""
+    source, back = atoll.home / "src", atoll.home / "back"
+    atoll("sync", "src", "box/p")
+    atoll("put", "-", "box/pq", stdin=b"near")
+    write(back, {"old/deep/x": "x", "b/more": "y"})
+    assert atoll("sync", "box/p", "back").code == 0 and len(tree(back)) == 7
+    planned = atoll("sync", "--delete", "-n", "box/p", "back")
+    assert [line.split() for line in planned.lines] == [["delete", "b/more"], ["delete", "old/deep/x"]]
+    assert len(tree(back)) == 7
+    assert atoll("sync", "--delete", "box/p", "back").code == 0 and tree(back) == tree(source)
+    assert not (back / "old").exists()
+
+    (source / "a").unlink()
+    for path in (source / "b").iterdir():
+        path.unlink()
+    (source / "b").rmdir()
+    (source / "b").symlink_to("gone")  # a broken link: what it led to is unknown
+    partly = atoll("sync", "--delete", "src", "box/p")
+    assert partly.code == 7 and "deleted 1" in partly.err
+    assert sorted(stored(cluster)) == ["b-", "b/c", "b/d", "ü x"] and "pq" in cluster.buckets["box"]
+    write(source, {"new": "n"})
+    (source / "ü x").unlink()
+    cluster.refused.add("p/new")
+    failed = atoll("sync", "--delete", "src", "box/p")
+    assert "nothing was deleted" in failed.err and "ü x" in stored(cluster)
+
+
+def test_deleting_with_an_empty_source_needs_confirmation(atoll: Atoll, cluster: FakeCluster) -> None:
+    """Goal: with an empty source --delete asks first, as the source may be a disk that is not mounted."""
+    atoll("sync", "src", "box/p")
+    (atoll.home / "void").mkdir()
+    refused = atoll("sync", "--delete", "void", "box/p")
+    assert refused.code == 6 and "void is empty" in refused.err and len(stored(cluster)) == 5
+    assert atoll("sync", "--delete", "box/q", "src").code == 6 and len(tree(atoll.home / "src")) == 5
+    assert atoll("sync", "--delete", "--yes", "void", "box/p").code == 0 and not stored(cluster)
+
+
+def test_a_dry_run_keeps_the_times(atoll: Atoll, cluster: FakeCluster) -> None:
+    """Goal: a dry run changes neither side if only a file's time differs, and counts the file as unchanged."""
+    atoll("sync", "src", "box/p")
+    file, before = atoll.home / "src/a", dict(cluster.buckets["box"]["p/a"].meta)
+    os.utime(file, ns=(7, 7))
+    for places in (("src", "box/p"), ("box/p", "src")):
+        planned = atoll("sync", "-n", *places)
+        assert cluster.buckets["box"]["p/a"].meta == before and file.stat().st_mtime_ns == 7
+        assert "would change nothing; 5 unchanged" in planned.err
+
+
+def test_a_dry_run_asks_nothing(atoll: Atoll, cluster: FakeCluster) -> None:
+    """Goal: with an empty source, a dry run shows what --delete would remove without a confirmation."""
+    atoll("sync", "src", "box/p")
+    (atoll.home / "void").mkdir()
+    planned = atoll("sync", "--delete", "-n", "void", "box/p")
+    assert planned.code == 0 and "would delete 5" in planned.err and len(stored(cluster)) == 5
+
+
+def test_files_and_folders_of_one_name_replace_each_other_only_with_delete(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    """Goal: only --delete replaces a file by a folder of the same name, or a folder by a file."""
+    source, back = atoll.home / "src", atoll.home / "back"
+    atoll("sync", "src", "box/p")
+    atoll("sync", "box/p", "./back")
+    (source / "a").unlink()
+    write(source, {"a/in": "1"})
+    for name in ("b/c", "b/d"):
+        (source / name).unlink()
+    (source / "b").rmdir()
+    write(source, {"b": "2"})
+    assert atoll("sync", "--delete", "src", "box/p").code == 0 and stored(cluster) == tree(source)
+    refused = atoll("sync", "box/p", "back")
+    assert refused.code == 7 and "a/in: not written" in refused.err and "b: not written" in refused.err
+    assert atoll("sync", "--delete", "box/p", "back").code == 0 and tree(back) == tree(source)
+
+
+def test_nothing_is_touched_outside_the_folder(atoll: Atoll, cluster: FakeCluster) -> None:
+    """Goal: sync neither writes nor deletes through links that lead out of the folder."""
+    outside, back = atoll.home / "outside", atoll.home / "back"
+    write(outside, {"in": "precious", "more": "precious"})
+    back.mkdir()
+    (back / "link").symlink_to(outside)
+    (back / "file").symlink_to(outside / "in")
+    for key in ("link/in", "link/new", "file", "../up", "/lead", "x//y", "good"):
+        atoll("put", "-", f"box/p/{key}", stdin=key.encode())
+    synced = atoll("sync", "--delete", "box/p", "back")
+    assert synced.code == 7 and "failed" in synced.err
+    for key in ("link/in", "link/new", "../up", "/lead", "x//y", "link/more: not deleted"):
+        assert key in synced.err
+    assert tree(outside) == {"in": "precious", "more": "precious"}
+    assert (back / "file").read_text() == "file" and (back / "good").read_text() == "good"
+    assert sorted(path.name for path in atoll.home.iterdir() if path.is_dir()) == ["back", "outside", "src"]
+
+
+def test_ambiguous_or_impossible_places_are_refused_with_the_reason(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    """Goal: a name that may be a folder or a bucket is refused, and the message shows both ways to write it."""
+    (atoll.home / "box").mkdir()
+    for names, said in {
+        ("box", "box"): "./box for the folder, atoll://box for the bucket",
+        (".", "src"): "both are folders",
+        ("box", "nix"): "write ./nix",
+        ("src/a", "atoll://box"): "is a file",
+        ("atoll://box/p", "atoll://box/p/"): "the same",
+    }.items():
+        refused = atoll("sync", *names)
+        assert refused.code in (2, 3) and said in refused.err, (names, refused.err)
+    assert not moved(cluster, "PUT")
+    assert atoll("sync", "src", "atoll://box").code == 0 and atoll("sync", "./src", "box").code == 0
+    assert "a" in cluster.buckets["box"]
+
+
+def test_everything_is_synced_although_only_few_differences_fit_in_memory(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: sync transfers and deletes everything, although it remembers only MOST_KEPT differences at a time."""
+    monkeypatch.setattr(sync, "MOST_KEPT", 2)
+    assert "stored 5 objects" in atoll("sync", "src", "box/p").err and len(stored(cluster)) == 5
+    write(atoll.home / "back", {"x": "1", "y": "2", "z": "3"})
+    assert "deleted 3" in atoll("sync", "--delete", "box/p", "back").err
+    assert tree(atoll.home / "back") == tree(atoll.home / "src")
+
+
+def test_deleting_needs_confirmation_if_the_source_becomes_empty_meanwhile(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: --delete also asks if the source is empty only when the trees are compared again."""
+    atoll("sync", "src", "box/p")
+    source, delete = atoll.home / "src", sync._Sync._delete
+    (source / "a").unlink()
+
+    def unmount_then_delete(run: sync._Sync) -> None:
+        source.rename(atoll.home / "away")
+        source.mkdir()
+        delete(run)
+
+    monkeypatch.setattr(sync, "MOST_KEPT", 0)
+    with monkeypatch.context() as patch:
+        patch.setattr(sync._Sync, "_delete", unmount_then_delete)
+        refused = atoll("sync", "--delete", "src", "box/p")
+    assert refused.code == 6 and "src is empty" in refused.err and len(stored(cluster)) == 5
+    asked: list[str] = []
+    monkeypatch.setattr(sync, "confirm", asked.append)
+    assert atoll("sync", "--delete", "src", "box/p").code == 0 and len(asked) == 1 and not stored(cluster)
+
+
+def test_excluded_names_are_neither_stored_nor_deleted(atoll: Atoll, cluster: FakeCluster) -> None:
+    """Goal: sync neither stores nor deletes an excluded name and everything below it."""
+    write(atoll.home / "src", {"b/x.tmp": "1", ".git/config": "2", "deep/b/c": "3"})
+    atoll("sync", "src", "box/p", "--exclude", "*.tmp", "--exclude", ".git", "--exclude", "deep/b")
+    assert sorted(stored(cluster)) == ["a", "b-", "b/c", "b/d", "ü x"]
+    atoll("put", "-", "box/p/old.tmp", stdin=b"x")
+    assert atoll("sync", "--delete", "src", "box/p", "--exclude", "*.tmp").code == 0
+    assert "old.tmp" in stored(cluster) and ".git/config" in stored(cluster)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "kept"),
+    [
+        ("cache/", {"cache/x", "b/cache/x"}),
+        ("b/ca*/", {"b/cache/x"}),
+        ("./cache/", {"cache/x"}),
+        ("/cache", {"cache/x"}),
+        ("**/cache", {"cache/x", "b/cache/x", "file/cache"}),
+        ("**/b/**/cache/", {"b/cache/x"}),
+    ],
+)
+def test_slashes_restrict_an_exclude_pattern_to_folders_or_to_the_top(
+    atoll: Atoll, cluster: FakeCluster, pattern: str, kept: set[str]
+) -> None:
+    """Goal: a pattern that ends in `/` excludes only folders. One that begins with `/` or `./` starts at the top."""
+    for name in ("cache/x", "b/cache/x", "file/cache"):
+        atoll("put", "-", f"box/p/{name}", stdin=b"x")
+    assert atoll("sync", "--delete", "src", "box/p", "--exclude", pattern).code == 0
+    assert set(stored(cluster)) == set(tree(atoll.home / "src")) | kept
+
+
+@pytest.mark.parametrize("pattern", ["cache", "cache/", "/cache"])
+def test_excluded_names_that_cannot_be_read_or_written_are_no_failure(
+    atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, pattern: str
+) -> None:
+    """Goal: an excluded link without a target, key that cannot be a file, or unreadable folder is no failure."""
+    write(atoll.home / "src", {"cache/x": "1"})
+    (atoll.home / "src/cache/link").symlink_to("missing")
+    assert atoll("sync", "src", "box/p", "--exclude", pattern).code == 0
+    atoll("put", "-", "box/p/cache//x", stdin=b"x")
+    assert atoll("sync", "box/p", "./back", "--exclude", pattern).code == 0
+    assert atoll("sync", "box/p", "./back").code == 7
+    scandir = os.scandir
+
+    def refuse(path: Path) -> object:
+        if str(path).endswith("cache"):
+            raise PermissionError(13, "Permission denied")
+        return scandir(path)
+
+    monkeypatch.setattr(os, "scandir", refuse)
+    assert atoll("sync", "--delete", "src", "box/p", "--exclude", pattern).code == 0
+    assert atoll("sync", "--delete", "src", "box/p", "--exclude", "other").code == 7
+    assert "cache//x" in stored(cluster)
+
+
+def test_a_folder_that_another_thread_removes_first_is_no_failure(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: it is no failure if another thread removes a folder as soon as its last file is deleted."""
+    atoll("sync", "src", "box/p")
+    write(atoll.home / "src", {"old/deep/x": "1"})
+    remove = LocalTree.remove
+
+    def with_its_folder(self: LocalTree, parts: list[str]) -> None:
+        remove(self, parts)
+        self.remove_empty(parts[:-1])
+
+    monkeypatch.setattr(LocalTree, "remove", with_its_folder)
+    ran = atoll("sync", "--delete", "box/p", "./src")
+    assert ran.code == 0 and "deleted 1" in ran.err
+
+
+def test_folder_objects_become_folders_and_are_kept_while_the_source_has_them(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    """Goal: the empty objects that S3 tools create for folders become folders. --delete keeps those that have a folder in
+    the source."""
+    held = cluster.buckets["box"]
+    for key in ("p/", "p/empty/", "p/b/"):
+        atoll("put", "-", "box/x", stdin=b"")
+        held[key] = held.pop("x")
+    assert atoll("sync", "box/p", "./back").code == 0 and (atoll.home / "back/empty").is_dir()
+    assert "2 unchanged" in atoll("sync", "box/p", "back").err
+    assert atoll("sync", "--delete", "src", "box/p").code == 0
+    assert "p/b/" in held and "p/empty/" not in held
+
+
+NAMES = st.lists(st.text("ab-/0é", min_size=1, max_size=5), unique=True, max_size=12)
+
+
+def entries(names: list[str]) -> list[Entry]:
+    made = [Entry(name, 0, 0, LocalFile(Path(), name, 0, 0)) for name in names]
+    return sorted(made, key=lambda entry: entry.place)
+
+
+@given(NAMES, NAMES)
+def test_pairs_yields_each_name_once_in_order_with_the_entries_of_both_sides(
+    left: list[str], right: list[str]
+) -> None:
+    """Goal: `pairs` yields every name once, in order, with the entries that both sides have for it."""
+    found = list(pairs(entries(left), entries(right)))
+    assert [one.name for one, _ in found if one] == [entry.name for entry in entries(left)]
+    assert [other.name for _, other in found if other] == [entry.name for entry in entries(right)]
+    names = [(one or other).place for one, other in found if one or other]  # type: ignore[union-attr]
+    assert names == sorted({name.encode() for name in (*left, *right)})
+
+
+@given(st.lists(st.lists(st.sampled_from(["a", "a-", "a0", "b", "é"]), min_size=1, max_size=3), max_size=8))
+def test_a_folder_is_read_in_the_order_of_keys(
+    tmp_path_factory: pytest.TempPathFactory, paths: list[list[str]]
+) -> None:
+    """Goal: `walk` yields files in the byte order of their keys, as listings do, so that sync can read both sides in
+    parallel."""
+    root = tmp_path_factory.mktemp("walk")
+    for parts in paths:
+        path = root.joinpath(*parts)
+        if not path.exists() and all(not above.is_file() for above in path.parents):
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.touch()
+    names = [file.relative for file in walk(root) if isinstance(file, LocalFile)]
+    assert names == sorted(names, key=str.encode) and len(names) == len(tree(root))
+
+
+def test_a_protected_name_covers_only_itself_and_what_is_below_it() -> None:
+    """Goal: a name that could not be read covers itself and everything below it, but no other names."""
+    protected = Protected()
+    protected.add("b")
+    covered = [name for name in ("a", "b", "b-", "b/c", "b0", "c") if protected.covers(name.encode())]
+    assert covered == ["b", "b/c"]
+    protected.add("")
+    assert protected.covers(b"d")
+
+
+def test_file_times_are_compared_at_the_coarser_of_their_precisions() -> None:
+    """Goal: a time equals its copy with fewer digits, and differs from a later one."""
+    exact = 1_700_000_001_123_456_789
+    for unit in (1, 100, 10**3, 10**6, 10**9):
+        assert same_time(exact, exact // unit * unit) and not same_time(
+            exact // unit * unit, exact + 3 * 10**9
+        )
+    assert same_time(1_700_000_000 * 10**9, exact) and not same_time(exact, exact + 1)
+
+
+@pytest.mark.parametrize("letter", ["a", "é", "😀"])
+def test_the_file_time_is_added_only_if_the_metadata_has_room(letter: str) -> None:
+    """Goal: a file's time never makes metadata longer than a peer accepts, which counts bytes. The user's own entry of
+    that name is kept."""
+    time_ns = 1_700_000_001_123_456_789
+    room = METADATA_BYTES - len(MTIME) - len("1700000001.123456789") - len("note")
+    fits = {"note": (letter * room).encode()[:room].decode(errors="ignore")}
+    assert with_time(fits, time_ns) == fits | {MTIME: "1700000001.123456789"}
+    full = {"note": fits["note"] + letter}
+    assert with_time(full, time_ns) == full
+    assert with_time({"MTime": "mine"}, time_ns) == {"MTime": "mine"}
+
+
+def test_du_sums_sizes_and_objects_for_each_folder_down_to_the_depth(
+    atoll: Atoll, cluster: FakeCluster
+) -> None:
+    """Goal: `du` sums up sizes and objects for each folder down to --depth, and for the whole target."""
+    for key, size in {"a": 1, "d/x": 2, "d/e/y": 4, "d/e/z": 8, "d-": 16, "f//g": 32}.items():
+        atoll("put", "-", f"box/{key}", stdin=b"x" * size)
+
+    def counted(*arguments: str) -> list[tuple[str, int, int]]:
+        rows = atoll("du", *arguments, "-o", "json").json
+        return [(row["name"], row["size"], row["objects"]) for row in rows]
+
+    assert counted("box") == [("box/d/", 14, 3), ("box/f/", 32, 1), ("box/", 63, 6)]
+    assert counted("box/d", "--depth", "3") == [("box/d/e/", 12, 2), ("box/d/", 14, 3)]
+    assert counted("box", "--depth", "0") == [("box/", 63, 6)] == counted()
+    assert "box/f//" in [name for name, _, _ in counted("box", "--depth", "2")]
+    assert "14 B" in atoll("du", "box/d").out
+    assert atoll("du", "box/nix").code == 3 and atoll("du", "nix").code == 3
+
+
+def test_blocked_entries_are_not_tried_again_after_sync_gave_up(
+    atoll: Atoll, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: after giving up, sync reports the entries that were blocked, and does not use its closed client for them."""
+    write(atoll.home / "src", {f"z{number}": "x" for number in range(5)})
+    assert atoll("sync", "src", "box/p").code == 0
+    tried: list[str] = []
+
+    def move(way: Down, entry: Entry, transfers: object) -> None:
+        tried.append(entry.name)
+        raise Unmappable("in the way") if entry.name == "a" else Unavailable("no peer answers")
+
+    monkeypatch.setattr(Down, "move", move)
+    ran = atoll("sync", "box/p", "./back", "--jobs", "1")
+    assert ran.code == 7 and "gave up" in ran.err and "a: not written" in ran.err
+    assert tried.count("a") == 1
+
+
+def test_an_absolute_path_as_a_pattern_gets_a_warning(atoll: Atoll) -> None:
+    """Goal: a pattern that is an absolute path within the folder is reported, with the pattern that was meant."""
+    for sides in (("src", "box/p"), ("box/p", "./src")):
+        ran = atoll("sync", *sides, "--exclude", str(atoll.home / "src" / "b"))
+        assert ran.code == 0 and "write --exclude /b" in ran.err
+    assert "warning" not in atoll("sync", "src", "box/p", "--exclude", "/b").err
+
+
+def test_the_question_before_deleting_everything_names_the_target(atoll: Atoll) -> None:
+    atoll("sync", "src", "box/p")
+    assert "Delete 5 files in src?" in atoll("sync", "--delete", "box/q", "./src").err
+    assert "Delete 5 objects in box/p/?" in atoll("sync", "--delete", "box/q", "box/p").err
+
+
+def test_du_says_that_depth_needs_a_bucket(atoll: Atoll) -> None:
+    assert "--depth has no effect" in atoll("du", "--depth", "2").err
+    assert "no effect" not in atoll("du").err + atoll("du", "box", "--depth", "2").err

@@ -1,0 +1,92 @@
+"""Profiles: a broken one is never written, and one in the file does not affect the others."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from peer.client.profile import load_profile, load_profiles
+from peer.errors import Invalid
+from tests.support.cli_runner import Atoll
+
+AT = ("--endpoint", "http://127.0.0.1:1")
+
+
+@pytest.fixture
+def atoll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Atoll:
+    return Atoll(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [
+        ('{"access_key": "AK", "secret_key": ""}', "no secret_key, or an empty one"),
+        ('{"access_key": "AK", "secret_key": null}', "no secret_key, or an empty one"),
+        ('{"access_key": " ", "secret_key": "SK"}', "no access_key, or an empty one"),
+        ('{"secret_key": "SK"}', "no access_key, or an empty one"),
+        ('{"access_key": ["AK"], "secret_key": true}', "no access_key, or an empty one"),
+        ('["AK", "SK"]', "no access_key"),
+        ('{"access_key": "AK",\n "secret_key": "SK",}', "line 2, is not JSON"),
+        ("", "line 1, is not JSON"),
+    ],
+)
+def test_credentials_without_a_key_are_refused(atoll: Atoll, content: str, said: str) -> None:
+    """Goal: if a credentials file lacks a key, the error names the file and what is missing, and no profile is written."""
+    (atoll.home / "keys.json").write_text(content)
+    refused = atoll("profile", "add", "one", *AT, "--credentials-file", "keys.json")
+    assert refused.code == 2 and "keys.json" in refused.err and said in refused.err
+    assert not (atoll.home / "config.toml").exists()
+    assert atoll("ls", *AT, "--credentials-file", "keys.json").code == 2
+
+
+def test_a_key_may_look_like_a_number(atoll: Atoll) -> None:
+    """Goal: a key of digits is accepted without quotes."""
+    (atoll.home / "keys.json").write_text('{"access_key": 12, "secret_key": "SK"}')
+    assert atoll("profile", "add", "one", *AT, "--credentials-file", "keys.json").code == 0
+    assert load_profile().access_key == "12"
+
+
+def test_an_empty_key_on_the_command_line_is_refused(atoll: Atoll) -> None:
+    """Goal: an empty key, as from `--access-key "$UNSET"`, is refused."""
+    (atoll.home / "secret").write_text("SK")
+    refused = atoll("profile", "add", "one", *AT, "--access-key", "", "--secret-key-file", "secret")
+    assert (
+        refused.code == 2 and "belong together" in refused.err and not (atoll.home / "config.toml").exists()
+    )
+
+
+def test_a_broken_profile_leaves_the_others_usable(atoll: Atoll) -> None:
+    """Goal: if one profile is broken, the others can be listed, used, added and removed. An error names the broken one,
+    which can be replaced or removed."""
+    broken = '[profiles.bad]\nendpoints = ["http://127.0.0.1:1"]\naccess_key = "AK"\nsecret_key = ""\n'
+    good = '[profiles.good]\nendpoints = ["http://127.0.0.1:2"]\n'
+    path = atoll.home / "config.toml"
+    path.write_text(broken + good)
+    listed = atoll("profile", "list", "-o", "name")
+    assert (listed.code, listed.out) == (0, "good\n")
+    assert "[profiles.bad]: access_key and secret_key belong together" in listed.err
+    assert "atoll profile remove bad" in listed.err
+    assert load_profile("good").endpoints == ("http://127.0.0.1:2",)
+    for found in (lambda: load_profile("bad"), load_profiles):
+        with pytest.raises(Invalid, match="belong together"):
+            found()
+    assert atoll("profile", "use", "good").code == 0 and load_profile().name == "good"
+    assert atoll("profile", "add", "more", *AT).code == 0 and load_profile().name == "good"
+    assert atoll("profile", "remove", "bad").code == 0
+    assert sorted(load_profiles()[0]) == ["good", "more"]
+    path.write_text(broken + good)
+    assert atoll("profile", "add", "bad", *AT).code == 0 and sorted(load_profiles()[0]) == ["bad", "good"]
+
+
+@pytest.mark.parametrize(
+    "text", ['profiles = "x"\n', "default = 5\n", "[[profiles]]\nname = 1\n", "[profiles"]
+)
+def test_an_invalid_profile_file_is_reported_and_left_unchanged(atoll: Atoll, text: str) -> None:
+    """Goal: if the file cannot be parsed, every command names it and changes nothing in it."""
+    path = atoll.home / "config.toml"
+    path.write_text(text)
+    for words in (("add", "one", *AT), ("list",), ("use", "one"), ("remove", "one")):
+        refused = atoll("profile", *words)
+        assert refused.code == 2 and str(path) in refused.err and "mend it by hand" in refused.err, words
+    assert path.read_text() == text

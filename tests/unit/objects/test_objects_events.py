@@ -1,0 +1,316 @@
+"""Events of a bucket's objects: each acknowledged change has one, a change that did not happen has none, and a key's events
+are in the order of its changes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+
+import pytest
+
+from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
+from peer.notifications.settling import happened
+from peer.objects.callers import CALLER, ROOT
+from peer.objects.conditions import Conditions
+from peer.objects.events import ANNOUNCED, DONE, EVENTS_ID
+from peer.objects.heads import ENABLED, NEVER
+from peer.objects.notifications import CREATED, EXPIRED, REMOVED, TOPIC, Rule, check, parse, set_rules
+from peer.objects.store import Objects
+from peer.replication.messages import ACCEPT
+from tests.support.objects_told import ALL, KEY, Told
+from tests.support.replication_chunks import LARGE, Store, simulate_stores
+from tests.support.replication_world import World, error_of
+
+HOOKS = Rule("all", "hooks", ALL)
+
+
+Scenario = Callable[[World, Told], Awaitable[None]]
+
+
+def simulate(scenario: Scenario, versioning: int = NEVER, *rules: Rule) -> None:
+    async def run(world: World, *stores: Store) -> None:
+        CALLER.set(ROOT)
+        told = Told(stores)
+        await told.a.buckets.create("bucket", 2)
+        if versioning != NEVER:
+            await told.a.buckets.set_versioning("bucket", versioning)
+        await set_rules(told.replicas[0].epoch, told.a.buckets, "bucket", rules or (HOOKS,))
+        await scenario(world, told)
+
+    simulate_stores(run)
+
+
+def test_each_change_has_an_event_and_a_request_without_effect_has_none() -> None:
+    async def scenario(world: World, it: Told) -> None:
+        await it.put(it.a)
+        await it.put(it.b, LARGE * 3)
+        source = await it.c.find("bucket", KEY)
+        await it.c.copies.copy(source, "bucket", KEY)
+        refused = await error_of(it.put(it.a, conditions=Conditions(if_none_match=frozenset("*"))))
+        assert isinstance(refused, Conflict)
+        assert (await it.b.delete("bucket", KEY)).existed
+        assert not (await it.c.delete("bucket", KEY)).existed
+        assert not (await it.c.delete("bucket", KEY, version="null")).existed
+        done = [f"{CREATED}:Put", f"{CREATED}:Put", f"{CREATED}:Copy", f"{REMOVED}:Delete"]
+        assert await it.kinds() == [(DONE, kind) for kind in done]
+        first, large, _, deleted = [event for _, event in await it.rows()]
+        assert (first.bucket, first.key, first.size, first.rule) == ("bucket", KEY, 3, "all")
+        assert (large.size, large.content_type, large.version) == (len(LARGE) * 3, "text/plain", "")
+        assert (deleted.size, deleted.etag) == (0, "")
+
+    simulate(scenario)
+
+
+def test_versions_have_events_with_their_ids() -> None:
+    async def scenario(world: World, it: Told) -> None:
+        first = await it.put(it.a)
+        second = await it.put(it.b, b"two")
+        marker = await it.c.delete("bucket", KEY)
+        for version in (marker.version, first):
+            await it.a.delete("bucket", KEY, version=version)
+        assert (await it.a.find("bucket", KEY)).head.version == second
+        await it.a.delete("bucket", KEY, version=first)  # it is gone already
+        kinds = [f"{CREATED}:Put", f"{CREATED}:Put", f"{REMOVED}:DeleteMarkerCreated"]
+        assert await it.kinds() == [
+            (DONE, kind) for kind in (*kinds, f"{REMOVED}:Delete", f"{REMOVED}:Delete")
+        ]
+        versions = [event.version for _, event in await it.rows()]
+        assert versions == [first, second, marker.version, marker.version, first]
+
+    simulate(scenario, ENABLED)
+
+
+def test_tags_and_acls_have_events() -> None:
+    """Goal: changes of tags and ACLs have events that name the version they apply to. A change of an object that does not
+    exist has none."""
+
+    async def scenario(world: World, it: Told) -> None:
+        first = await it.put(it.a)
+        second = await it.put(it.b, b"two")
+        await it.b.retag("bucket", KEY, {"a": "b"}, first)
+        await it.c.retag("bucket", KEY, None)
+        await it.a.set_acl("bucket", KEY, "public-read")
+        assert isinstance(await error_of(it.a.retag("bucket", b"none", {"a": "b"})), NotFound)
+        await it.settled()
+        found = [(event.kind, event.version, event.size) for _, event in await it.rows()]
+        assert found == [
+            ("s3:ObjectTagging:Put", first, 3),
+            ("s3:ObjectTagging:Delete", second, 3),
+            ("s3:ObjectAcl:Put", second, 3),
+        ]
+
+    simulate(scenario, ENABLED, Rule("said", "hooks", ("s3:ObjectTagging:*", "s3:ObjectAcl:Put")))
+
+
+def test_rules_select_events_by_kind_prefix_and_suffix() -> None:
+    """Goal: rules select events by kind, prefix and suffix. Deletions by the peers themselves are of the kind "expired"."""
+    rules = (
+        Rule("new", "hooks", (f"{CREATED}:*",), "in/", ".jpg"),
+        Rule("gone", "other", (f"{EXPIRED}:Delete",)),
+    )
+
+    async def scenario(world: World, it: Told) -> None:
+        for key in (b"in/a.jpg", b"in/a.png", b"out/a.jpg", "in/é.jpg".encode()):
+            await it.put(it.a, key=key)
+        await it.a.delete("bucket", b"in/a.jpg")
+        CALLER.set(None)
+        await it.a.delete("bucket", b"in/a.png")
+        await it.settled()
+        found = [(event.kind, event.key.decode(), event.rule) for _, event in await it.rows()]
+        created = [(f"{CREATED}:Put", key, "new") for key in ("in/a.jpg", "in/é.jpg")]
+        assert found == [*created, (f"{EXPIRED}:Delete", "in/a.png", "gone")]
+
+    simulate(scenario, NEVER, *rules)
+
+
+@pytest.mark.parametrize("versioning", [NEVER, ENABLED])
+def test_events_of_a_key_are_in_commit_order_despite_clock_skew(versioning: int) -> None:
+    """Goal (EVENT-2): three gateways change one key at once, one of them with a clock ten minutes ahead. The places of the
+    events have the order in which the changes replaced each other."""
+
+    async def scenario(world: World, it: Told) -> None:
+        env = it.replicas[1].env
+        env.wall_us = lambda was=env.wall_us: was() + 600_000_000  # type: ignore[method-assign,misc]
+        order: list[int] = []
+        tries = [0]
+
+        async def follow(gateway: Objects) -> None:
+            """Replace the object four times, each time by one that is a byte longer, so that sizes number the changes."""
+            for _ in range(4):
+                while True:
+                    tries[0] += 1
+                    now = (await gateway.find("bucket", KEY, inline=False)).head
+                    same = Conditions(if_match=frozenset((now.etag,)))
+                    try:
+                        await it.put(gateway, b"x" * (now.size + 1), conditions=same)
+                        order.append(now.size + 1)
+                        break
+                    except (Conflict, Unavailable):
+                        await asyncio.sleep(0.01 * (tries[0] % 5))
+
+        for size, gateway in enumerate((it.b, it.a, it.c)):
+            await it.put(gateway, b"x" * size)
+        await asyncio.gather(*(follow(gateway) for gateway in it.all))
+        await it.settled()
+        assert sorted(order) == list(range(3, 15))
+        assert [event.size for _, event in await it.rows()] == list(range(15))
+
+    simulate(scenario, versioning)
+
+
+def test_concurrent_puts_of_one_key_all_succeed_with_one_event_each() -> None:
+    """Goal: of thirty concurrent puts of one key through three gateways, each succeeds and has exactly one event."""
+
+    async def scenario(world: World, it: Told) -> None:
+        await asyncio.gather(*(it.put(it.all[n % 3], b"x" * n) for n in range(30)))
+        await it.settled()
+        rows = await it.rows()
+        assert sorted(event.size for _, event in rows) == list(range(30))
+        assert rows[-1][1].size == (await it.a.find("bucket", KEY)).head.size
+        assert {event.state for _, event in rows} == {DONE}
+
+    simulate(scenario)
+
+
+def test_nothing_changes_before_its_event_is_durable() -> None:
+    """Goal (EVENT-1): if the owners cannot store the event, the change is refused with a certain outcome, and the object
+    stays as it was."""
+
+    async def scenario(world: World, it: Told) -> None:
+        await it.put(it.a)
+        with world.lost(ACCEPT):
+            error = await error_of(it.put(it.a, b"two"))
+        assert isinstance(error, Unavailable) and not isinstance(error, UnknownOutcome)
+        assert (await it.b.find("bucket", KEY)).head.size == 3
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("reached", [False, True], ids=["before the head", "after the head"])
+@pytest.mark.parametrize("later", [0, 3, 20])
+def test_the_head_shows_whether_an_announced_change_happened(reached: bool, later: int) -> None:
+    """Goal (EVENT-3): a gateway stops after it announced an event, before or after it changed the head. Then others change
+    the key `later` times. The head's history shows whether the change happened. Once the history is too short to tell, the
+    change counts as done."""
+
+    async def scenario(world: World, it: Told) -> None:
+        await it.put(it.b)
+        await it.settled()
+        stuck = asyncio.Event()
+        commit = it.a._writes.events.replica.registers.change
+
+        async def change(row: bytes, judge: object, **more: object) -> object:
+            if row[3:11] != EVENTS_ID and not reached:
+                await stuck.wait()
+            if row[3:11] == EVENTS_ID and reached and dying[0]:
+                await stuck.wait()
+            dying[0] = True
+            return await commit(row, judge, **more)  # type: ignore[arg-type]
+
+        dying = [False]
+        it.a._writes.events.replica.registers.change = change  # type: ignore[method-assign,assignment]
+        put = asyncio.create_task(it.put(it.a, b"in doubt"))
+        for _ in range(400):
+            await asyncio.sleep(0.01)
+            if any(event.state == ANNOUNCED for _, event in await it.rows()) and (put.done() or not reached):
+                break
+        for number in range(later):
+            await it.put(it.b, b"x" * (100 + number))
+        ((place, event),) = [one for one in await it.rows() if one[1].size == 8]
+        assert event.state == ANNOUNCED
+        told = await happened(it.replicas[2], it.c, event, place)
+        assert told is (reached or later > 16)
+        it.a._writes.events.replica.registers.change = commit  # type: ignore[method-assign]
+        if not reached:  # the gateway continues: it announces its change again before it makes it
+            stuck.set()
+            await put
+            await it.settled()
+            rows = [(at, event) for at, event in await it.rows() if event.size == 8]
+            assert [event.state for _, event in rows] == [DONE] and rows[0][0] > place
+        else:
+            put.cancel()
+
+    simulate(scenario)
+
+
+def test_an_announced_removal_counts_as_done_once_the_version_is_gone() -> None:
+    async def scenario(world: World, it: Told) -> None:
+        version = await it.put(it.a)
+        known = await it.known()
+        announcement = it.a._writes.events.of(known, KEY)
+        assert announcement is not None
+        await announcement.announce_change(f"{REMOVED}:Delete", version, b"")
+        place, event = next(one for one in await it.rows() if one[1].state == ANNOUNCED)
+        assert not await happened(it.replicas[1], it.b, event, place)
+        await it.b.delete("bucket", KEY, version=version)
+        assert await happened(it.replicas[1], it.b, event, place)
+
+    simulate(scenario, ENABLED)
+
+
+def test_a_put_without_a_matching_rule_costs_no_extra_register_change() -> None:
+    """Goal: without a matching rule a put costs one register change. With one it costs two before the answer."""
+
+    async def scenario(world: World, it: Told) -> None:
+        counts = it.replicas[0].registers.counts
+
+        async def cost(key: bytes) -> int:
+            await it.settled()
+            before = counts["changes"]
+            await it.put(it.a, key=key)
+            return counts["changes"] - before
+
+        await it.put(it.a)
+        assert await cost(b"other") == 1 and await cost(KEY) in (2, 3)
+        older = replace(it.replicas[0].epoch, format_level=2)
+        assert (await error_of(set_rules(older, it.a.buckets, "bucket", ()))).status == 501
+        await set_rules(it.replicas[0].epoch, it.a.buckets, "bucket", ())
+        assert await cost(KEY) == 1 and (await it.known()).more is None
+
+    simulate(scenario, NEVER, Rule("some", "hooks", ALL, "a/"))
+
+
+@pytest.mark.parametrize(
+    ("rules", "problem"),
+    [
+        ([Rule("a", "hooks", ALL), Rule("b", "other", (f"{REMOVED}:Delete",))], "do not overlap"),
+        (
+            [Rule("a", "hooks", ALL, "in/"), Rule("b", "other", ALL, "in/new/")],
+            r"hooks \(keys 'in/\*'\) and for other",
+        ),
+        ([Rule("a", "hooks", ALL, "", ".jpg"), Rule("a", "other", ALL, "", ".png")], "same id"),
+        ([Rule("a", "hooks", ("s3:Replication:*",))], "no known event"),
+        ([Rule("a", "hooks", ("s3:ObjectCreated:Delete",))], "no known event"),
+        ([Rule("a", "hooks", ("*",))], "no known event"),
+        ([Rule("a", "hooks", ())], "has no events"),
+        ([Rule("a", "Hooks!", ALL)], "not a valid target name"),
+        ([Rule("a", "hooks", ALL, service="ses")], "sqs, sns or lambda"),
+        ([Rule("a", "hooks", ALL, "x" * 1025)], "at most 1024 bytes"),
+        ([Rule("a", "hooks", ALL, "\ud800")], "not valid Unicode"),
+        ([Rule("\ud800", "hooks", ALL)], "not valid Unicode"),
+        (
+            [Rule("a", "hooks", ALL * 500), Rule("b", "hooks", ALL)],
+            "bytes in all",
+        ),  # refused before the rules are compared with each other
+        ([Rule(f"{n}", "hooks", ALL, f"{n:03}/") for n in range(101)], "at most 100"),
+        ([Rule(f"{n}", "hooks", ALL, f"{n:0900}/") for n in range(50)], "bytes in all"),
+    ],
+)
+def test_invalid_rules_are_refused_with_the_reason(rules: list[Rule], problem: str) -> None:
+    with pytest.raises(Invalid, match=problem):
+        check(rules)
+
+
+def test_rules_round_trip_through_json_and_malformed_documents_are_refused() -> None:
+    told = {"rules": [{"target": "hooks", "events": [f"{CREATED}:Put"], "prefix": "é/"}]}
+    (rule,) = parse(told)
+    check([rule])
+    assert rule.to_map() == {"id": rule.id, **told["rules"][0]} and len(rule.id) == 16
+    topic = rule._replace(service=TOPIC)  # as it was set through S3
+    assert parse({"rules": [topic.to_map()]}) == [topic]
+    target = {"target": "a"}
+    rules = (3, target, {"events": []}, target | {"events": [3]}, target | {"events": [], "x": 1})
+    for wrong in ({}, [], {"rules": 3}, *({"rules": [rule]} for rule in rules)):
+        with pytest.raises(AtollError, match="these rules"):
+            parse(wrong)

@@ -1,0 +1,333 @@
+"""Multipart uploads on simulated peers: each upload makes one object, whichever peers complete it, and leaves nothing
+else."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Awaitable, Callable, Coroutine
+from hashlib import md5
+from typing import Any
+
+import pytest
+
+from peer.base.etag import etag_of
+from peer.errors import AtollError, Conflict, Invalid, NotFound
+from peer.objects import pages
+from peer.objects.commit import Cancelled
+from peer.objects.completion import Completion, cancel
+from peer.objects.conditions import Conditions
+from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
+from peer.objects.parts import UploadRows, upload_in
+from tests.support.objects_uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
+from tests.support.objects_world import Body
+from tests.support.replication_chunks import Store, simulate_stores
+from tests.support.replication_world import World, error_of
+
+
+def simulate(scenario: Callable[[Uploading], Coroutine[Any, Any, None]], *, versioned: bool = False) -> None:
+    async def run(world: World, *stores: Store) -> None:
+        it = Uploading(world, stores)
+        await it.a.buckets.create(BUCKET, 2)
+        if versioned:
+            await it.a.buckets.set_versioning(BUCKET, ENABLED)
+        await it.begin(metadata={"city": "Oslo"}, tags={"a": "b"})
+        await scenario(it)
+
+    simulate_stores(run)
+
+
+async def outcomes(*requests: Awaitable[Any]) -> list[Any]:
+    return await asyncio.gather(*requests, return_exceptions=True)
+
+
+@pytest.mark.parametrize(
+    ("sizes", "kind"),
+    [
+        ([5], CHUNKS), ([0], CHUNKS), ([2 * CHUNK, CHUNK, 7], CHUNKS), ([CHUNK + 1, 3, 2 * CHUNK], PIECES),
+        ([5, 0, CHUNK], PIECES),
+    ],
+)  # fmt: skip
+def test_parts_become_an_object(sizes: list[int], kind: int) -> None:
+    """Goal: parts of any size, sent in any order through any peer, become one object with the upload's headers and tags."""
+
+    async def scenario(it: Uploading) -> None:
+        ends = list(itertools.accumulate(sizes, initial=0))
+        pieces = {number: CONTENT[ends[number - 1] : ends[number]] for number in range(1, len(ends))}
+        parts = {}
+        for at, number in enumerate(sorted(pieces, reverse=True)):
+            parts[number] = await it.put(number, pieces[number], it.all[at % 3])
+        head = await it.complete(*(parts[number] for number in sorted(parts)), by=it.b)
+        assert await it.read() == CONTENT[: ends[-1]]
+        assert (head.kind, head.size, head.content_type) == (kind, ends[-1], "text/plain")
+        assert (head.metadata, head.tags) == ({"city": "Oslo"}, {"a": "b"})
+        digests = b"".join(bytes.fromhex(parts[number].etag[:32]) for number in sorted(parts))
+        assert head.etag == f"{md5(digests).hexdigest()}-0{len(sizes)}"
+        assert (await it.c.find(BUCKET, KEY)).head == head
+        with pytest.raises(NotFound):
+            await it.b.multipart.parts(BUCKET, KEY, it.upload)
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("source", ["inline", "chunks", "made of parts"])
+def test_ranges_of_objects_become_parts(source: str) -> None:
+    """Goal: a range of any object can be a part. The source can be deleted before the upload is completed."""
+
+    async def scenario(it: Uploading) -> None:
+        content = CONTENT[: 5000 if source == "inline" else 4 * CHUNK + 100]
+        if source == "made of parts":
+            await it.put(1, content[: CHUNK + 5])
+            await it.put(2, content[CHUNK + 5 :])
+            await it.complete()
+        else:
+            await it.b.put(BUCKET, KEY, Body(content), size=len(content), content_type="x/y")
+        found = await it.b.find(BUCKET, KEY)
+        it.upload = await it.c.multipart.begin(BUCKET, KEY, content_type="x/y")
+        end = len(content)
+        spans = [(0, end), (7, 7), (end // 5, end - 3), (end - end % CHUNK, end), (0, min(end, 2 * CHUNK))]
+        parts = []
+        for number, (start, stop) in enumerate(spans, 1):
+            copy = it.a.multipart.copy_part(found, start, stop, BUCKET, KEY, it.upload, number)
+            parts.append(await copy)
+        assert parts[0].etag == etag_of(content, CHUNK) or source == "made of parts"
+        assert isinstance(
+            await error_of(it.a.multipart.copy_part(found, 0, end + 1, BUCKET, KEY, it.upload, 9)), Invalid
+        )
+        await it.b.delete(BUCKET, KEY)
+        head = await it.complete(*parts)
+        assert await it.read() == b"".join(content[start:stop] for start, stop in spans)
+        made = await it.b.multipart.parts_of(head)
+        assert [(part.number, part.size) for part in made] == [
+            (number, stop - start) for number, (start, stop) in enumerate(spans, 1)
+        ]
+
+    simulate(scenario)
+
+
+def test_a_part_that_is_sent_again_replaces_the_first() -> None:
+    async def scenario(it: Uploading) -> None:
+        first = await it.put(1, b"first" * 10_000)
+        second = await it.put(1, b"second", it.b)
+        page = await it.c.multipart.parts(BUCKET, KEY, it.upload)
+        assert page.parts == [second] and page.next is None
+        assert isinstance(await error_of(it.complete(first)), Invalid)
+        await it.complete(second)
+        assert await it.read() == b"second"
+
+    simulate(scenario)
+
+
+def test_parts_are_listed_in_pages() -> None:
+    async def scenario(it: Uploading) -> None:
+        parts = [await it.put(number, b"%d" % number) for number in (7, 1, 9_999, 300)]
+        parts.sort()
+        read = it.b.multipart.parts
+        first = await read(BUCKET, KEY, it.upload, limit=3)
+        assert first.parts == parts[:3] and first.next == 300
+        rest = await read(BUCKET, KEY, it.upload, after=first.next, limit=3)
+        assert rest.parts == parts[3:] and rest.next is None
+
+    simulate(scenario)
+
+
+def test_uploads_are_listed_by_key_then_by_age() -> None:
+    """Goal: pages of any size list each upload once, by key and then by age. Keys that share a prefix up to the delimiter
+    are listed as one prefix."""
+
+    async def scenario(it: Uploading) -> None:
+        begin, keys = it.b.multipart.begin, [b"a", b"a", b"a\0b", b"b/1", b"b/2", b"b/2", b"c"]
+        begun = [(key, await begin(BUCKET, key, content_type="x/y")) for key in reversed(keys)]
+        begun += [(KEY, it.upload)]
+        for limit in (1, 2, 3, 100):
+            found, after = list[tuple[bytes, str]](), (b"", "")
+            while True:
+                page = await it.c.multipart.uploads(
+                    BUCKET, after_key=after[0], after_upload=after[1], limit=limit
+                )
+                found += [(one.key, one.id) for one in page.uploads]
+                if page.next is None:
+                    break
+                after = page.next
+            assert found == sorted(begun)
+        folded = await it.a.multipart.uploads(BUCKET, delimiter=b"/", after_key=b"a")
+        assert [one.key for one in folded.uploads] == [b"a\0b", b"c"]
+        assert folded.prefixes == [b"a/", b"b/"] and folded.next is None
+        await it.a.multipart.abort(BUCKET, KEY, it.upload)
+        rest = await it.a.multipart.uploads(BUCKET, prefix=b"a/")
+        assert rest.uploads == []
+
+    simulate(scenario)
+
+
+def test_a_timed_out_page_of_uploads_does_not_name_a_hidden_key_as_next(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Goal: a page whose time is up passes hidden keys, so that its `next` does not name one."""
+    monkeypatch.setattr(pages, "LONGEST_S", 0.0)
+
+    async def scenario(it: Uploading) -> None:
+        for key in (b"b", b"c", b"d", b"y", b"z"):
+            await it.a.multipart.begin(BUCKET, key, content_type="x/y")
+        page = await it.c.multipart.uploads(BUCKET, limit=1, shows=lambda key: key >= b"y")
+        assert [one.key for one in page.uploads] == [b"y"]
+        assert page.next == (b"y", page.uploads[0].id)
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("versioned", [False, True])
+def test_of_two_completions_at_once_one_makes_the_object(versioned: bool) -> None:
+    """Goal: two concurrent completions, and one repeated later, return the same ETag and version of the one object."""
+
+    async def scenario(it: Uploading) -> None:
+        parts = [await it.put(number, CONTENT[: CHUNK + number]) for number in (1, 2)]
+        first, second = await outcomes(it.complete(*parts, by=it.a), it.complete(*parts, by=it.b))
+        assert isinstance(first, Head) and isinstance(second, Head)
+        assert (first.etag, first.version) == (second.etag, second.version)
+        current = (await it.c.find(BUCKET, KEY)).head
+        assert current.version == first.version
+        again = await it.complete(*parts, by=it.c)
+        assert (again.etag, again.version) == (first.etag, first.version), (
+            "a repeated completion answers alike"
+        )
+
+    simulate(scenario, versioned=versioned)
+
+
+@pytest.mark.parametrize("versioned", [False, True])
+@pytest.mark.parametrize("replaced", [False, True], ids=["still current", "replaced since"])
+def test_a_completion_whose_gateway_died_is_finished_by_another(versioned: bool, replaced: bool) -> None:
+    """Goal: a gateway dies after it created the object and before it removed the upload. The client's retry through another
+    gateway returns the same object and creates no second version, also if the key was written since."""
+
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        it.a.multipart._end = _dies  # type: ignore[method-assign]
+        first = await it.complete(part)
+        if replaced:
+            await it.b.put(BUCKET, KEY, Body(b"newer"), size=5, content_type="x/y")
+        second = await it.complete(part, by=it.b)
+        assert second.etag == first.etag
+        if versioned or not replaced:
+            assert second.version == first.version
+        assert await it.read() == (b"newer" if replaced else CONTENT)
+        assert isinstance(await error_of(it.b.multipart.parts(BUCKET, KEY, it.upload)), NotFound)
+
+    simulate(scenario, versioned=versioned)
+
+
+async def _dies(rows: Any) -> None:
+    """Do nothing, as a peer that has died."""
+
+
+def test_a_refused_completion_leaves_the_upload_open() -> None:
+    """Goal: a refused completion changes nothing, and the upload accepts parts again at once."""
+
+    async def scenario(it: Uploading) -> None:
+        one, two = await it.put(1, b"one"), await it.put(2, b"two")
+        refusals = [
+            (it.complete(two, one), "InvalidPartOrder"),
+            (it.complete(one, one), "InvalidPartOrder"),
+            (it.complete(one, two._replace(number=3)), "InvalidPart"),
+            (it.complete(one, two._replace(etag=one.etag)), "InvalidPart"),
+            (it.complete(one, two, least_bytes=4), "EntityTooSmall"),
+            (it.complete(one, two, conditions=Conditions(if_match=frozenset("*"))), "NoSuchKey"),
+        ]
+        for request, code in refusals:
+            error = await error_of(request)
+            assert error.code == code
+            await it.put(3, b"three")
+        assert isinstance(await error_of(it.a.find(BUCKET, KEY)), NotFound)
+        await it.complete(one, two, least_bytes=3, conditions=Conditions(if_none_match=frozenset("*")))
+        assert await it.read() == b"onetwo"
+
+    simulate(scenario)
+
+
+def test_an_aborted_upload_refuses_requests_and_its_parts_are_deleted() -> None:
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        await it.b.multipart.abort(BUCKET, KEY, it.upload)
+        for request in (it.put(2, b"late"), it.complete(), it.a.multipart.abort(BUCKET, KEY, it.upload)):
+            error: AtollError = await error_of(request)
+            assert (error.code, error.status) == ("NoSuchUpload", 404)
+        known = await it.a.buckets.find(BUCKET)
+        rows = UploadRows(it.a._replica, known, KEY, upload_in(it.upload), None)
+        for _ in range(100):
+            if (await rows.parts(0, 10))[0] == []:
+                break
+            await asyncio.sleep(0.1)
+        assert (await rows.parts(0, 10))[0] == []
+
+    simulate(scenario)
+
+
+def test_a_stalled_completion_blocks_an_abort_for_a_minute_and_then_loses_to_it() -> None:
+    """Goal: while a completion is stalled, parts and aborts are refused for a minute. After that they are accepted, and once
+    the upload is aborted the stalled completion creates no object."""
+
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        commit = it.a._writes.commit
+        wakes = asyncio.Event()
+
+        async def stalled(*args: Any, **more: Any) -> Any:
+            await wakes.wait()
+            return await commit(*args, **more)
+
+        it.a._writes.commit = stalled  # type: ignore[method-assign]
+        completion = asyncio.ensure_future(it.complete(part))
+        await asyncio.sleep(5)
+        abort = it.b.multipart.abort
+        for request in (it.put(2, b"late", it.b), abort(BUCKET, KEY, it.upload)):
+            assert isinstance(await error_of(request), Conflict)
+        await asyncio.sleep(60)
+        await it.put(2, b"late", it.b)
+        await abort(BUCKET, KEY, it.upload)
+        wakes.set()
+        assert (await error_of(completion)).code == "NoSuchUpload"
+        assert isinstance(await error_of(it.b.find(BUCKET, KEY)), NotFound)
+
+    simulate(scenario)
+
+
+def test_a_dead_completion_can_be_aborted_after_a_minute_despite_clock_skew() -> None:
+    """Goal: a gateway whose clock is an hour ahead dies during a completion. The upload can be aborted after a minute, not
+    only after an hour."""
+
+    async def scenario(it: Uploading) -> None:
+        await it.put(1, CONTENT)
+        known = await it.a.buckets.find(BUCKET)
+        it.a._env.skew_s = 3600  # type: ignore[attr-defined]
+        dead = Completion(it.a._writes, it.a.uploads, BUCKET, KEY, upload_in(it.upload), None, 0, None)
+        await dead._claim(known)
+        await asyncio.sleep(61)
+        await it.b.multipart.abort(BUCKET, KEY, it.upload)
+        assert (await error_of(it.complete(by=it.c))).code == "NoSuchUpload"
+
+    simulate(scenario)
+
+
+def test_an_upload_whose_abort_was_interrupted_can_be_completed() -> None:
+    """Goal (COMPLETE-2): a gateway dies during a completion. An abort through a second gateway cancels that completion, then
+    dies before it removes the upload. Later completions succeed under a new operation id, and the first one can no longer
+    create the object."""
+
+    async def scenario(it: Uploading) -> None:
+        part = await it.put(1, CONTENT)
+        known = await it.a.buckets.find(BUCKET)
+        rows = UploadRows(it.a._replica, known, KEY, upload_in(it.upload), None)
+        dead = Completion(it.a._writes, it.a.uploads, BUCKET, KEY, upload_in(it.upload), None, 0, None)
+        assert not isinstance(await dead._claim(known), Head)
+        chosen = await dead._chosen(known, None)
+        record = await rows.read()
+        assert record is not None and not await cancel(it.b._replica, rows, record)
+        first = await error_of(it.complete(part, by=it.c))
+        assert first.status == 503
+        await it.complete(part, by=it.c)
+        assert await it.read() == CONTENT
+        with pytest.raises(Cancelled):
+            await dead._make(known, chosen)
+
+    simulate(scenario)

@@ -1,0 +1,68 @@
+"""Settings of buckets: every gateway reads the latest value, and they are deleted with their bucket."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from peer.errors import Invalid, NotFound
+from peer.objects.settings import MOST_BYTES, Settings
+from tests.support.objects_world import objects_of
+from tests.support.replication_chunks import Store, simulate_stores
+from tests.support.replication_world import World, error_of
+
+
+def test_a_changed_setting_is_visible_at_once_through_another_gateway() -> None:
+    """Goal: each gateway reads at once what another one has set, replaced or removed. Settings of other names and buckets
+    stay as they are."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, _ = (objects_of(store) for store in stores)
+        for name in ("photos", "films"):
+            await a.buckets.create(name, 2)
+        assert await b.settings.get("photos", "lifecycle") is None
+        for content in (b"rules", b"x" * MOST_BYTES, b""):
+            await a.settings.set("photos", "lifecycle", content)
+            assert await b.settings.get("photos", "lifecycle") == content
+        await b.settings.set("photos", "policy", b"all")
+        await b.settings.set("photos", "lifecycle", None)
+        assert [await a.settings.get("photos", name) for name in ("lifecycle", "policy")] == [None, b"all"]
+        assert await a.settings.get("films", "policy") is None
+
+    simulate_stores(scenario)
+
+
+def test_a_bucket_made_anew_has_no_settings() -> None:
+    """Goal: a bucket that is deleted and created again has no settings, also for a gateway that has the former one
+    cached."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, _ = (objects_of(store) for store in stores)
+        await a.buckets.create("photos", 2)
+        await b.settings.set("photos", "policy", b"all")
+        await a.buckets.delete("photos")
+        error = await error_of(b.settings.get("photos", "policy"))
+        assert isinstance(error, NotFound) and error.code == "NoSuchBucket"
+        assert isinstance(await error_of(b.settings.set("photos", "policy", b"x")), NotFound)
+        await a.buckets.create("photos", 2)
+        assert await b.settings.get("photos", "policy") is None
+
+    simulate_stores(scenario)
+
+
+def test_a_setting_is_refused_if_it_is_too_large_or_the_format_level_too_low() -> None:
+    """Goal: a setting above MOST_BYTES raises Invalid. In a ring below the needed format level, a change is refused with
+    501. Both leave the old value."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        a, b, _ = (objects_of(store) for store in stores)
+        await a.buckets.create("photos", 2)
+        await a.settings.set("photos", "cors", b"old")
+        assert isinstance(await error_of(a.settings.set("photos", "cors", b"x" * (MOST_BYTES + 1))), Invalid)
+        epochs = world.peers[0].replica.epochs
+        assert epochs.current is not None
+        epochs.current = replace(epochs.current, format_level=1)
+        error = await error_of(Settings(world.peers[0].replica, a.buckets).set("photos", "cors", None))
+        assert error.status == 501
+        assert await b.settings.get("photos", "cors") == b"old"
+
+    simulate_stores(scenario)

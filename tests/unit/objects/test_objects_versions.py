@@ -1,0 +1,438 @@
+"""Versions of objects: stored, read, listed, removed and restored, with concurrent coordinators."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+import pytest
+
+from peer.errors import AtollError, Conflict, Corrupt, NotFound, Unavailable
+from peer.objects.conditions import Conditions
+from peer.objects.heads import ENABLED, KEPT, NEVER, NULL, SUSPENDED, Unsettled
+from peer.objects.history import column_of, decoded
+from peer.objects.naming import NAMING
+from peer.objects.store import DeleteMarker
+from peer.replication.env import durable
+from peer.replication.messages import ACCEPT, PREPARE
+from peer.replication.registers.acceptor import FULL_FOR_S
+from peer.replication.registers.coordinator import Assign
+from tests.support.objects_versioned import KEY, Versioned, simulate
+from tests.support.replication_chunks import LARGE, Store, simulate_stores
+from tests.support.replication_world import World, error_of
+from tests.support.waiting import until
+
+
+def test_each_put_makes_a_version_that_is_readable_by_its_id() -> None:
+    """Goal: puts of one key through any gateway each make a version, which can be read by its id with its whole content.
+    Without an id the newest one is read."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        contents = [b"one", LARGE * 3, b"", b"four"]
+        ids = [await it.put(it.all[n % 3], content) for n, content in enumerate(contents)]
+        assert len(set(ids)) == 4 and NULL not in ids
+        assert await it.get(it.b) == b"four"
+        for version, content in zip(ids, contents, strict=True):
+            assert await it.get(it.c, version) == content
+        assert [head.version for head in await it.rows()] == ids[2::-1], "the current one is in the head"
+        for unknown in (NULL, "no such id", ids[0][::-1]):
+            error = await error_of(it.a.find("bucket", KEY, version=unknown))
+            assert isinstance(error, NotFound) and error.code == "NoSuchVersion"
+
+    simulate(scenario)
+
+
+def test_a_delete_marker_hides_the_object_until_the_marker_is_removed() -> None:
+    """Goal: a deletion adds a delete marker, which moves from the head into history. Once the marker is removed the object
+    is current again."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        first = await it.put(it.a, b"one")
+        deleted = await it.b.delete("bucket", KEY)
+        assert deleted.existed and deleted.marker and deleted.version is not None
+        for _ in range(2):  # before and after the marker has moved into history
+            error = await error_of(it.c.find("bucket", KEY))
+            assert isinstance(error, DeleteMarker) and (error.status, error.code) == (404, "NoSuchKey")
+            assert error.head.version == deleted.version
+            marker = await error_of(it.c.find("bucket", KEY, version=deleted.version))
+            assert isinstance(marker, DeleteMarker) and marker.status == 405
+            assert await it.get(it.a, first) == b"one"
+            await it.retired()
+        assert await (await it.history(it.c)).current() is None, "no marker stays where listings pass"
+        assert [head.version for head in await it.rows()] == [deleted.version, first]
+        assert (await it.a.delete("bucket", KEY, version=deleted.version)).marker
+        assert await it.get(it.b) == b"one"
+        assert (await it.b.find("bucket", KEY)).head.flags & KEPT
+
+    simulate(scenario)
+
+
+def test_tombstones_of_removed_versions_do_not_hide_the_newest_remaining_one() -> None:
+    """Goal: the newest remaining version is found although tombstones of removed versions lie between its row and that of
+    the null version."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        await it.put(it.a, b"null")
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        first = await it.put(it.a, b"first")
+        for _ in range(3):
+            deleted = await it.b.delete("bucket", KEY)
+            await it.retired()
+            await it.a.delete("bucket", KEY, version=deleted.version)
+        assert (await it.c.find("bucket", KEY)).head.version == first
+
+    simulate(scenario, NEVER)
+
+
+def test_after_a_removal_the_newest_remaining_version_is_current() -> None:
+    """Goal: whichever version is removed, the newest remaining one is current. Removing a version twice reports that it did
+    not exist."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        one, two, three = [await it.put(it.a, content) for content in (b"one", b"two" * 9000, b"three")]
+        assert (await it.b.delete("bucket", KEY, version=three)).existed
+        assert await it.get(it.c) == b"two" * 9000
+        assert (await it.c.delete("bucket", KEY, version=one)).existed
+        assert not (await it.a.delete("bucket", KEY, version=one)).existed
+        assert await it.get(it.a) == b"two" * 9000 and await it.get(it.a, one) is None
+        assert (await it.a.delete("bucket", KEY, version=two)).existed
+        assert await it.get(it.b) is None and await it.rows() == []
+
+    simulate(scenario)
+
+
+def test_of_concurrent_puts_with_if_none_match_exactly_one_makes_a_version() -> None:
+    """Goal: of concurrent creations with If-None-Match one succeeds. A delete marker counts as no object, and a refused put
+    leaves no version."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        create = Conditions(if_none_match=frozenset("*"))
+        for _ in range(2):
+            made = await asyncio.gather(
+                *(it.put(objects, b"%d" % n, create) for n, objects in enumerate(it.all)),
+                return_exceptions=True,
+            )
+            assert [type(one) for one in made if not isinstance(one, str)] == [Conflict, Conflict]
+            await it.a.delete("bucket", KEY)
+        await it.retired()
+        assert [head.is_marker for head in await it.rows()] == [True, False, True, False]
+
+    simulate(scenario)
+
+
+def test_writers_that_race_leave_all_their_versions() -> None:
+    """Goal (VERSION-1, VERSION-2): each acknowledged put of a key has a version, although all of them race, and the newest
+    one is current."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        ids = await asyncio.gather(*(it.put(objects, b"%d" % n) for n in range(3) for objects in it.all))
+        current = (await it.b.find("bucket", KEY)).head.version
+        listed = [head.version for head in await it.rows()]
+        assert sorted([current, *listed]) == sorted(ids)
+        assert listed == sorted(listed, reverse=True) and current > listed[0]
+
+    simulate(scenario)
+
+
+def test_two_puts_of_equal_bytes_are_two_versions() -> None:
+    """Goal: a put reaches only a minority, another gateway completes it and then puts the same bytes. Each client gets the
+    id of its own version."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        a, b, c = world.peers
+        with world.lost(ACCEPT, sender=a, to=b), world.lost(ACCEPT, sender=a, to=c):
+            stalled = asyncio.create_task(it.put(it.a, b"same"))
+            with world.lost(PREPARE, sender=b, to=c):
+                await asyncio.sleep(0.5)
+                second = await it.put(it.b, b"same")
+        first = await stalled
+        assert first < second
+        assert [head.version for head in await it.rows()] == [first]
+
+    simulate(scenario)
+
+
+def test_a_put_from_a_clock_that_is_behind_still_becomes_the_newest_version() -> None:
+    """Goal (VERSION-1): a put through a gateway whose clock is ten minutes behind still becomes the newest version, and its
+    chunks can be read."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        first = await it.put(it.a, b"one")
+        it.b._env.skew_s = -600  # type: ignore[attr-defined]
+        second = await it.put(it.b, LARGE * 2)
+        assert second > first and await it.get(it.c) == LARGE * 2
+
+    simulate(scenario)
+
+
+def test_an_interrupted_removal_is_finished_by_the_next_read() -> None:
+    """Goal (VERSION-5): a gateway dies after the first change of a removal. The next read through another gateway finishes
+    it, and the version never comes back."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        one, two = await it.put(it.a, b"one"), await it.put(it.a, b"two")
+        history = await it.history(it.a)
+        gone = (await it.a.find("bucket", KEY)).head
+        mark = Unsettled(bytes(20), gone.place, False)
+        assert await history._replace(gone.encode(), Assign(mark.encode()))
+        assert isinstance(decoded(await it.b._replica.registers.read(history.row, gate=2)), Unsettled)
+        assert await it.get(it.b) == b"one"
+        assert await it.get(it.c, two) is None and await it.get(it.c, one) == b"one"
+
+    simulate(scenario)
+
+
+def test_a_removal_reports_success_once_its_first_change_is_committed() -> None:
+    """Goal (VERSION-5): if no majority answers after the first change of a removal, the removal still reports success, as an
+    error would say that nothing changed."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        one, two = await it.put(it.a, b"one"), await it.put(it.a, b"two")
+        history = await it.history(it.a)
+
+        async def fail() -> None:
+            raise Unavailable("no majority answered")
+
+        history.settle = fail  # type: ignore[method-assign]
+        gone = await history.remove(two)
+        assert gone is not None and gone.version == two
+        assert await it.get(it.b, two) is None and await it.get(it.c) == await it.get(it.b, one) == b"one"
+
+    simulate(scenario)
+
+
+def test_a_late_copy_into_history_does_not_restore_a_removed_version() -> None:
+    """Goal (VERSION-4): a put stalls after it read the current version, and that version is removed. When the put copies it
+    into history, the version stays removed."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        one = await it.put(it.a, b"one")
+        stalled = await it.history(it.b)
+        read = await stalled._read_head()
+        await it.a.delete("bucket", KEY, version=one)
+        assert await stalled.keep(read) > read.under
+        assert await it.rows() == [] and await it.get(it.c) is None
+
+    simulate(scenario)
+
+
+def test_suspended_buckets_have_one_null_version() -> None:
+    """Goal: while versioning is suspended, puts and deletions replace only the null version. Versions with an id stay."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        kept = await it.put(it.a, b"kept")
+        await it.b.buckets.set_versioning("bucket", SUSPENDED)
+        assert [await it.put(it.a, b"two"), await it.put(it.c, b"three")] == [NULL, NULL]
+        assert (
+            await it.get(it.b, NULL) == await it.get(it.b) == b"three" and await it.get(it.b, kept) == b"kept"
+        )
+        assert (await it.a.delete("bucket", KEY)).version == NULL
+        await it.retired()
+        assert await it.get(it.c) is None and await it.get(it.c, NULL) is None
+        assert [head.version for head in await it.rows()] == [NULL, kept]
+        await it.c.buckets.set_versioning("bucket", ENABLED)
+        four = await it.put(it.b, b"four")
+        assert (await it.a.delete("bucket", KEY, version=NULL)).marker
+        assert [head.version for head in await it.rows()] == [kept] and await it.get(it.a, four) == b"four"
+
+    simulate(scenario)
+
+
+def test_a_malformed_version_id_changes_nothing() -> None:
+    """Goal: a change of tags for a malformed version id raises NoSuchVersion, and the current version stays as it is."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        version = await it.put(it.a, b"one")
+        for wrong in (version[:-1], "z" * 32, ""):
+            assert (await error_of(it.b.retag("bucket", KEY, {"a": "b"}, wrong))).code == "NoSuchVersion"
+        assert (await it.c.find("bucket", KEY)).head.tags is None
+
+    simulate(scenario)
+
+
+def test_the_null_version_is_found_while_it_moves_between_head_and_history() -> None:
+    """Goal (VERSION-8): the null version moves between history and head while it is being looked for, and is still found."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        await it.put(it.b, b"one")
+        await it.b.delete("bucket", KEY)
+        await it.retired()
+        history = await it.history(it.a)
+        current, calls = history.current, 0
+
+        async def beside(*, want_side: bool = False) -> object:
+            nonlocal calls
+            calls += 1
+            if calls == 2:
+                await it.b.delete("bucket", KEY)
+                await it.retired()
+            found = await current(want_side=want_side)
+            if calls == 1:
+                await it.put(it.b, b"two")
+                await it.retired()
+            return found
+
+        history.current = beside  # type: ignore[method-assign,assignment]
+        found = await history.find(NULL)
+        assert found is not None and found.head.is_marker
+
+    simulate(scenario, SUSPENDED)
+
+
+def test_an_object_from_before_versioning_becomes_the_null_version() -> None:
+    """Goal: an object from before versioning stays readable as the null version."""
+
+    async def run(world: World, *stores: Store) -> None:
+        it = Versioned(stores)
+        await it.a.buckets.create("bucket", 2)
+        assert await it.put(it.b, b"before") == NULL
+        await it.put(it.c, b"so that it knows the bucket")
+        await it.put(it.c, b"before")
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        assert len(await it.put(it.c, b"after")) == 32, "no peer goes on by the old setting"
+        assert await it.get(it.b, NULL) == b"before" and await it.get(it.b) == b"after"
+
+    simulate_stores(run)
+
+
+def test_a_gateway_unaware_of_versioning_removes_the_null_version_without_a_marker() -> None:
+    """Goal (BUCKET-3): a gateway that has not heard of versioning yet removes the null version by its id. That leaves no
+    delete marker."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        await it.put(it.a, b"before")
+        await it.get(it.c)
+        await it.a.buckets.set_versioning("bucket", ENABLED)
+        assert (await it.c.delete("bucket", KEY, version=NULL)).existed
+        assert await (await it.history(it.b)).current() is None
+        await it.retired()
+        assert await it.rows() == []
+
+    simulate(scenario, NEVER)
+
+
+def test_a_change_of_tags_applies_only_to_the_named_version() -> None:
+    """Goal: a change of tags applies to the named version alone, and keeps its content."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        one, two = await it.put(it.a, b"one"), await it.put(it.a, b"two")
+        await it.b.retag("bucket", KEY, {"of": "two"})
+        await it.c.retag("bucket", KEY, {"of": "one"}, one)
+        await it.a.delete("bucket", KEY, version=two)
+        await it.a.retag("bucket", KEY, {"of": "the first"})
+        found = await it.b.find("bucket", KEY)
+        assert (found.head.version, found.head.tags, found.inline) == (one, {"of": "the first"}, b"one")
+        three = await it.put(it.b, b"three")
+        assert (await it.c.find("bucket", KEY, version=one)).head.tags == {"of": "the first"}
+        assert (await it.c.find("bucket", KEY, version=three)).head.tags is None
+        with pytest.raises(NotFound):
+            await it.a.retag("bucket", KEY, {}, two)
+
+    simulate(scenario)
+
+
+def test_a_move_keeps_a_source_that_was_retagged_meanwhile() -> None:
+    """Goal: if the source of a move gets other tags after it was read, it is not removed, as the copy lacks them."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        await it.put(it.a, b"one")
+        found = await it.a.find("bucket", KEY)
+        await it.b.retag("bucket", KEY, {"kept": "yes"})
+        assert not (await it.a.copies.move(found, "bucket", b"target")).removed
+        found = await it.a.find("bucket", KEY)
+        assert found.head.tags == {"kept": "yes"}
+        assert (await it.a.copies.move(found, "bucket", b"target")).removed
+        assert await it.get(it.b) is None
+
+    simulate(scenario, NEVER)
+
+
+def test_garbage_collection_finds_the_history_row_that_names_an_attempt() -> None:
+    """Goal (VERSION-8): after a version moved into history, garbage collection finds the row that names its attempt."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        await it.put(it.a, LARGE)
+        row = (await it.history(it.a)).row
+        old = (await it.a.find("bucket", KEY)).head
+        await it.put(it.b, b"newer")
+        rows = (row, *NAMING.elsewhere(row, old.attempt))
+        held = [(one, (await it.c._replica.registers.read(one, gate=2)).payload) for one in rows]
+        named = [
+            payload is not None and NAMING.attempt_in(one, payload) == old.attempt for one, payload in held
+        ]
+        assert named == [False, True, False]
+
+    simulate(scenario)
+
+
+def test_on_full_disks_a_version_can_be_removed() -> None:
+    """Goal: on full disks a user can still remove the current version to free space. The next version is read at once, and
+    moves into the head when there is room."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        one, two = await it.put(it.a, b"one" * 99), await it.put(it.a, b"two")
+        disks = [peer.disk for peer in world.peers]
+        for disk in disks:
+            disk.low = True
+        assert (await it.b.delete("bucket", KEY, version=two)).existed
+        assert await it.get(it.c, two) is None and await it.get(it.a) == b"one" * 99
+        for disk in disks:
+            disk.low = False
+        await asyncio.sleep(2 * FULL_FOR_S)
+        assert await it.get(it.b, one) == b"one" * 99
+        assert not isinstance(
+            decoded(await it.b._replica.registers.read((await it.history(it.a)).row, gate=2)), Unsettled
+        )
+
+    simulate(scenario)
+
+
+def test_a_removal_without_a_majority_raises_unavailable_and_can_be_repeated() -> None:
+    """Goal: without a majority a removal raises Unavailable, and it succeeds when it is repeated."""
+
+    async def scenario(world: World, it: Versioned) -> None:
+        one, two = await it.put(it.a, b"one"), await it.put(it.a, b"two")
+        with world.lost(ACCEPT):
+            assert isinstance(await error_of(it.b.delete("bucket", KEY, version=two)), Unavailable)
+        assert await it.get(it.a) in (b"one", b"two")
+        await it.c.delete("bucket", KEY, version=two)
+        assert await it.get(it.a) == b"one" and await it.get(it.b, one) == b"one"
+
+    simulate(scenario)
+
+
+def test_columns_order_versions_newest_first() -> None:
+    """Goal: in the order of rows the null version comes first, then the others from the newest to the oldest."""
+    places = [bytes([n]) * 20 for n in (0, 1, 127, 255)]
+    columns = [column_of(place, False) for place in reversed(places)]
+    assert columns == sorted(columns) and column_of(places[2], True) <= columns[0]
+    assert issubclass(DeleteMarker, AtollError)
+
+
+@pytest.mark.parametrize("after", ["nothing", "a new version", "a delete marker", "replaced", "removed"])
+def test_a_lost_chunk_of_a_null_version_is_corrupt_while_that_version_exists(after: str) -> None:
+    """Goal: a null version without its bytes is reported as damaged, whether it is current or old. Only if it is gone
+    itself is the reader told to read again."""
+
+    async def scenario(world: World, *stores: Store) -> None:
+        it = Versioned(stores)
+        await it.begin(NEVER)
+        await it.put(it.a, LARGE)
+        found = await it.a.find("bucket", KEY)
+        if after in ("a new version", "a delete marker"):
+            await it.a.buckets.set_versioning("bucket", ENABLED)
+        if after in ("a new version", "replaced"):
+            await it.put(it.a, b"new")
+        elif after != "nothing":
+            await it.a.delete("bucket", KEY)
+        await until(lambda: not any(store.lent for store in stores))
+        for store in stores:
+            extents = [(record.name, extent) for extent, record in store.files.records.items()]
+            await durable(store.peer.env, partial(store.chunks.store.lost, extents))
+        error = await error_of(anext(it.a.read(found, 0, len(LARGE))))
+        gone = after in ("replaced", "removed")
+        assert (
+            isinstance(error, Unavailable if gone else Corrupt) and (error.code == "ObjectReplaced") == gone
+        )
+
+    simulate_stores(scenario)

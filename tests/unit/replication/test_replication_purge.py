@@ -1,0 +1,342 @@
+"""Purging tombstones: only when no older value can come back (FLOOR-1 to FLOOR-5 of `floors`, PURGE-1 of `purge`)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+
+import pytest
+
+from peer.errors import UnknownOutcome
+from peer.replication.agreement.proposals import RingRefused
+from peer.replication.env import durable
+from peer.replication.garbage import purge as module
+from peer.replication.healing.transition import Transition
+from peer.replication.keys import Space, partition_in
+from peer.replication.messages import ACCEPT, CONFLICT, NO_GATE, OK, PREPARE, PURGE
+from peer.replication.registers.coordinator import Keep, _Change
+from peer.replication.workers import Workers
+from ring.changes import drained
+from ring.epoch import Epoch
+from tests.support.replication_owner import Owner
+from tests.support.replication_purging import purging, rows_of
+from tests.support.replication_world import KEY, SPACE, Peer, World, error_of, simulate
+from tests.support.waiting import until
+
+
+def forget_promises(peer: Peer) -> None:
+    """Forget the promises, as on a peer that has just become an owner, so that only the floor refuses old ballots."""
+    promises = peer.replica.acceptor.promises
+    promises._entries.clear()
+    promises.floor = b""
+
+
+async def deleted_and_purged(world: World, *peers: Peer) -> tuple[bytes, bytes]:
+    """Write a value, delete it, and wait for the purge. Return the (ballot, value) from before the deletion."""
+    await peers[0].put(b"first")
+    await until(lambda: world.holding(b"first") == 3)
+    old = peers[2].stored()
+    await peers[1].put(None)
+    await until(lambda: rows_of(*peers) == 0, 300)
+    return old.ballot, old.value
+
+
+def test_a_purge_removes_tombstones_keeps_other_rows_and_leaves_equal_digests() -> None:
+    """Goal: a purge removes the tombstone from all owners, keeps other rows, and leaves equal digests."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        purging(world, a, b, c)
+        other = SPACE.row_key(b"other")
+        await a.put(b"lives", other)
+        await deleted_and_purged_beside(world, a, b, c)
+        assert await a.get() is None and await b.get(other) == b"lives"
+        place = [partition_in(KEY)]
+        for peer in (a, b, c):
+            await peer.replica.copies.build(peer.replica.register_dataset, place)
+        assert len({p.replica.register_dataset.digests.root(place[0]) for p in (a, b, c)}) == 1
+
+    async def deleted_and_purged_beside(world: World, *peers: Peer) -> None:
+        await peers[0].put(b"first")
+        await peers[1].put(None)
+        await until(lambda: rows_of(*peers) == 3, 300)
+
+    simulate(scenario)
+
+
+def test_a_hint_replayed_after_the_purge_changes_nothing() -> None:
+    """Schedule 7 (FLOOR-3): after a deletion and its purge, an old hint about the value is replayed. The key stays
+    deleted."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        purging(world, a, b, c)
+        ballot, value = await deleted_and_purged(world, a, b, c)
+        for peer in (a, b, c):
+            forget_promises(peer)
+            answer: asyncio.Future[tuple[int, bytes]] = world.loop.create_future()
+            peer.replica.acceptor.merge(KEY, ballot, value, None, answer.set_result)
+            assert (await answer)[0] == CONFLICT
+            assert not peer.replica.register_dataset.lacks(KEY, ballot)
+            await peer.replica.settle(KEY)
+        assert await a.get() is None and world.holding(b"first") == 0
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("forgetful", [False, True])
+def test_new_owners_take_the_floors_over(forgetful: bool) -> None:
+    """Schedule 7 with other owners (FLOOR-5): after a deletion and its purge two owners are replaced. The new owners take
+    over the floors, and so refuse old copies and old ballots, also after a restart. (Negative control: without the floors
+    the deleted value comes back.)"""
+    unsafe = frozenset({"forget_floors"} if forgetful else ())
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        await world.found(*peers[:3])
+        purging(world, *peers[:3])
+        ballot, value = await deleted_and_purged(world, *peers[:3])
+        for peer in peers[:3]:
+            changing(world, peer, unsafe)
+        for joiner in peers[3:]:
+            await joiner.join(peers[0])
+            changing(world, joiner, unsafe)
+            await until(lambda: ring_at_rest(peers[0]), 120)
+        for leaver in peers[:2]:
+            await change(peers[2], lambda base, leaver=leaver: drained(base, leaver.id))  # type: ignore[misc]
+        owners = {peer.id for peer in peers[2:]}
+        await until(lambda: set(peers[2].replica.owners_of_row(KEY).everyone) == owners, 120)
+        new = peers[3]
+        if not forgetful:
+            await new.restart()
+        forget_promises(new)
+        answer: asyncio.Future[tuple[int, bytes]] = world.loop.create_future()
+        new.replica.acceptor.merge(KEY, ballot, value, None, answer.set_result)
+        assert (await answer)[0] == (OK if forgetful else CONFLICT)
+        await new.replica.settle(KEY)
+        assert await peers[4].get() == (b"first" if forgetful else None)
+        if not forgetful:
+            assert (await new.ask(PREPARE, KEY, ballot, NO_GATE, False))[0] == CONFLICT
+
+    simulate(scenario, 5, founded=False)
+
+
+def changing(world: World, peer: Peer, unsafe: frozenset[str]) -> None:
+    """Run the worker that completes changes of the ring on this peer."""
+    workers = Workers(peer.env, peer.rows, peer.replica.throttle)
+    transition = Transition(peer.replica, peer.rows, lambda gone: 0, unsafe)
+    peer.on_epoch = lambda epoch: transition.wake()
+    workers.add(transition)
+
+
+async def change(peer: Peer, wanted: Callable[[Epoch], Epoch]) -> None:
+    """Change the ring, after any change that is in progress."""
+    while True:
+        try:
+            await peer.replica.change_ring(wanted)
+            return
+        except RingRefused:
+            await asyncio.sleep(0.5)
+
+
+def ring_at_rest(peer: Peer) -> bool:
+    return peer.replica.epoch.kind == "final"
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+def test_a_partition_with_many_tombstones_is_purged_early(
+    restarted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a partition with many tombstones is purged after `early_s`, one with few after `age_s`. Tombstones from before a
+    restart count, too. While an owner is away none is purged."""
+    monkeypatch.setattr(module, "CROWDED", 10)
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        crowd = [SPACE.row_key(b"%02d" % number) for number in range(11)]
+        few = [next_to(SPACE, number) for number in range(10)]
+        if not restarted:
+            purging(world, a, b, c, age_s=3600.0, early_s=60.0)
+        for key in (*crowd, *few):
+            await a.put(None, key)
+        if restarted:
+            for peer in (a, b, c):
+                await peer.restart()
+            purging(world, a, b, c, age_s=3600.0, early_s=60.0)
+        world.isolate(c)
+        await asyncio.sleep(200)
+        assert rows_of(a, b, c) == 63
+        world.join_up()
+        await until(lambda: rows_of(a, b, c) == 30, 200)
+        await a.put(b"again", crowd[0])
+        assert await b.get(crowd[0]) == b"again" and await c.get(crowd[1]) is None
+        await asyncio.sleep(300)
+        assert all(peer.stored(key).ballot for peer in (a, b, c) for key in few)
+
+    simulate(scenario)
+
+
+def next_to(space: Space, number: int) -> bytes:
+    """The key of a row in another partition than that of `space`."""
+    other = space._replace(bucket=b"%08d" % 7)
+    assert partition_in(other.prefix(0)) != partition_in(space.prefix(0))
+    return other.row_key(b"%d" % number)
+
+
+def test_an_old_tombstone_does_not_undo_a_new_value() -> None:
+    """Schedule 8: a key is deleted and written again, then an owner that missed the write offers its old tombstone. The new
+    value stays."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"first")
+        await a.put(None)
+        await until(lambda: all(peer.holds() is None and peer.stored().ballot for peer in (a, b, c)))
+        world.isolate(c)
+        await a.put(b"again")
+        world.join_up()
+        purging(world, a, b, c)
+        stone = c.stored()
+        for peer in (a, b):
+            answer: asyncio.Future[tuple[int, bytes]] = world.loop.create_future()
+            peer.replica.acceptor.merge(KEY, stone.ballot, stone.value, None, answer.set_result)
+            assert (await answer)[0] == CONFLICT
+        await until(lambda: world.holding(b"again") == 3, 300)
+        assert await c.get() == b"again"
+
+    simulate(scenario)
+
+
+def test_a_tombstone_is_not_purged_while_an_owner_that_missed_it_is_away() -> None:
+    """Goal: while an owner that missed a deletion is away, the tombstone is not purged, however old it is. When the owner is
+    back it learns of the deletion, and then the tombstone is purged."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"first")
+        await until(lambda: world.holding(b"first") == 3)
+        world.isolate(c)
+        await a.put(None)
+        purging(world, a, b, c, age_s=30.0, early_s=30.0)
+        await asyncio.sleep(20 * 30.0)
+        assert rows_of(a, b) == 2 and c.holds() == b"first"
+        world.join_up()
+        await until(lambda: rows_of(a, b, c) == 0, 600)
+        assert await c.get() is None and await a.get() is None
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("safeguard", ["purge_by_most", "purge_floor_off"])
+def test_deleted_values_come_back_if_a_safeguard_is_turned_off(safeguard: str) -> None:
+    """Goal (negative controls): deleted values come back if a majority is enough for a purge, or if copies below the floor
+    are accepted."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        unsafe = frozenset({safeguard})
+        for peer in (a, b, c):
+            peer.replica.acceptor.floors._forgetful = safeguard == "purge_floor_off"
+        await a.put(b"first")
+        await until(lambda: world.holding(b"first") == 3)
+        if safeguard == "purge_floor_off":
+            purging(world, a, b, c, unsafe=unsafe)
+            ballot, value = await deleted_and_purged(world, a, b, c)
+            forget_promises(c)
+            answer: asyncio.Future[tuple[int, bytes]] = world.loop.create_future()
+            c.replica.acceptor.merge(KEY, ballot, value, None, answer.set_result)
+            assert (await answer)[0] == OK
+        else:
+            world.isolate(c)
+            await a.put(None)
+            purging(world, a, b, unsafe=unsafe)
+            await until(lambda: rows_of(a, b) == 0, 600)
+            world.join_up()
+        assert await c.get() == b"first"
+
+    simulate(scenario)
+
+
+def test_promises_and_floors_outlive_a_restart() -> None:
+    """Goal (FLOOR-1, FLOOR-3): an owner's floor and the promise for its purge survive a restart."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        purging(world, a, b, c)
+        ballot, value = await deleted_and_purged(world, a, b, c)
+        floor = c.replica.acceptor.floors.floor(KEY)
+        assert ballot < floor <= c.replica.acceptor.floors.promised(KEY)
+        await c.restart()
+        assert c.replica.acceptor.floors.floor(KEY) == floor
+        answer: asyncio.Future[tuple[int, bytes]] = world.loop.create_future()
+        c.replica.acceptor.merge(KEY, ballot, value, None, answer.set_result)
+        assert (await answer)[0] == CONFLICT
+        refused = await c.ask(PREPARE, KEY, ballot, NO_GATE, False)
+        assert refused[0] == CONFLICT and refused[1] >= floor
+        assert (await c.ask(ACCEPT, KEY, ballot, value, None, NO_GATE))[0] == CONFLICT
+
+    simulate(scenario)
+
+
+def test_an_owner_that_missed_a_purge_gets_it_in_a_later_pass() -> None:
+    """Goal (PURGE-1): an owner that missed the last message of a purge gets it in a later pass. Until then the others do not
+    copy its tombstone back."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        first = world.owners(KEY)[0]
+        late = next(peer for peer in (a, b, c) if peer is not first)
+        purging(world, a, b, c)
+        await a.put(b"first")
+        await a.put(None)
+        with world.lost(PURGE, to=late):
+            await until(lambda: rows_of(a, b, c) == 1, 300)
+            await asyncio.sleep(200)
+            assert rows_of(a, b, c) == 1
+        await until(lambda: rows_of(a, b, c) == 0, 60)
+
+    simulate(scenario)
+
+
+def test_a_purge_that_fails_on_a_full_disk_succeeds_later() -> None:
+    """Goal: a purge that fails on a full disk changes nothing, and succeeds later."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"first")
+        await a.put(None)
+        purging(world, a, b, c)
+        c.disk.full = True
+        await asyncio.sleep(60)
+        assert len(c.disk.tables["rows"]) == 1 and await a.get() is None
+        c.disk.full = False
+        await until(lambda: rows_of(a, b, c) == 0, 300)
+        await c.put(b"second")
+        assert await a.get() == b"second"
+
+    simulate(scenario)
+
+
+def test_a_coordinator_paused_during_a_purge_reports_an_unknown_outcome() -> None:
+    """Goal (FLOOR-4): a coordinator that was paused over a purge raises UnknownOutcome for its change, as that may have
+    happened and been deleted since."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        purging(world, a, b, c)
+        ballot, _ = await deleted_and_purged(world, a, b, c)
+        until_s = a.env.now() + 4.0
+        slept = _Change(a.replica.registers._shared, KEY, lambda _: Keep, NO_GATE, False, until_s)
+        slept.sent = slept.last_sent = ballot
+        assert isinstance(await error_of(slept.run()), UnknownOutcome)
+
+    simulate(scenario)
+
+
+def test_a_change_of_floors_is_stored_when_it_is_repeated_after_a_lost_commit() -> None:
+    """FLOOR-5: the writes of a first attempt to take floors over, or to forget them, are lost. Those of the second attempt
+    make the change durable."""
+    owner = Owner()
+    ballot = bytes(19) + b"\1"
+
+    async def scenario() -> None:
+        for change, stored in (
+            (lambda floors: floors.take_over(7, ballot, ballot), ballot),
+            (lambda floors: floors.forget([7]), b""),
+        ):
+            change(owner.acceptor.floors)
+            await durable(owner.env, partial(owner.rows.commit, change(owner.acceptor.floors)))
+            owner.crash()
+            assert owner.acceptor.floors.known(7) == (stored, stored)
+
+    owner.run(scenario())

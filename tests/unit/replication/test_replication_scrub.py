@@ -1,0 +1,298 @@
+"""Scrub finds damage in chunks, rows and references that no client reads, and repairs it from other owners."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import nullcontext
+
+import pytest
+
+from peer.errors import Unavailable
+from peer.replication.chunks.rows import chunk_key, chunk_partition
+from peer.replication.healing.scrub import Scrub
+from peer.replication.healing.storage import Storage
+from peer.replication.messages import ABSTAIN, CHUNKS, NO_GATE, READ, REFERENCES
+from peer.replication.workers import Workers
+from tests.support.replication_chunks import LARGE, SMALL, Store, name_of, simulate_stores
+from tests.support.replication_collected import Collected
+from tests.support.replication_world import KEY, POWER, SPACE, World, rot
+from tests.support.waiting import until
+
+EVERY_S = 30.0
+
+
+def scrubbing(one: Collected, every_s: float = EVERY_S) -> Scrub:
+    """Start scrubbing on this peer."""
+    peer, store = one.peer, one.store
+    storage = Storage(store.rows, store.files, store.pool)
+    scrub = Scrub(peer.replica, storage, store.chunks.store, one.dataset, one.garbage.check, every_s=every_s)
+    Workers(peer.env, peer.rows, peer.replica.throttle).add(scrub)
+    return scrub
+
+
+async def named(one: Collected, data: bytes, attempt: bytes) -> bytes:
+    """Store a chunk and a head that names it. Return the chunk's name."""
+    name = await one.put(data, attempt)
+    await one.name(attempt)
+    return name
+
+
+def test_a_damaged_chunk_is_quarantined_and_replaced_from_another_owner() -> None:
+    """Goal (P5, P7): scrub quarantines a damaged chunk, and replaces it once another owner can be reached."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        peers = [Collected(store, walks=False) for store in (a, b, c)]
+        with a.peer.replica.attempts.one() as attempt:
+            name = await named(peers[0], LARGE, attempt)
+        await until(lambda: all(one.holds(LARGE) for one in peers))
+        a.files.rot(name)
+        assert not a.holds(name)
+        world.isolate(a.peer)
+        scrub = scrubbing(peers[0])
+        await until(lambda: scrub.detail["bad_chunks"] == 1, 100)
+        assert a.chunks.store.damaged == 1 and a.chunks.store.find(name) is None
+        world.join_up()
+        await until(lambda: a.holds(name), 100)
+        assert a.chunks.store.damaged == 0 and scrub.detail["rebuilt"] == 1
+        assert a.files.states(name) == ["unnamed", "named"]
+
+    simulate_stores(scenario)
+
+
+def test_a_damaged_copy_of_a_dropped_chunk_is_removed_and_not_repaired() -> None:
+    """Goal (P7): an owner missed that a chunk was dropped, and its copy is damaged. The copy is removed soon and no longer
+    counts as damage to repair."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        peers = [Collected(store, walks=False) for store in (a, b, c)]
+        with b.peer.replica.attempts.one() as attempt:
+            name = await named(peers[1], LARGE, attempt)
+        await until(lambda: all(one.holds(LARGE) for one in peers))
+        world.isolate(a.peer)
+        with b.peer.replica.attempts.one() as later:
+            await peers[1].name(later)
+        peers[1].garbage.replaced(attempt, name, 0)
+        await until(lambda: not any(one.holds(LARGE) for one in peers[1:]), 10_000)
+        a.files.rot(name)
+        scrub = scrubbing(peers[0])
+        await until(lambda: a.chunks.store.damaged == 1, 100)
+        world.join_up()
+        await until(lambda: a.chunks.store.damaged == 0, 300)
+        assert scrub.detail["rebuilt"] == 0 and a.references(name) == []
+
+    simulate_stores(scenario)
+
+
+def test_a_chunk_whose_row_is_damaged_is_fetched_again() -> None:
+    """Goal: if the row that says where a chunk's bytes are is damaged, the chunk is fetched again."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        peers = [Collected(store, walks=False) for store in (a, b, c)]
+        with a.peer.replica.attempts.one() as attempt:
+            name = await named(peers[0], SMALL, attempt)
+        await until(lambda: all(one.holds(SMALL) for one in peers))
+        rot(a.peer.disk, "chunks", chunk_key(name, POWER))
+        scrubbing(peers[0])
+        await until(lambda: a.holds(name), 100)
+
+    simulate_stores(scenario)
+
+
+def test_a_damaged_reference_comes_back_from_another_owner() -> None:
+    """Goal: a damaged reference is restored from another owner. If no owner has it, it is dropped, but only after all were
+    asked."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        peers = [Collected(store, walks=False) for store in (a, b, c)]
+        with a.peer.replica.attempts.one() as attempt:
+            name = await named(peers[0], SMALL, attempt)
+        await until(lambda: all(one.store.references(name) == [attempt] for one in peers))
+        key = chunk_key(name, POWER) + attempt
+        stray = key[:-1] + bytes([key[-1] ^ 1])
+        a.peer.disk.tables["refs"][stray] = b"rotten row"
+        rot(a.peer.disk, "refs", key)
+        scrub = scrubbing(peers[0])
+        with world.lost(REFERENCES, to=b.peer):
+            await until(lambda: a.chunks.store.back_of(key) == KEY, 100)
+            await asyncio.sleep(EVERY_S)
+            assert stray in a.peer.disk.tables["refs"], "not all were asked"
+        await until(lambda: stray not in a.peer.disk.tables["refs"], 100)
+        assert scrub.detail["bad_references"] >= 2
+
+    simulate_stores(scenario)
+
+
+@pytest.mark.parametrize("cause", ["full disk", "silent owners"])
+def test_a_reference_that_scrub_cannot_repair_is_restored_by_the_next_comparison(cause: str) -> None:
+    """Goal (P7): if a damaged reference cannot be repaired at once, it no longer counts as a copy. So the next comparison
+    with another owner restores it, and not only the next pass."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        peers = [Collected(store, walks=False) for store in (a, b, c)]
+        with a.peer.replica.attempts.one() as attempt:
+            name = await named(peers[0], SMALL, attempt)
+        await until(lambda: all(one.store.references(name) == [attempt] for one in peers))
+        key, copies = chunk_key(name, POWER) + attempt, a.peer.replica.copies
+        await copies.pull(CHUNKS, b.peer.id, [chunk_partition(key)])
+        rot(a.peer.disk, "refs", key)
+        a.peer.disk.low = cause == "full disk"
+        with world.lost(REFERENCES) if cause == "silent owners" else nullcontext():
+            scrub = scrubbing(peers[0], 1e6)
+            await until(lambda: scrub.detail["passes"] == 1, 100)
+        assert a.chunks.store.back_of(key) is None and "not repaired yet" in scrub.last_error
+        a.peer.disk.low = False
+        await copies.pull(CHUNKS, b.peer.id, [chunk_partition(key)])
+        assert a.chunks.store.back_of(key) == KEY and scrub.detail["passes"] == 1
+
+    simulate_stores(scenario)
+
+
+def test_damaged_rows_and_inline_bytes_are_restored_from_other_owners() -> None:
+    """Goal (ACC-4): damaged rows and damaged inline bytes are replaced from the other owners."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        one = Collected(a, walks=False)
+        other = SPACE.row_key(b"other")
+        await a.peer.put(b"value")
+        await a.peer.put(b"inline", other, side=b"bytes")
+        await until(lambda: world.holding(b"value") == 3 and world.holding(b"inline", other) == 3)
+        rot(a.peer.disk, "rows", KEY)
+        rot(a.peer.disk, "side", a.peer.stored(other).side_id)  # type: ignore[arg-type]
+        before = a.peer.stored(other).ballot
+        scrub = scrubbing(one)
+        await until(lambda: a.peer.holds() == b"value" and a.peer.stored(other).ballot > before, 100)
+        assert a.peer.replica.acceptor.stored(other)[1] == b"bytes" and scrub.detail["bad_rows"] == 2
+
+    simulate_stores(scenario)
+
+
+def test_a_damaged_row_that_a_request_finds_is_counted_and_repaired_before_the_next_pass() -> None:
+    """Goal: a damaged row that a request finds is counted at once, and repaired without waiting for the next pass."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        one = Collected(a, walks=False)
+        await a.peer.put(b"value")
+        await until(lambda: world.holding(b"value") == 3)
+        scrub = scrubbing(one, 1e6)
+        acceptor = a.peer.replica.acceptor
+        acceptor.promises._entries.clear()
+        rot(a.peer.disk, "rows", KEY)
+        world.isolate(a.peer)
+        assert (await a.peer.ask(READ, KEY, NO_GATE, False))[0] == ABSTAIN
+        await asyncio.sleep(20)
+        assert scrub.damaged_rows == 1 and a.peer.holds() is None
+        world.join_up()
+        await until(lambda: a.peer.holds() == b"value", 60)
+        assert scrub.damaged_rows == 0 and scrub.detail["passes"] <= 1
+
+    simulate_stores(scenario)
+
+
+def test_a_damaged_chunk_row_is_counted_until_it_is_repaired() -> None:
+    """Goal: damaged rows of chunks are counted until another owner can be reached and they are repaired."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        one = Collected(a, walks=False)
+        name = await named(one, LARGE, b"attempt1" + bytes(12))
+        key = chunk_key(name, POWER)
+        rot(a.peer.disk, "chunks", key)
+        world.isolate(a.peer)
+        scrub = scrubbing(one)
+        await until(lambda: scrub.damaged_rows == 1, 100)
+        world.join_up()
+        await until(lambda: scrub.damaged_rows == 0 and a.chunks.store.find(name) is not None, 200)
+
+    simulate_stores(scenario)
+
+
+def test_a_pass_resumes_after_a_restart_and_keeps_to_its_rate_and_interval() -> None:
+    """Goal: a pass continues at its position after a restart, reads no faster than its limit, and begins no earlier than
+    `every_s` after the last one."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        one = Collected(a, walks=False)
+        for number in range(40):
+            await a.put(b"%d" % number * 3000)
+        scrub = scrubbing(one)
+        scrub.bytes_per_s = 16 * 8192 / 2
+        began_s = world.now
+        await until(lambda: scrub.detail["chunks"] >= 16)
+        again = scrubbing(Collected(a, walks=False))
+        assert (again._phase, again._cursor) == (scrub._phase, scrub._cursor) and scrub._cursor
+        assert (passing := scrub.passing()) is not None
+        assert 0.0 < passing[0] < 1.0 and passing[1] > 0.0
+        assert "MB a second" in scrub.slowed_by()
+        await until(lambda: scrub.detail["passes"] == 1, 100)
+        assert scrub.passing() is None
+        assert world.now - began_s > 2.0
+        await asyncio.sleep(EVERY_S / 2)
+        assert scrub.detail["passes"] == 1
+        await until(lambda: scrub.detail["passes"] == 2, 2 * EVERY_S)
+
+    simulate_stores(scenario)
+
+
+def test_a_pass_reads_as_fast_as_its_limit_allows() -> None:
+    """Goal: a pass rests only as long as its limit demands, in simulated time."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        for number in range(40):
+            await a.put(b"%d" % number * 3000)
+        scrub = scrubbing(Collected(a, walks=False))
+        scrub.bytes_per_s = 16 * 8192
+        began_s = world.now
+        await until(lambda: scrub.detail["passes"] == 1, 100)
+        assert world.now - began_s == pytest.approx(scrub.bytes / scrub.bytes_per_s, rel=0.2)
+
+    simulate_stores(scenario)
+
+
+def test_progress_is_the_part_of_the_chunks_that_was_read() -> None:
+    """Goal: after half of the chunks a pass reports that it is about half done."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        for number in range(64):
+            await a.put(b"%d" % number * 3000)
+        scrub = scrubbing(Collected(a, walks=False))
+        scrub.bytes_per_s = 16 * 8192
+        await until(lambda: scrub.done == 32, 100)
+        assert (passing := scrub.passing()) is not None
+        assert 0.3 < passing[0] < 0.7
+
+    simulate_stores(scenario)
+
+
+def test_a_manual_start_during_a_pass_keeps_its_elapsed_time_and_queues_the_next_pass() -> None:
+    """Goal: if an operator starts scrub during a pass, that pass still reports how long it has taken, and the next one
+    follows at once."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        for number in range(64):
+            await a.put(b"%d" % number * 3000)
+        scrub = scrubbing(Collected(a, walks=False), every_s=3600)
+        scrub.bytes_per_s = 16 * 8192
+        began_s = world.now
+        await until(lambda: scrub.done == 32, 100)
+        scrub.start()
+        assert (passing := scrub.passing()) is not None
+        assert passing[1] == pytest.approx(world.now - began_s, abs=0.1)
+        await until(lambda: scrub.detail["passes"] == 2, 100)
+        await asyncio.sleep(100)
+        assert scrub.detail["passes"] == 2
+
+    simulate_stores(scenario)
+
+
+def test_a_pass_whose_first_read_fails_is_retried_after_a_back_off(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal (WORK-2): if the first read of a pass fails, it is repeated after a back-off, not when the next pass is due."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        await a.put(LARGE)
+        await until(lambda: a.holds(name_of(LARGE)))
+        with monkeypatch.context() as patch:
+            patch.setattr(a.files, "verify", lambda extent, name, buffer, done: done(Unavailable("busy")))
+            scrub = scrubbing(Collected(a, walks=False), every_s=3600)
+            await until(lambda: scrub.last_error == "busy")
+        await until(lambda: scrub.detail["passes"] == 1, 100)
+
+    simulate_stores(scenario)

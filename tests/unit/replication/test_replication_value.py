@@ -1,0 +1,137 @@
+"""Values and stored rows: the history of operation ids, tombstones, checksums, and rows of earlier versions."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from peer.errors import Corrupt
+from peer.replication.value import (
+    BALLOT_SLICE,
+    NEVER_WRITTEN,
+    NOTHING,
+    OP_IDS_KEPT,
+    Accepted,
+    decode_row,
+    encode_row,
+    names_operation,
+    newest_operation,
+    payload_in,
+    payload_of,
+    wrap,
+)
+from tests.support.replication_world import ballot_at
+
+PAYLOADS = st.none() | st.binary(max_size=60)
+OP_IDS = st.binary(min_size=8, max_size=8)
+BALLOTS = st.binary(min_size=20, max_size=20)
+
+
+@given(st.lists(st.tuples(PAYLOADS, OP_IDS), min_size=1, max_size=40))
+@settings(deadline=None, max_examples=100)
+def test_a_value_remembers_its_last_sixteen_operations(changes: list[tuple[bytes | None, bytes]]) -> None:
+    """Goal: a value keeps its payload and the newest 16 operation ids. For an id that may have been dropped the answer is
+    None, not False."""
+    value = b""
+    for payload, op_id in changes:
+        value = wrap(payload, value, op_id)
+        assert payload_of(value) == payload
+    history = [op_id for _, op_id in changes]
+    for op_id in history[-OP_IDS_KEPT:]:
+        assert names_operation(value, op_id) is True
+    unheard = b"unheard!"
+    if unheard not in history:
+        assert names_operation(value, unheard) is (False if len(history) < OP_IDS_KEPT else None)
+        assert names_operation(value, unheard, since=history[-1]) is False
+        assert names_operation(value, unheard, since=b"forgotten") in (False, None)
+
+
+@pytest.mark.parametrize("count", [1, 15, 16, 17, 40])
+def test_exactly_sixteen_operations_are_remembered(count: int) -> None:
+    """Goal: the 16 newest ids are in the value, the one before them is not."""
+    ids = [b"op %05d" % number for number in range(count)]
+    value = b""
+    for op_id in ids:
+        value = wrap(b"payload", value, op_id)
+    remembered = [op_id for op_id in ids if names_operation(value, op_id)]
+    assert remembered == ids[-16:]
+    assert newest_operation(value) == ids[-1]
+    assert len(value) == 1 + 8 * len(remembered) + len(b"payload")
+
+
+def test_an_unwritten_register_has_no_payload_and_no_history() -> None:
+    """Goal: a register that was never written has no payload and certainly no operation."""
+    for value in (b"", NEVER_WRITTEN):
+        assert payload_of(value) is None
+        assert names_operation(value, b"whatever") is False
+        assert newest_operation(value) == b""
+        assert payload_of(wrap(b"new", value, b"op-id-01")) == b"new"
+    assert decode_row(b"key", None) == NOTHING
+
+
+def test_an_empty_payload_is_not_a_tombstone() -> None:
+    """Goal: an empty payload is a value, a tombstone is none, and both keep the history."""
+    empty = wrap(b"", b"", b"op-id-01")
+    gone = wrap(None, empty, b"op-id-02")
+    assert payload_of(empty) == b""
+    assert payload_of(gone) is None
+    assert names_operation(gone, b"op-id-01") is True
+
+
+@given(st.binary(max_size=40), BALLOTS, st.integers(0, 2**63 - 1), st.binary(max_size=80))
+@settings(deadline=None, max_examples=100)
+def test_an_encoded_row_decodes_to_the_same_ballot_and_value(
+    key: bytes, ballot: bytes, side_id: int, value: bytes
+) -> None:
+    """Goal: a row decodes to what was encoded, with its ballot where scans expect it."""
+    row = encode_row(key, ballot, side_id, value)
+    assert decode_row(key, row) == Accepted(ballot, value, side_id)
+    assert row[BALLOT_SLICE] == ballot
+
+
+@given(st.binary(min_size=1, max_size=20), st.binary(max_size=40), st.data())
+@settings(deadline=None, max_examples=200)
+def test_any_flipped_bit_and_any_cut_is_noticed(key: bytes, value: bytes, data: st.DataObject) -> None:
+    """Goal: a row with a flipped bit or a missing end raises Corrupt."""
+    row = bytearray(encode_row(key, ballot_at(9), 0, value))
+    bit = data.draw(st.integers(0, len(row) * 8 - 1))
+    cut = data.draw(st.integers(0, len(row) - 1))
+    with pytest.raises(Corrupt):
+        decode_row(key, bytes(row[:cut]))
+    row[bit // 8] ^= 1 << bit % 8
+    with pytest.raises(Corrupt):
+        decode_row(key, bytes(row))
+
+
+def test_a_row_under_another_key_is_corrupt() -> None:
+    """Goal: a row that is stored under another key raises Corrupt."""
+    row = encode_row(b"mine", ballot_at(9), 0, wrap(b"x", b"", b"op-id-01"))
+    with pytest.raises(Corrupt, match="does not match its checksum"):
+        decode_row(b"yours", row)
+
+
+def test_rows_of_format_1_stay_readable() -> None:
+    """Goal: rows in format 1 stay readable. A change of the format needs a new version number, not a change of this test."""
+    row = bytes.fromhex(
+        "520cac6701000000000000002a0000000000000001000000010000000000000007016f702d69642d303168656c6c6f"
+    )
+    accepted = decode_row(b"key", row)
+    assert accepted == Accepted(ballot_at(42), wrap(b"hello", b"", b"op-id-01"), 7)
+    assert payload_of(accepted.value) == b"hello"
+
+
+@given(PAYLOADS, BALLOTS, st.integers(0, 2**64 - 1), st.integers(0, 90), st.integers(0, 255))
+@settings(deadline=None, max_examples=200)
+def test_reading_only_the_payload_agrees_with_decoding_the_whole_row(
+    payload: bytes | None, ballot: bytes, side_id: int, at: int, flip: int
+) -> None:
+    """Goal: `payload_in` returns the same payload as decoding the whole row, and raises Corrupt for the same damage."""
+    row = encode_row(b"key", ballot, side_id, wrap(payload, b"", b"op-id-01"))
+    assert payload_in(b"key", row) == payload
+    odd = bytearray(row)
+    odd[at % len(row)] ^= flip
+    for damaged in (bytes(odd), row[:at]):
+        if damaged != row:
+            with pytest.raises(Corrupt):
+                payload_in(b"key", damaged)

@@ -1,0 +1,42 @@
+"""Goal: `python -m tools.sim.ring_table` measures how balanced tables are and how much moves, and prints whether that is
+within the limits."""
+
+from __future__ import annotations
+
+import pytest
+
+from tools.sim.ring_table import main, measure
+
+
+def test_ten_equal_members_are_measured_as_balanced_with_little_movement() -> None:
+    """Goal: ten equal members are balanced. A new member gets its fair share, and after a leave at most 20 % more moves
+    than the replicas that left."""
+    row = measure(10, 1, "equal", replicas=3, partition_power=8, seed=1)
+    assert row.balanced and 0.9 < row.lowest <= 1 <= row.highest < 1.1
+    assert row.join.moved == row.join.minimum == 256 * 3 // 11
+    assert 76 <= row.leave.minimum <= row.leave.moved <= 77 * 1.2
+
+
+def test_a_leave_moves_nothing_if_fewer_members_than_replicas_are_left() -> None:
+    """Goal: if fewer members are left than replicas are wanted, nothing moves, and the minimum is 0."""
+    row = measure(3, 3, "uneven", replicas=3, partition_power=8, seed=1)
+    assert (row.leave.moved, row.leave.minimum) == (0, 0)
+
+
+def test_a_row_is_printed_for_each_combination_of_size_zones_and_weights(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Goal: sizes and zones can be chosen. Each combination with each kind of weights has its own line, which is not
+    shortened."""
+    chosen = ["--size", "3", "--size", "10", "--zones", "1", "--zones", "3", "--partition-power", "8"]
+    assert main(chosen) == 0
+    lines = capsys.readouterr().out.splitlines()
+    rows = [line for line in lines if " equal " in line or " uneven " in line]
+    assert len(rows) == 8 and all(row.rstrip().endswith("yes") and "…" not in row for row in rows)
+    assert any("256 partitions, 3 replicas" in line for line in lines)
+
+
+def test_an_invalid_option_exits_with_code_2_and_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+    """Goal: an invalid option ends the command with exit code 2 and an error that names the option."""
+    assert main(["--size", "1"]) == 2
+    assert "--size" in capsys.readouterr().err

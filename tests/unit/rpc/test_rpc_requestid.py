@@ -1,0 +1,152 @@
+"""The id of a client's request is sent with every message that the request causes, and with no others. Old peers do not get
+it."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from peer.base.requestid import CURRENT, MOST
+from peer.errors import Unavailable
+from peer.rpc import frames
+from peer.rpc import link as link_module
+from peer.rpc.hello import REQUEST_IDS
+from tests.support.rpc_world import Peer, Run, member, peers
+from tests.support.waiting import until
+
+
+async def told(a: Peer, b: Peer, request_id: str, size: int = 100) -> list[str]:
+    """Make a call and a transfer for this request, in a task of their own. Return the ids that arrived with them."""
+    b.for_requests.clear()
+
+    async def work() -> None:
+        CURRENT.set(request_id)
+        await a.call(b.id, "echo", 1)
+        await a.transfer(b.id, "put", payload=bytes(size))
+
+    await asyncio.create_task(work())
+    return list(b.for_requests)
+
+
+def test_calls_and_transfers_carry_the_id_of_their_request(run: Run) -> None:
+    """Goal: calls and transfers carry the id of the request that caused them. A peer's own messages have none, also on a
+    connection that a request opened."""
+
+    async def main() -> None:
+        a, b = Peer(1), Peer(2)
+        async with peers(a, b):
+            for request_id in ("first", "", "x" * MOST, "last", ""):
+                assert await told(a, b, request_id) == [request_id, request_id]
+            await b.call(a.id, "echo", 2)
+            assert a.for_requests == [""], "the same connection, the other way"
+            assert a.stats.dials + b.stats.dials == 1
+
+    run(main())
+
+
+def test_a_callback_runs_with_the_request_id_of_its_call(run: Run) -> None:
+    """Goal: a call's callback runs with the call's request id, also after an error or a timeout."""
+
+    async def main() -> None:
+        a, b = Peer(1), Peer(2)
+        async with peers(a, b):
+            over: list[asyncio.Future[str]] = []
+
+            def ask(request_id: str, operation: str, deadline_s: float = 5.0) -> None:
+                done = asyncio.get_running_loop().create_future()
+                over.append(done)
+                CURRENT.set(request_id)
+                a.peers.call(b.id, (operation, 1), deadline_s, lambda _: done.set_result(CURRENT.get()))
+                CURRENT.set("")
+
+            ask("one", "echo")
+            ask("two", "refuse")
+            ask("", "echo")
+            ask("late", "hold", 0.05)
+            assert await asyncio.gather(*over) == ["one", "two", "", "late"]
+            assert CURRENT.get() == ""
+
+    run(main())
+
+
+def test_a_callback_has_its_request_id_even_if_nothing_could_be_sent() -> None:
+    """Goal: the callback of a call or transfer that could not be sent runs with the request id, too."""
+
+    async def main() -> None:
+        a = Peer(1)
+        async with peers(a):
+            found: asyncio.Queue[str] = asyncio.Queue()
+            CURRENT.set("r")
+            a.peers.call(member(9), ("echo", 1), 1.0, lambda _: found.put_nowait(CURRENT.get()))
+            a.bulk.call(
+                member(9), ("put",), memoryview(b"x"), None, 1.0, lambda _: found.put_nowait(CURRENT.get())
+            )
+            CURRENT.set("")
+            assert [await found.get(), await found.get()] == ["r", "r"]
+
+    asyncio.run(main())
+
+
+def test_a_peer_with_a_lower_wire_level_is_sent_no_request_id(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a peer with a lower wire level gets the same bytes as before there were request ids, and its own messages are
+    understood."""
+    packed: list[bytes] = []
+    pack = link_module.pack_message
+
+    def noted(message: Any) -> bytes:
+        packed.append(pack(message))
+        return packed[-1]
+
+    monkeypatch.setattr(link_module, "pack_message", noted)
+
+    async def main() -> None:
+        new, old = Peer(1), Peer(2, level=REQUEST_IDS - 1)
+        async with peers(new, old):
+            assert await told(new, old, "quokka") == ["", ""]
+            assert await told(old, new, "wombat") == ["wombat", "wombat"], (
+                "this test's old peer writes as a new one does"
+            )
+            assert packed[0] == frames.pack((frames.REQUEST, 0, ("echo", 1)))
+            await until(lambda: old.stats.bulk_served == 1)
+            sent = old.stats.bulk_served_in
+            await told(new, old, "")
+            await until(lambda: old.stats.bulk_served == 2)
+            assert old.stats.bulk_served_in == 2 * sent, "not a byte more with an id than without"
+
+    run(main())
+
+
+@pytest.mark.parametrize("nonsense", [7, None, "x" * (MOST + 1), "two\nlines", [1]])
+def test_a_malformed_request_id_is_ignored(nonsense: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal: a message with a malformed request id is answered as if it had none."""
+
+    async def main() -> None:
+        a, b = Peer(1), Peer(2)
+        async with peers(a, b):
+            assert await told(a, b, nonsense) == ["", ""]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    "message", [[frames.REPLY, 0, [0], "id"], [frames.REQUEST, 0, ["echo", 1], "id", 2], [frames.REQUEST, 0]]
+)
+def test_a_message_with_the_wrong_number_of_fields_is_malformed(message: list[Any]) -> None:
+    """Goal: only a request may have an additional field, and only one. Other messages with more or fewer fields are
+    malformed."""
+
+    async def main() -> None:
+        a, b = Peer(1), Peer(2)
+        async with peers(a, b):
+            await a.call(b.id, "echo", 1)
+            (link,) = a.peers._links
+            link._send(frames.pack(message))
+            await until(lambda: b.stats.malformed == 1)
+            with pytest.raises(Unavailable):
+                await a.call(b.id, "hold", 1)
+
+    asyncio.run(main())

@@ -1,0 +1,180 @@
+"""A peer asks to be admitted in the place of another peer, or of its own former id. A living peer is never replaced
+(REJOIN-3)."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
+from typing import Any
+
+from peer.replication.messages import FAILED, OK, Join
+from peer.runtime.join import JOIN_LEVEL, admit
+from ring.changes import aborted, completed, drained, joined, returned
+from ring.epoch import Epoch
+from tests.support.replication_world import Peer, World, member, ring_of, simulate
+
+
+@dataclass
+class Surroundings:
+    """What the admitting peer learns of the former one: `there`, the result of `Peers.answers`, and what gossip believes.
+    With `only_at`, the result is False at every other address."""
+
+    there: bool | None = False
+    believed: bool = False
+    seen_at: tuple[str, int] | None = None
+    only_at: tuple[str, int] | None = None
+    asked: list[tuple[str, int]] = field(default_factory=list)
+
+    async def answers(self, host: str, port: int, member_id: str, timeout_s: float) -> bool | None:
+        self.asked.append((host, port))
+        return self.there if self.only_at in (None, (host, port)) else False
+
+    def get(self, member_id: str) -> Any:
+        return SimpleNamespace(host=self.seen_at[0], peer_port=self.seen_at[1]) if self.seen_at else None
+
+    def is_alive(self, member_id: str) -> bool:
+        return self.believed
+
+
+async def ask(
+    through: Peer, former: str, back: int, around: Surroundings, again: bool = True
+) -> tuple[Any, ...]:
+    """Have member number `back` ask to return as `former`, or to replace it if `again` is false. Return the answer."""
+    one = member(back)
+    answer: asyncio.Future[tuple[Any, ...]] = asyncio.get_running_loop().create_future()
+    message = Join(0, JOIN_LEVEL, one, former, again)
+    gossip: Any = around
+    await admit(through.replica, through.replica.epoch, gossip, gossip, message, answer.set_result)
+    return await answer
+
+
+def ids(epoch: Epoch) -> list[str]:
+    return [one.id for one in epoch.members]
+
+
+def test_a_returning_peer_replaces_its_former_id_only_if_that_is_dead() -> None:
+    """Goal: if the former id still answers, at the ring's address or at gossip's, the request is refused for good. If it is
+    silent but alive by gossip, the request can be retried later. If it is dead, the new id takes its place, weight and zone
+    in one change."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"data")
+        before = a.replica.epoch
+        in_ring, moved = (c.member.host, c.member.peer_port), ("10.0.0.9", 7)
+        for seen_at, alive_at in ((None, in_ring), (moved, in_ring), (moved, moved)):
+            around = Surroundings(there=True, seen_at=seen_at, only_at=alive_at)
+            answer = await ask(a, c.id, 9, around)
+            assert answer[:2] == (FAILED, "StillAlive") and "is a copy of" in answer[2]
+            assert alive_at in around.asked and f"is alive at {alive_at[0]}:{alive_at[1]}," in answer[2]
+        answer = await ask(a, c.id, 9, Surroundings(there=None, believed=True, seen_at=("10.0.0.9", 7)))
+        assert answer[:2] == (FAILED, "ServiceUnavailable")
+        assert a.replica.epoch is before
+        c.crash()
+        answer = await ask(a, c.id, 9, Surroundings(there=None, seen_at=("10.0.0.9", 7)))
+        assert answer[0] == OK
+        epoch = Epoch.decode(answer[1])
+        assert epoch.kind == "joint" and ids(epoch) == [a.id, b.id, member(9).id]
+        (new, old) = (epoch.member(member(9).id), before.member(c.id))
+        assert new is not None and old is not None and (new.zone, new.weight) == (old.zone, old.weight)
+        again = await ask(b, c.id, 9, Surroundings())
+        assert Epoch.decode(again[1]) == epoch  # asked again, after a crash: nothing more changes
+
+    simulate(scenario)
+
+
+def test_a_ring_change_waiting_for_a_peer_that_lost_its_database_is_redone() -> None:
+    """Goal: a peer loses its database while a change of the ring waits for it. The change is made again with its new id."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await world.found(a, b, c)
+        await a.put(b"data")
+        joint = await a.replica.change_ring(lambda base: joined(base, d.member))
+        assert joint.kind == "joint"
+        await d.start(joint)
+        c.crash()
+        answer = await ask(b, c.id, 9, Surroundings())
+        assert answer[0] == OK, answer
+        epoch = Epoch.decode(answer[1])
+        assert epoch.kind == "joint" and sorted(ids(epoch)) == sorted([a.id, b.id, d.id, member(9).id])
+        assert epoch.number == joint.number + 2  # the join was given up and then made again
+
+    simulate(scenario, 4, founded=False)
+
+
+def test_a_member_that_was_leaving_leaves_under_its_new_id() -> None:
+    """Goal: a member that was asked to leave, and then lost its database, returns with the same state, weight and zone. A
+    repeated request changes nothing."""
+    base = ring_of(*(replace(member(n), weight=10**12 * n) for n in range(1, 5)))
+    former = member(4).id
+    leaving = completed(replace(drained(base, former, leave=True), kind="joint", previous=base.table))
+    wanted = returned(leaving, former, member(9))
+    new = wanted.member(member(9).id)
+    assert new is not None and (new.state, new.weight, new.zone) == ("leaving", 4 * 10**12, "zone-4")
+    assert new.id not in wanted.table.member_ids and wanted.member(former) is None
+    assert returned(wanted, former, member(9)) is wanted
+    joint = replace(wanted, kind="joint", previous=base.table, previous_members=base.members)
+    assert aborted(joint).member(former) is not None
+
+
+def test_a_peer_that_is_alive_or_unknown_is_not_replaced() -> None:
+    """Goal: `--replace` is refused for an unknown name, for a peer that answers, for the peer that is asked, and for one
+    that may still be alive. Each error has its reason, and the ring does not change."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"data")
+        before = a.replica.epoch
+        for name in ("p7", "f" * 16, "p1 "):
+            answer = await ask(a, name, 9, Surroundings(), again=False)
+            assert answer[:2] == (FAILED, "NoSuchNode") and "only p1, p2, p3;" in answer[2]
+        for name in ("p3", c.id):
+            answer = await ask(a, name, 9, Surroundings(there=True), again=False)
+            assert answer[:2] == (FAILED, "StillAlive")
+            assert answer[2].startswith("p3 is alive at 127.0.0.1:") and "without --replace" in answer[2]
+        answer = await ask(a, "p1", 9, Surroundings(), again=False)
+        # A peer does not call itself to find out whether it is alive.
+        assert answer[:2] == (FAILED, "StillAlive")
+        silent = Surroundings(there=None, believed=True, seen_at=("10.0.0.9", 7))
+        answer = await ask(a, "p3", 9, silent, again=False)
+        assert answer[:2] == (FAILED, "ServiceUnavailable") and "may still be alive" in answer[2]
+        assert a.replica.epoch is before
+
+    simulate(scenario)
+
+
+def test_a_dead_peer_is_replaced_in_one_change() -> None:
+    """Goal: one change adds the new peer, with its own weight and zone, and removes the dead one. A repeated request through
+    any peer changes nothing."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"data")
+        c.crash()
+        answer = await ask(a, "p3", 9, Surroundings(there=None), again=False)
+        epoch = Epoch.decode(answer[1])
+        assert epoch.kind == "joint" and ids(epoch) == [a.id, b.id, member(9).id]
+        new = epoch.member(member(9).id)
+        assert new is not None and (new.zone, new.weight) == ("zone-9", member(9).weight)
+        for through in (a, b):
+            again = await ask(through, "p3", 9, Surroundings(), again=False)
+            assert Epoch.decode(again[1]) == epoch
+
+    simulate(scenario)
+
+
+def test_a_ring_change_waiting_for_a_dead_peer_continues_with_its_replacement() -> None:
+    """Goal: one of three members dies while a fourth joins. If another machine replaces the dead one, one change does
+    both."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await world.found(a, b, c)
+        await a.put(b"data")
+        joint = await a.replica.change_ring(lambda base: joined(base, d.member))
+        await d.start(joint)
+        c.crash()
+        answer = await ask(b, "p3", 9, Surroundings(), again=False)
+        epoch = Epoch.decode(answer[1])
+        assert epoch.kind == "joint" and sorted(ids(epoch)) == sorted([a.id, b.id, d.id, member(9).id])
+        new = epoch.member(member(9).id)
+        assert new is not None and new.zone == "zone-9"
+
+    simulate(scenario, 4, founded=False)

@@ -1,0 +1,184 @@
+"""Incoming bulk transfers: which senders are served, and when a received chunk is stored."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from peer.base.buffers import BufferPool
+from peer.replication.chunks.store import ChunkStore
+from peer.replication.hints import Hints
+from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK, STALE
+from peer.runtime.bulkservice import BulkService
+from peer.runtime.realenv import DiskThreads, LoopEnv
+from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
+from peer.storage.records import payload_name
+from peer.storage.segments import Limits
+from peer.storage.sqlite import SqliteRows
+from tests.support.replication_world import member, ring_of
+
+TAG = 1
+
+
+@pytest.fixture
+def service() -> BulkService:
+    """The service of a peer in a ring of two that holds no chunk."""
+    epoch = ring_of(member(1), member(2))
+    replica: Any = SimpleNamespace(epochs=SimpleNamespace(current=epoch), tag=TAG)
+    store: Any = SimpleNamespace(find=lambda name: None)
+    pool: Any = SimpleNamespace(take_blocking=lambda timeout_s: "buffer", give=lambda buffer: None)
+    nothing: Any = None
+    return BulkService(nothing, replica, store, nothing, pool)
+
+
+@pytest.mark.parametrize("sender", ["", "f" * 16], ids=["stranger", "no member"])
+@pytest.mark.parametrize(
+    "header", [["get", TAG, b"n" * 32], ["put", TAG, b"n" * 32, b"a", b"b"], ["get", 0, b"n"], []]
+)
+def test_a_sender_that_is_no_member_is_denied(service: BulkService, sender: str, header: list[Any]) -> None:
+    """Goal: a sender that has the cluster key but is no member can neither read nor store chunks."""
+    buffer: Any = "a buffer"
+    reply, payload, _ = service.handle(sender, header, buffer, 10)
+    assert reply[:2] == (FAILED, "AccessDenied") and payload is None
+
+
+def test_members_and_senders_with_a_newer_epoch_are_served(service: BulkService) -> None:
+    """Goal: members are served, and so is an unknown sender with a newer epoch, which may just have joined."""
+    for sender, tag in ((member(2).id, TAG), ("f" * 16, TAG + 1)):
+        assert service.handle(sender, ["get", tag, b"n" * 32], None, 0)[0] == (MISSING,)
+
+
+class Owner:
+    """A peer with a real chunk store, whose epoch the test sets."""
+
+    def __init__(self, directory: Path) -> None:
+        loop = asyncio.get_running_loop()
+        epoch = ring_of(member(1), member(2))
+        epochs = SimpleNamespace(current=epoch, catch_up=self._catch_up)
+        identity = SimpleNamespace(confirmed=True)
+        self.replica: Any = SimpleNamespace(epochs=epochs, epoch=epoch, tag=TAG, identity=identity)
+        self.learns = True
+        self.env = LoopEnv(loop)
+        self.rows = SqliteRows(directory / "atoll.db", loop)
+        self.files = ChunkFiles(directory / "segments", options=ChunkOptions(limits=Limits(floor=0)))
+        self.files.open([], lambda *_: None)
+        self.disk = DiskThreads(self.files, loop)
+        self.pool = BufferPool(2, chunk_bytes=1 << 20)
+        hints = Hints(self.env, self.rows, 1 << 30)
+        self.store = ChunkStore(self.env, self.rows, self.disk, self.replica, self.pool, hints)
+        self.service = BulkService(loop, self.replica, self.store, self.files, self.pool)
+        self.abandoned = 0
+        abandon = self.disk.abandon
+
+        def counted(extent: Any) -> None:
+            self.abandoned += 1
+            abandon(extent)
+
+        self.disk.abandon = counted  # type: ignore[method-assign]
+
+    async def _catch_up(self, tag: int, sender: str) -> None:
+        """Learn the sender's epoch, unless the test has turned that off."""
+        if self.learns:
+            self.replica.tag = tag
+
+    async def receive(self, data: bytes, tag: int = TAG, name: bytes = b"") -> tuple[Any, ...]:
+        """Receive a chunk as from `BulkServer`. Return the answer."""
+        buffer = await self.pool.take(5)
+        buffer.payload(len(data))[:] = data
+        header = ["put", tag, name or payload_name(memoryview(data)), b"a" * 20, b"\0" * 20]
+        try:
+            return (await asyncio.to_thread(self.service.handle, member(2).id, header, buffer, len(data)))[0]
+        finally:
+            self.pool.give(buffer)
+
+    def holds(self, data: bytes) -> bool:
+        return self.store.find(payload_name(memoryview(data))) is not None
+
+
+@asynccontextmanager
+async def owner_in(directory: Path) -> AsyncIterator[Owner]:
+    owner = Owner(directory)
+    try:
+        yield owner
+    finally:
+        await owner.env.close()
+        await asyncio.to_thread(owner.disk.close)
+        await asyncio.to_thread(owner.files.close)
+        owner.rows.close()
+
+
+DATA = b"chunk" * 100_000
+
+
+def test_a_received_chunk_is_verified_stored_once_and_readable(tmp_path: Path) -> None:
+    """Goal: after OK a chunk can be read. A second copy is not kept, and bytes that do not match their name are refused."""
+
+    async def story() -> None:
+        async with owner_in(tmp_path) as owner:
+            assert (await owner.receive(DATA, name=b"n" * 32))[:2] == (FAILED, "Corrupt")
+            assert not owner.holds(DATA)
+            assert await owner.receive(DATA) == (OK,) == await owner.receive(DATA)
+            assert owner.holds(DATA) and owner.abandoned == 1
+            header = ["get", TAG, payload_name(memoryview(DATA))]
+            reply, payload, release = await asyncio.to_thread(
+                owner.service.handle, member(2).id, header, None, 0
+            )
+            assert reply == (OK,) and payload == DATA and release is not None
+            release()
+            assert owner.pool.stats.lent == 0
+
+    asyncio.run(story())
+
+
+def _unconfirmed(owner: Owner) -> None:
+    owner.replica.identity.confirmed = False
+
+
+def _deaf(owner: Owner) -> None:
+    """Keep the owner from learning newer epochs."""
+    owner.learns = False
+
+
+def _moves_on(owner: Owner) -> None:
+    """Have the epoch change while the chunk's bytes are being stored."""
+    append = owner.files.append
+
+    def appending(*args: Any) -> Any:
+        extent = append(*args)
+        owner.replica.tag = TAG + 5
+        return extent
+
+    owner.files.append = appending  # type: ignore[method-assign]
+
+
+@pytest.mark.parametrize(
+    ("before", "tag", "answer"),
+    [
+        (lambda owner: None, TAG + 1, (OK,)),
+        (lambda owner: None, TAG - 1, (STALE, TAG)),
+        (_deaf, TAG + 1, (STALE, TAG)),
+        (_moves_on, TAG, (STALE, TAG + 5)),
+        (_unconfirmed, TAG, (ABSTAIN, "its identity is not confirmed yet")),
+    ],
+    ids=["newer", "older", "newer, not learnt", "changes meanwhile", "unconfirmed"],
+)
+def test_a_chunk_is_stored_only_by_a_confirmed_owner_in_the_epoch_of_its_sender(
+    tmp_path: Path, before: Callable[[Owner], None], tag: int, answer: tuple[Any, ...]
+) -> None:
+    """Goal (MSG-1, MSG-2): an owner learns a newer epoch before it stores a chunk. It refuses a chunk of another epoch, or
+    while its identity is not confirmed, and keeps none of its bytes."""
+
+    async def story() -> None:
+        async with owner_in(tmp_path) as owner:
+            before(owner)
+            assert await owner.receive(DATA, tag) == answer
+            assert owner.holds(DATA) == (answer == (OK,))
+            assert owner.abandoned == (answer[0] == STALE)
+
+    asyncio.run(story())

@@ -1,0 +1,70 @@
+"""What the S3 port makes of a bucket's settings, also while they change. It runs in the test's process."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from peer.objects.buckets import BucketChanged
+from peer.objects.heads import ACL, Head
+from peer.s3.rights import ENFORCED, OWNERSHIP
+from tests.support.s3_inside import Inside
+
+PUBLIC = {"x-amz-acl": "public-read"}
+
+
+def test_a_bucket_with_enforced_ownership_is_not_made_public_by_an_acl() -> None:
+    """Goal: a bucket with BucketOwnerEnforced cannot be created with an ACL. One that has both, because earlier versions
+    allowed that, is not public."""
+    with Inside() as port:
+        assert port.ask("PUT", "/open", PUBLIC).status == 200
+        assert b"true" in port.ask("GET", "/open?policyStatus").body
+        refused = port.ask("PUT", "/closed", PUBLIC | {"x-amz-object-ownership": ENFORCED})
+        assert (refused.status, refused.code) == (400, "InvalidBucketAclWithObjectOwnership")
+        assert port.ask("PUT", "/closed").status == 200
+        port.run(port.objects.rights.change("closed", {ACL: "public-read", OWNERSHIP: ENFORCED}))
+        assert b"false" in port.ask("GET", "/closed?policyStatus").body
+
+
+def test_a_put_during_a_change_of_rights_gets_a_retryable_503() -> None:
+    """Goal: a put that has read its body when the rights of its bucket change is answered with 503, so that clients send it
+    again. A second attempt by the server would find the body empty."""
+    with Inside() as port:
+        assert port.ask("PUT", "/box").status == 200
+        stored = port.objects.put
+
+        async def changed_meanwhile(*arguments: Any, **options: Any) -> Head:
+            await stored(*arguments, **options)
+            raise BucketChanged("the rights changed meanwhile; try again")
+
+        port.objects.put = changed_meanwhile  # type: ignore[method-assign]
+        answer = port.ask("PUT", "/box/key", body=b"some bytes")
+        assert (answer.status, answer.code) == (503, "SlowDown")
+
+
+def test_a_get_names_the_version_although_the_cached_bucket_is_outdated() -> None:
+    """Goal: after versions were switched on through another peer, already the first answer names the object's version."""
+    with Inside() as port:
+        assert port.ask("PUT", "/box").status == 200
+        outdated = port.objects.buckets.known("box")
+        assert outdated is not None
+        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        assert port.ask("PUT", "/box?versioning", body=enabled).status == 200
+        version = port.ask("PUT", "/box/key", body=b"some bytes").headers["x-amz-version-id"]
+        for method in ("GET", "HEAD"):
+            port.objects.buckets._keep(outdated)
+            assert port.ask(method, "/box/key").headers.get("x-amz-version-id") == version
+
+
+def test_a_put_can_lock_its_object_although_the_cached_bucket_is_outdated() -> None:
+    """Goal: after object lock was switched on through another peer, already the first put can lock its object."""
+    with Inside() as port:
+        assert port.ask("PUT", "/box").status == 200
+        outdated = port.objects.buckets.known("box")
+        assert outdated is not None
+        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        locks = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>"
+        assert port.ask("PUT", "/box?versioning", body=enabled).status == 200
+        assert port.ask("PUT", "/box?object-lock", body=locks).status == 200
+        for method, target in (("PUT", "/box/key"), ("POST", "/box/key?uploads")):
+            port.objects.buckets._keep(outdated)
+            assert port.ask(method, target, {"x-amz-object-lock-legal-hold": "ON"}).status == 200

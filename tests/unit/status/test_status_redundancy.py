@@ -1,0 +1,178 @@
+"""The sentence that says whether every object has all its copies. It never claims more than is known."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from peer.status.redundancy import Redundancy
+from ring.changes import completed, drained, joined, joint_of, removed
+from ring.epoch import Epoch
+from tests.support.replication_world import member, ring_of
+
+THREE = ring_of(*(member(index) for index in range(1, 4)))
+FIVE = ring_of(*(member(index) for index in range(1, 6)))
+OBJECTS = 20_480  # 80 in each of the 256 partitions
+
+
+def ids(epoch: Epoch, *numbers: int) -> list[str]:
+    return [member(number).id for number in numbers]
+
+
+def infos(epoch: Epoch, *dead: int, per_partition: int = 80, **more: Any) -> dict[str, dict[str, Any]]:
+    """What the living members report. `more` is added to the healing of member 1."""
+    told: dict[str, dict[str, Any]] = {}
+    for one in epoch.everybody:
+        if one.id not in ids(epoch, *dead):
+            counted = epoch.table.partitions_of(one.id)
+            told[one.id] = {
+                "healing": {"objects": counted * per_partition, "counted": counted, "workers": []}
+            }
+    told[member(1).id]["healing"] |= more
+    return told
+
+
+def judged(
+    epoch: Epoch, told: dict[str, dict[str, Any]], dead: tuple[int, ...] = (), behind: tuple[int, ...] = (),
+    unhealed: bool = False,
+) -> dict[str, Any]:  # fmt: skip
+    return Redundancy(epoch, ids(epoch, *dead), ids(epoch, *behind), told, unhealed).to_map()
+
+
+def worker(name: str, **facts: Any) -> dict[str, Any]:
+    return {"name": name, "state": "busy", "rate": 0.0, "left_s": None} | facts
+
+
+def test_a_healthy_cluster_reports_that_every_object_has_its_copies() -> None:
+    """Goal: a healthy cluster, also an empty one, gets the sentence that every object has its copies."""
+    assert judged(THREE, infos(THREE)) == {
+        "whole": True,
+        "lacking": 0,
+        "objects": OBJECTS,
+        "left_s": None,
+        "message": "Every object has its 3 copies.",
+    }
+    assert judged(THREE, infos(THREE, per_partition=0))["message"] == "Every object has its 3 copies."
+
+
+@pytest.mark.parametrize(("epoch", "share"), [(THREE, 1.0), (FIVE, 0.6)])
+def test_the_objects_of_a_dead_peer_lack_a_copy_without_a_time_estimate(epoch: Epoch, share: float) -> None:
+    """Goal: exactly the objects of a dead peer lack a copy, without an estimate of the time."""
+    told = judged(epoch, infos(epoch, 2), dead=(2,))
+    assert told["lacking"] == pytest.approx(share * OBJECTS, rel=0.02)
+    assert (told["whole"], told["left_s"], told["objects"]) == (False, None, OBJECTS)
+    assert (
+        told["message"]
+        == f"About {told['lacking']:,} of 20,480 objects lack one of their copies until p2 is back or removed."
+    )
+
+
+def test_no_copy_is_lacking_if_a_drained_peer_is_dead() -> None:
+    """Goal: if a drained peer is dead no object lacks a copy."""
+    final = completed(joint_of(FIVE, drained(FIVE, member(2).id)))
+    assert judged(final, infos(final, 2), dead=(2,))["whole"]
+
+
+def test_the_message_has_no_number_before_objects_are_counted() -> None:
+    """Goal: before the objects are counted the sentence has no number."""
+    told = infos(THREE, 2)
+    for one in told.values():
+        one["healing"] |= {"objects": 0, "counted": 0}
+    assert (
+        judged(THREE, told, dead=(2,))["message"]
+        == "Some objects lack one of their copies until p2 is back or removed."
+    )
+
+
+def test_missing_copies_decrease_while_a_dead_member_is_removed() -> None:
+    """Goal: while a dead member is being removed, the number of objects that lack a copy falls as owners merge, and there is
+    an estimate of the time left."""
+    joint = joint_of(FIVE, removed(FIVE, member(2).id))
+    workers = [worker("transition", left_s=40.2), worker("scrub", left_s=80_000.0)]
+    told = judged(joint, infos(joint, 2, merging=16, workers=workers), dead=(2,))
+    assert told["message"] == "About 1,280 of 20,480 objects lack one of their copies; about 40 s left."
+    assert (told["whole"], told["left_s"]) == (False, 40.2)
+    unbegun = judged(joint, infos(joint, 2), dead=(2,))
+    assert unbegun["lacking"] == pytest.approx(0.6 * OBJECTS, rel=0.02), "nobody has begun to merge"
+
+
+def test_a_joining_member_unknown_to_gossip_does_not_count_as_dead() -> None:
+    """Goal: a joining member that gossip does not know yet counts as a new owner to copy to, not as a dead one: the old
+    owners have all copies."""
+    joint = joint_of(FIVE, joined(FIVE, member(6)))
+    told = judged(joint, infos(joint, 6), dead=(6,))
+    assert "still to be copied to their new owners" in told["message"]
+    assert judged(joint, infos(joint, 2, 6), dead=(2, 6))["message"].endswith("until p2 is back or removed.")
+
+
+def test_objects_still_to_be_copied_to_new_owners_are_reported() -> None:
+    """Goal: while objects are being copied to new owners, during a change of the ring or after it, the sentence says so."""
+    joint = joint_of(FIVE, drained(FIVE, member(2).id))
+    assert not judged(joint, infos(joint))["whole"]
+    told = judged(FIVE, infos(FIVE, fetching=32, workers=[worker("anti-entropy", left_s=150.0)]))
+    assert told["message"] == (
+        "About 2,560 of 20,480 objects are still to be copied to their new owners; about 2 min left."
+    )
+
+
+def test_hints_count_as_missing_copies_only_for_a_living_owner() -> None:
+    """Goal: hints for a living owner count as missing copies, with the time left at the owner's rate. Hints for a dead one
+    do not count in addition."""
+    hints = {member(2).id: 1204, member(3).id: 0}
+    told = infos(THREE, hints=hints)
+    told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0), worker("garbage", left_s=9e9)]
+    answer = judged(THREE, told, behind=(2,))
+    assert answer["message"] == "About 1,204 of 20,480 objects lack one of their copies; about 40 s left."
+    assert (answer["lacking"], answer["left_s"], answer["whole"]) == (1204, 40.1, False)
+    dead = judged(THREE, infos(THREE, 2, hints=hints), dead=(2,))
+    assert dead["lacking"] == OBJECTS
+
+
+def test_stalled_healing_is_reported_with_its_cause_instead_of_a_time() -> None:
+    """Goal: if healing is paused, or the owner's disk is read-only or full, the sentence names that instead of a time."""
+    told = infos(THREE, hints={member(2).id: 5})
+    told[member(2).id]["healing"]["workers"] = [worker("hints", rate=30.0, state="paused")]
+    answer = judged(THREE, told)
+    assert answer["message"] == "About 5 of 20,480 objects lack one of their copies; healing is paused on p2."
+    assert answer["left_s"] is None
+    told[member(2).id] |= {"condition": {"read_only": "Read-only file system"}}
+    assert judged(THREE, told)["message"] == (
+        "About 5 of 20,480 objects lack one of their copies; the disk of p2 takes no writes."
+    )
+    told[member(2).id] |= {"condition": {}, "full": "1 MiB free is below the floor of 64 MiB"}
+    assert (
+        judged(THREE, told)["message"]
+        == "About 5 of 20,480 objects lack one of their copies; the disk of p2 is full."
+    )
+
+
+def test_full_redundancy_is_not_claimed_while_a_peer_is_behind_or_silent() -> None:
+    """Goal: if a peer was away or does not answer, the sentence does not claim that all copies exist."""
+    told = judged(THREE, infos(THREE), behind=(3,))
+    assert (told["whole"], told["message"]) == (
+        False,
+        "p3 may lack copies, and is comparing with the others.",
+    )
+    told = Redundancy(THREE, (), ids(THREE, 3), infos(THREE), False, ids(THREE, 1, 3)).to_map()
+    assert told["message"] == "p3 does not answer, so it is not known which copies exist."
+    assert (told["whole"], told["left_s"]) == (False, None)
+
+
+def test_damaged_chunks_and_dropped_hints_have_their_own_messages() -> None:
+    """Goal: damaged chunks and dropped hints each have their own sentence."""
+    assert judged(THREE, infos(THREE, damaged=1), unhealed=True)["message"] == (
+        "1 chunk lacks a good copy; it is fetched from the others."
+    )
+    dropped = judged(THREE, infos(THREE), unhealed=True)
+    assert (
+        dropped["message"] == "Some objects may lack one of their copies; all peers compare what they hold."
+    )
+
+
+def test_with_fewer_peers_than_replicas_the_message_asks_for_more() -> None:
+    """Goal: with fewer peers than replicas the sentence says that more peers are needed."""
+    two = ring_of(member(1), member(2))
+    told = judged(two, infos(two))
+    assert told["message"] == "Every object has 2 of 3 copies: more peers are needed."
+    assert told["lacking"] == OBJECTS and not told["whole"]

@@ -1,0 +1,35 @@
+"""Goal: a table with more rows than lines shows the whole width of each row."""
+
+from __future__ import annotations
+
+import asyncio
+
+from textual.app import App, ComposeResult
+
+from tests.support.tui_canned import screen
+from tui.rows import Column, Rows
+
+COLUMNS: tuple[Column[str], ...] = (
+    Column("name", 6, 0, lambda row: (row, ""), grows=True),
+    Column("end", 3, 0, lambda row: ("END", ""), right=True),
+)
+
+
+class Table(App[None]):
+    def compose(self) -> ComposeResult:
+        yield Rows(COLUMNS, key=lambda row: row)
+
+
+def test_the_scrollbar_does_not_cover_the_last_column() -> None:
+    """Goal: the scrollbar covers nothing of the last column."""
+
+    async def run() -> None:
+        app = Table()
+        async with app.run_test(size=(40, 10)) as pilot:
+            rows = app.query_one(Rows)
+            rows.show([f"row-{number}" for number in range(300)])
+            await pilot.pause()
+            lines = screen(app).splitlines()  # type: ignore[arg-type]
+            assert all("END" in line for line in lines[1:]), lines
+
+    asyncio.run(run())
