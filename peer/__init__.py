@@ -12,7 +12,7 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     objects                      buckets, objects, listings
     replication                  registers, chunks, epochs, identity, copying, healing: a room each
     storage  rpc  membership  tls     one machine's disk | one connection | gossip on real sockets | certificates
-    base  errors                 for all rooms
+    base  errors  state          for all rooms; `state` has the records of the cluster's state
 
 Beside the layers:
 

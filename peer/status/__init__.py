@@ -1,12 +1,13 @@
 """What a peer knows about the cluster, and what it reports to other peers and to clients. Nothing here deals with HTTP.
 
-Start at `cluster`, then `members`.
+The records are in `peer.state`. Start at `cluster`, then `members`.
 
 cluster          the cluster as one peer sees it: answers most of /v1/cluster
 members          a snapshot of all members
 infos            asks the members what they report about themselves
 health           the verdict: healthy, degraded or unavailable, and why
 answers          the cluster's state in words: four questions with answers, and what to do
+standing         how one peer is doing, in a word
 reasons          a sentence for each fault of a peer
 service          whether clients' requests keep failing by Atoll's own fault
 redundancy       whether every object has its copies

@@ -14,8 +14,12 @@ from tests import ROOT
 
 PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
 
-BASE = ("peer.errors", "peer.base")
+BASE = ("peer.errors", "peer.base", "peer.state")
 """Every room may import these, and they import no room."""
+
+JUDGES = tuple(f"peer.status.{module}" for module in ("standing",))
+"""Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
+FOR_CLIENTS = ("peer.state", *JUDGES)
 
 BELOW_REPLICATION = ("ring", *BASE, "peer.storage.records")
 REPLICATION_BASE = tuple(
@@ -75,6 +79,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *peer_rooms("status", "membership", "objects", "replication", "storage", "tls"),
         "ring",
     ),
+    **dict.fromkeys(JUDGES, (*FOR_CLIENTS, "peer.base.remedies")),
     "peer.console": peer_rooms("console"),
     "peer.api": (
         *peer_rooms(
@@ -87,7 +92,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.runtime": ("peer", "ring", "gossip"),
     "atoll": ("peer.client",),
     "atoll.__main__": ("tools.cli",),
-    "tui": ("tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.base.system"),
+    "tui": ("tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.base.system", *FOR_CLIENTS),
     "tools.sim": ("tools.sim", "peer", "ring", "gossip"),
     "tools.sim.command": ("tools", "peer", "ring", "gossip"),
     "tools.sim.gossip_sim": ("tools.sim.gossip_world", "gossip"),
@@ -118,6 +123,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         (
             *("tools", "tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.runtime.settings"),
             "peer.runtime.examine",
+            *FOR_CLIENTS,
         ),
     ),
     "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
@@ -131,6 +137,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.runtime.settings",
         "peer.base.system",
         "peer.base.textfile",
+        *FOR_CLIENTS,
     ),
 }
 

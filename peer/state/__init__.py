@@ -1,0 +1,8 @@
+"""The state of the cluster as typed records. `peer.status` makes them and judges them.
+
+records   what the API sends to clients
+report    what a peer tells other peers about itself
+
+Records are TypedDicts: they are the JSON or msgpack that is sent, and the fields of a newer peer pass through. Fields are
+only ever added. Imports no other room.
+"""

@@ -1,0 +1,664 @@
+"""The answers under /v1/cluster, and the events of /v1/events. The API's description is generated from them.
+
+A field is required if this version always sends it. The answer of an older peer may lack it.
+"""
+
+from collections.abc import Mapping
+from typing import Annotated, Final, Literal, NotRequired, TypedDict
+
+from msgspec import Meta
+
+Count = Annotated[int, Meta(ge=0)]
+Positive = Annotated[int, Meta(ge=1)]
+Amount = Annotated[float, Meta(ge=0)]
+Part = Annotated[float, Meta(ge=0, le=1)]
+NodeId = Annotated[str, Meta(pattern="^[0-9a-f]{16}$")]
+Fingerprint = Annotated[str, Meta(pattern="^([0-9A-F]{2}:){31}[0-9A-F]{2}$")]
+Time = Annotated[
+    str,
+    Meta(
+        pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}\.[0-9]{6}Z$",
+        description="UTC, to the microsecond.",
+    ),
+]
+FormatLevel = Annotated[
+    int, Meta(ge=0, description="What the peers may store. `POST /v1/cluster/ring/upgrade` raises it.")
+]
+UpgradeTo = Annotated[
+    Positive | None,
+    Meta(description="The format level that an upgrade would set; null if all members read no higher one."),
+]
+Look = Annotated[
+    Literal["fine", "mind", "act"],
+    Meta(description="How serious it is: nothing to do; to be kept in mind; somebody should act."),
+]
+Verdict = Literal["healthy", "degraded", "unavailable"]
+EpochKind = Literal["final", "joint"]
+Heard = Literal["alive", "suspect", "dead", "left"]
+Doubt = Literal["suspect", "dead", "left", "unknown"]
+State = Literal["alive", Doubt]
+RingState = Literal["active", "draining", "drained", "leaving"]
+WorkerState = Literal["idle", "busy", "paused", "failing"]
+Level = Literal["info", "warning", "error"]
+LogKind = Literal["membership", "ring", "repair", "disk", "damage", "process", "clock", "admin"]
+
+
+class Member(TypedDict):
+    id: NodeId
+    name: str
+
+
+class Peer(Member):
+    version: str
+
+
+class Epoch(TypedDict):
+    generation: Count
+    number: Count
+    kind: EpochKind
+
+
+class Failure(TypedDict):
+    """A peer whose part of an answer is missing, and why."""
+
+    node: str
+    message: str
+
+
+# --- nodes
+
+
+class Addresses(TypedDict):
+    host: str
+    s3_url: str
+    """https:// where that peer speaks TLS."""
+    api_url: str
+    """https:// where that peer speaks TLS."""
+    peer_address: str
+
+
+class Standing(TypedDict):
+    """How a peer is doing."""
+
+    word: str
+    """Its worst trouble in a word or two, such as `suspected` or `disk full`; else `alive`."""
+    look: Look
+    down: bool
+    """Whether it is dead, stopped or not heard of."""
+    space: Look | None
+    """How full it is; null if that is not known."""
+    clock: Look | None
+    """How far its clock is off; null if that is not known."""
+
+
+class NodeFacts(Member, Addresses):
+    self: bool
+    """Whether it is the one that answers."""
+    zone: str
+    state: State
+    whole: bool
+    """Whether it counts as a copy: it lives, answers, votes and writes, and is not known to lack anything."""
+    ring: RingState
+    """active: it has its share. draining: it gives everything away. drained: nothing of it is needed. leaving: it is
+    removed once drained."""
+    incarnation: Count
+    boot: Count
+    """How often it has started."""
+    last_heard_s: float | None
+    version: str | None
+    epoch: Annotated[list[Count], Meta(min_length=2, max_length=2)] | None
+    """Generation and number of the newest epoch that it is known to have."""
+    flags: list[str]
+    capacity_bytes: Count
+    used_bytes: int | None
+    """Null while it does not answer."""
+    clock_skew_s: float | None
+    """By how many seconds its clock is ahead of most clocks; null while it does not answer, or if its version does not
+    say."""
+    partitions: Count
+    """Replicas that it holds."""
+    share: Amount
+    """Its part of all replicas."""
+    owned_fair: Amount
+    """The share that its capacity asks for."""
+
+
+class Node(NodeFacts):
+    standing: Standing
+
+
+class Nodes(TypedDict):
+    nodes: list[Node]
+
+
+class Process(TypedDict):
+    pid: Count
+    cpu_s: Amount
+    rss_bytes: Count
+    uptime_s: Amount
+    open_files: Count
+
+
+class Pool(TypedDict):
+    """A pool of buffers. `waits` and `timeouts` count since the start."""
+
+    name: str
+    bound: Count
+    created: Count
+    lent: Count
+    waiting: Count
+    waits: Count
+    timeouts: Count
+
+
+class SlowDisk(TypedDict):
+    """The slowest operation of the last seconds."""
+
+    operation: Annotated[str, Meta(extra_json_schema={"enum": ["commit", "fsync", "write"]})]
+    took_s: Amount
+    disk: NotRequired[Annotated[str, Meta(extra_json_schema={"enum": ["", "rows/", "segments/"]})]]
+    """What lies on that disk; empty if everything does."""
+    silent_s: NotRequired[Amount]
+    """For how long the disk has not answered at all: it hangs, or its file system is frozen. Absent while it answers."""
+
+
+class Standstill(TypedDict):
+    """When an event loop last stood still."""
+
+    lasted_s: Amount
+    ago_s: Amount
+    stopped: bool
+    """The whole process did not run, not its event loop alone."""
+
+
+class Condition(TypedDict):
+    slow: SlowDisk | None
+    read_only: str
+    """Why its disk takes no writes; empty if it does."""
+    blocked: Standstill | None
+    standstills: Count
+    """Since the start."""
+    longest_standstill_s: Amount
+    sync_s: NotRequired[Amount | None]
+    """The median time of the last syncs of its slowest disk; null before the first. Older peers leave it out."""
+
+
+class Certificate(TypedDict):
+    mode: Annotated[str, Meta(extra_json_schema={"enum": ["auto", "files"]})]
+    """Certificates of the cluster's own authority, or given ones."""
+    names: list[str]
+    """The names and addresses that the certificate is for."""
+    not_after: Annotated[str, Meta(extra_json_schema={"format": "date-time"})]
+    expires_in_s: int
+    """By this peer's clock."""
+    fingerprint: Fingerprint
+    """SHA-256 of the certificate."""
+    authority: Fingerprint | None
+    """SHA-256 of the certificate of the cluster's own authority."""
+    problem: str
+    """Why a newer certificate cannot be used; empty if there is none."""
+    connections: dict[str, Count]
+    """How connections began since the start, and how often the certificate was replaced."""
+
+
+class Network(TypedDict):
+    ip: str
+    mac: str | None
+    """Null for the loopback interface."""
+
+
+class NodeInFull(Node):
+    """A node with what only the peer itself knows. These fields are null if it does not answer."""
+
+    process: Process | None
+    storage: Mapping[str, float | bool] | None
+    requests: Mapping[str, float | bool] | None
+    replication: Mapping[str, float | bool] | None
+    buffers: dict[str, Pool] | None
+    condition: Condition | None
+    network: Network | None
+    """The network interface through which others reach it."""
+    tls: Certificate | None
+    """What it shows to clients; null where it speaks plain HTTP."""
+
+
+# --- the overview
+
+
+class Reason(TypedDict):
+    """A reason for the verdict, or a warning."""
+
+    code: str
+    message: str
+    node: NotRequired[str]
+    """The name of the peer that it is about."""
+
+
+class Partitions(TypedDict):
+    total: Count
+    full: Count
+    """No owner may lack copies, and the owners are not changing."""
+    degraded: Count
+    """Not full, but a majority of the owners votes."""
+    unavailable: Count
+
+
+class Health(TypedDict):
+    verdict: Verdict
+    reasons: list[Reason]
+    """Why it is not healthy."""
+    warnings: list[Reason]
+    """What costs no copy, such as a slow disk (disk_slow), an event loop that stood still (loop_blocked), a fault of a
+    peer's software (software_failing), a clock that is more than 5 s off (clock_skew), a target that takes no
+    notifications (target_refusing), a certificate that expires or cannot be replaced (tls_certificate), or that no
+    further peer may fail (no_failures_tolerated)."""
+    tolerates: Count
+    """Peers that may fail now without any partition losing its majority."""
+    partitions: Partitions
+
+
+class Redundancy(TypedDict):
+    """Whether every object has all its copies. It describes the worst cause of missing copies only."""
+
+    whole: bool
+    """Every object has all its replicas."""
+    lacking: Count
+    """About how many objects do not; 0 if that is not known. After damage it counts chunks or rows."""
+    objects: Count
+    """About how many there are; 0 until that is counted."""
+    left_s: Amount | None
+    """About how long until all have their replicas; null if nobody can tell."""
+    message: str
+    """All of that in one line."""
+
+
+class Answer(TypedDict):
+    question: str
+    answer: str
+    because: str
+    look: Look
+
+
+class Remedy(TypedDict):
+    """What to do about one health code."""
+
+    code: str
+    """Of the reason or warning."""
+    nodes: list[str]
+    """The names of the peers that it is about; empty if it is about the cluster."""
+    why: str
+    remedy: str
+
+
+class Summary(TypedDict):
+    """The state of the cluster in words for people."""
+
+    title: str
+    told: str
+    """A sentence below the title."""
+    look: Look
+    answers: Annotated[list[Answer], Meta(min_length=4, max_length=4)]
+    """Whether people can work, whether anything is lost, whether another peer may fail, and when it is whole again."""
+    remedies: list[Remedy]
+    """The most pressing first. Faults that heal by themselves are left out."""
+    todo: Remedy | None
+    """The first of `remedies`."""
+    tolerance: str
+    """`tolerates` in words."""
+    advice: list[str]
+    """What to do, as lines to show: the remedies, and whether it heals by itself or healing is paused."""
+
+
+class AnsweringPeer(Peer):
+    uptime_s: Amount
+
+
+class ClusterFacts(Health):
+    cluster_id: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
+    time: Time
+    peer: AnsweringPeer
+    """Who answers."""
+    redundancy: Redundancy
+    epoch: Epoch
+    replicas: Count
+    partition_power: Count
+    chunk_bytes: Count
+    format_level: FormatLevel
+    upgrade_to: UpgradeTo
+    nodes: list[Node]
+
+
+class Cluster(ClusterFacts):
+    summary: Summary
+    notes: NotRequired[list[Reason]]
+    """What operators should know, although it is no fault. Only they get it, and not in events."""
+
+
+# --- the ring
+
+
+class Ring(TypedDict):
+    epoch: Epoch
+    format_level: FormatLevel
+    upgrade_to: UpgradeTo
+    partition_power: Count
+    replicas: Count
+    members: list[Member]
+    """Whom the owners refer to; in a joint epoch those of the old ring, too."""
+    owners: list[list[Count]]
+    """For each partition, indices into `members`, in order of preference."""
+    before: NotRequired[list[list[Count]]]
+    """In a joint epoch: the former owners, like `owners`."""
+    pending: NotRequired[Annotated[str, Meta(extra_json_schema={"contentEncoding": "base64"})]]
+    """In a joint epoch, and afterwards while chunks move: a bitmap of the partitions that some new owner has still to
+    merge, or whose chunks it has still to fetch. Partition p is bit p & 7 of byte p >> 3."""
+
+
+class EpochEvent(Epoch):
+    members: list[str]
+    """Their names."""
+
+
+class PastEpoch(EpochEvent):
+    replicas: Count
+
+
+class Epochs(TypedDict):
+    epochs: list[PastEpoch]
+    """Oldest first."""
+
+
+class Gain(Member):
+    copies: Count
+    bytes: Count
+
+
+class Outlook(TypedDict):
+    """What a change of the ring means for the cluster."""
+
+    fills: dict[str, Amount]
+    """By member id, the part of its capacity that it will use."""
+    overfull: str
+    meanwhile: str
+    afterwards: str
+
+
+class RingChange(TypedDict):
+    """A change of the ring, and what it copies."""
+
+    change: str
+    applied: bool
+    """False for a plan."""
+    partitions: Count
+    """That get a new owner."""
+    copies: Count
+    """Replicas to make."""
+    bytes: Count
+    """About so many to move."""
+    nodes: list[Gain]
+    epoch: Epoch
+    """The one in force afterwards."""
+    outlook: NotRequired[Outlook]
+
+
+class Owner(Member):
+    state: State
+    api_url: str
+    holds: NotRequired[bool | None]
+    """With `chunks`: whether it holds the object's newest head. Null if it did not answer, or there is no object."""
+
+
+class ChunkCopy(Member):
+    state: State
+    holds: bool | None
+    """Null if it did not answer, or its version cannot say."""
+
+
+class Chunk(TypedDict):
+    index: Count
+    name: Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
+    partition: Count
+    size: Positive
+    copies: list[ChunkCopy]
+    """Its owners, and whoever else holds it."""
+
+
+class ObjectChunks(TypedDict):
+    size: Count
+    etag: Annotated[str, Meta(pattern="^[0-9a-f]{32}-[0-9]+$")]
+    """Without quotes."""
+    chunks: list[Chunk]
+    """100 at most; none of an object that is kept beside its head."""
+    next: int | None
+    """From which number to ask on."""
+
+
+class Lookup(TypedDict):
+    bucket: str
+    key: str | None
+    partition: Count
+    placement: str
+    """The placement key, in hex."""
+    owners: list[Owner]
+    """While the ring is being changed, the new ones."""
+    object: NotRequired[ObjectChunks | None]
+    """With `chunks` and a key: the object; null if there is none."""
+
+
+# --- gossip
+
+
+class View(Member):
+    answers: bool
+    """Whether it told the peer that was asked what it believes, just now."""
+    believes: dict[str, Doubt] | None
+    """By member id, the members that it does not believe alive. Null if it did not answer, or its version does not
+    say."""
+    heard_s: dict[str, Amount] | None
+    """Of these, how many seconds ago it heard of each."""
+
+
+class Opinion(TypedDict):
+    """Whether the peers agree on who is alive."""
+
+    agree: bool | None
+    """Null if no peer has reported its view."""
+    sentences: list[str]
+    """The most important first."""
+    usual: dict[str, State]
+    """By member id, what most peers believe."""
+
+
+class Views(TypedDict):
+    members: list[Member]
+    views: list[View]
+    """One for each member, the one that was asked included."""
+    opinion: NotRequired[Opinion]
+
+
+# --- workers
+
+
+class WorkerFigures(TypedDict):
+    state: WorkerState
+    queue: Count
+    """Items waiting, as far as they are known."""
+    oldest_s: Amount | None
+    """Age of the oldest item in the queue."""
+    done: Count
+    """Items since the peer started."""
+    rate: Amount
+    """Items a second over the last half minute."""
+    bytes: Count
+    """Bytes moved since the peer started."""
+    left_s: Amount | None
+    """Seconds until the queue is empty at this rate; null if nobody can tell."""
+    per_second: Amount | None
+    """The rate that it may not exceed; null for none."""
+    last_error: str
+    detail: dict[str, int]
+    slowed_by: NotRequired[str]
+    """What holds it back while it has something to do; empty if nothing does. Older peers leave it out."""
+    part: NotRequired[Part | None]
+    """How much of its pass is done; null for a worker without passes, or between two. Older peers leave it out."""
+    pass_s: NotRequired[Amount]
+    """How long that pass has taken so far. Older peers leave it out."""
+
+
+class WorkStanding(TypedDict):
+    word: str
+    look: Look
+
+
+class Worker(WorkerFigures):
+    worker: str
+    node: Member
+    standing: NotRequired[WorkStanding]
+
+
+class Work(WorkStanding):
+    """One kind of worker, over all peers."""
+
+    worker: str
+    queue: Count
+    left_s: Amount | None
+    held_by: str
+
+
+class Workers(TypedDict):
+    workers: list[Worker]
+    failed: list[Failure]
+    kinds: NotRequired[list[Work]]
+
+
+# --- the log and the last hour
+
+
+class LogEntry(TypedDict):
+    """What a peer wrote into its journal, by its own clock."""
+
+    id: Annotated[str, Meta(pattern="^[0-9a-f]{16}-[0-9]+-[0-9]+$")]
+    """The member, the start of its process, and the number of the entry within it."""
+    time: Time
+    node: Member
+    level: Level
+    kind: LogKind
+    code: str
+    """What happened, in a word, such as peer_dead, ring_joint, disk_slow, disk_slow_over, worker_failing,
+    verdict_degraded or drain."""
+    message: str
+    """A sentence."""
+    about: list[str]
+    """For programs: the name of the member that the message is about, or the changes of the ring, such as
+    `peer-4 joins`. Empty for other entries."""
+
+
+class Log(TypedDict):
+    events: list[LogEntry]
+    """Oldest first."""
+    failed: list[Failure]
+    """Whose journals are missing, and why."""
+
+
+class HistoryLatency(TypedDict):
+    """Reads or writes of objects, from a request's head to its answer. Latencies are interpolated between the classes of
+    the histogram in `GET /metrics`."""
+
+    per_second: Amount
+    p50_ms: Amount | None
+    """Half of them took no longer. Null if there were none."""
+    p99_ms: Amount | None
+    """99 % of them took no longer."""
+
+
+class HistorySample(TypedDict):
+    """Of the seconds before `time`, by the clocks of the peers."""
+
+    time: Time
+    peers: Positive
+    """How many peers it is the sum of."""
+    requests: Amount
+    """Requests a second, of all kinds."""
+    errors: Amount
+    """Answers a second with a status of 500 and above."""
+    get: HistoryLatency
+    put: HistoryLatency
+
+
+class History(TypedDict):
+    time: Time
+    every_s: Positive
+    """Seconds that a sample is about."""
+    samples: Annotated[list[HistorySample], Meta(max_length=360)]
+    """Oldest first. Times of which no peer knows anything are left out."""
+    failed: list[Failure]
+    """Living peers whose latencies are missing, and why."""
+
+
+# --- events
+
+
+class HelloEvent(TypedDict):
+    peer: Peer
+    """Whose view the events show."""
+    time: Time
+    types: list[str]
+    """What there is to listen to."""
+
+
+class MembershipEvent(Member):
+    state: Heard
+    flags: list[Annotated[str, Meta(extra_json_schema={"enum": ["full", "slow", "read-only", "blocked"]})]]
+    boot: Count
+    incarnation: Count
+
+
+class NodeRates(Member):
+    per_second: dict[str, Amount]
+    """By kind: GET, PUT, HEAD and DELETE of objects, list, bucket, upload, views, admin. Kinds without requests are left
+    out."""
+    all: Amount | None
+    """Null if the peer did not answer just now, as the other rates."""
+    errors: Amount | None
+    """Answers with a status of 500 and above."""
+    bytes_in: Amount | None
+    """Of bodies that clients sent; null also if its version does not count them."""
+    bytes_out: Amount | None
+    """Of objects that were sent to clients."""
+    used_bytes: int | None
+    """Null while it does not answer."""
+    last_heard_s: Amount | None
+
+
+class RequestsEvent(TypedDict):
+    """Rates a second, by each peer's own clock."""
+
+    time: Time
+    nodes: list[NodeRates]
+    all: Amount
+    errors: Amount
+    bytes_in: Amount
+    bytes_out: Amount
+    backlog: Count
+    """Items that wait, on all peers, for the workers that bring copies back."""
+
+
+class LostEvent(TypedDict):
+    events: Positive
+    """How many were dropped, because the client read too slowly."""
+
+
+EVENTS: Final[Mapping[str, type]] = {
+    "hello": HelloEvent,
+    "cluster": Cluster,
+    "repair": Workers,
+    "ring": Ring,
+    "views": Views,
+    "history": HistorySample,
+    "requests": RequestsEvent,
+    "membership": MembershipEvent,
+    "epoch": EpochEvent,
+    "log": LogEntry,
+    "lost": LostEvent,
+}
+"""The data of each type of event."""

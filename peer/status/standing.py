@@ -1,0 +1,62 @@
+"""Judges how one peer is doing, from its entry in /v1/cluster/nodes. Pure: clients use it for answers of older peers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from peer.state.records import Look, Node, NodeFacts, Standing
+
+FINE: Final = "fine"
+MIND: Final = "mind"
+ACT: Final = "act"
+
+LIVING: Final = ("alive", "suspect")
+DOWN: Final[Mapping[str, str]] = {"dead": "dead", "left": "stopped"}
+FLAGS: Final = {
+    "full": "disk full",
+    "read-only": "disk read-only",
+    "slow": "slow disk",
+    "blocked": "hangs at times",
+}
+"""The worst first."""
+SKEW_S: Final = 5.0
+"""A clock that differs from the others by more than this is reported."""
+FILLING, NEARLY_FULL = 0.85, 0.95
+"""From these parts of its capacity on, a peer's space is to be kept in mind, and somebody should act."""
+
+
+def judged(node: NodeFacts) -> Node:
+    """The node with its `standing`. One that it has already is kept."""
+    return {"standing": standing_of(node), **node}
+
+
+def standing_of(node: NodeFacts) -> Standing:
+    word, look = _worst(node)
+    used, capacity, skew_s = node.get("used_bytes"), node.get("capacity_bytes"), node.get("clock_skew_s")
+    return {
+        "word": word,
+        "look": look,
+        "down": node.get("state") not in LIVING,
+        "space": space_of(used / capacity) if used is not None and capacity else None,
+        "clock": None if skew_s is None else MIND if abs(skew_s) > SKEW_S else FINE,
+    }
+
+
+def space_of(used_part: float) -> Look:
+    return ACT if used_part >= NEARLY_FULL else MIND if used_part >= FILLING else FINE
+
+
+def _worst(node: NodeFacts) -> tuple[str, Look]:
+    state, ring = node.get("state", "unknown"), node.get("ring", "active")
+    if state not in LIVING:
+        return DOWN.get(state, "not heard of"), ACT
+    if state == "suspect":
+        return "suspected", MIND
+    for flag, word in FLAGS.items():
+        if flag in node.get("flags", ()):
+            return word, MIND
+    if ring != "active":
+        return ring, FINE if ring == "drained" else MIND
+    return ("alive", FINE) if node.get("whole", True) else ("catching up", MIND)
