@@ -7,8 +7,9 @@ Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so
     console                      the page for browsers
     status                       what a peer knows and reports of the cluster
     http                         what every HTTP surface shares
+    access                       who may do what: the gate that every request passes
     notifications                tells targets what happens to objects
-    accounts                     users and access keys: who sends a request, and what it may do
+    accounts                     users and access keys: who sends a request
     objects                      buckets, objects, listings
     replication                  registers, chunks, epochs, identity, copying, healing: a room each
     storage  rpc  membership  tls     one machine's disk | one connection | gossip on real sockets | certificates

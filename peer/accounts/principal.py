@@ -59,10 +59,12 @@ class Principal:
                 f"access key {self.access_key} may not change bucket {bucket!r} itself; use a key without grants"
             )
 
-    @property
-    def may_unlock(self) -> bool:
-        """Whether the sender may lift legal holds and bypass governance, on the keys that it may write."""
-        return self.grants is None or self.unlock
+    def need_unlock(self) -> None:
+        """Raise Denied unless the sender may lift legal holds and bypass governance, on the keys that it may write."""
+        if self.grants is not None and not self.unlock:
+            raise Denied(
+                f"access key {self.access_key} may not unlock; use one that was created with --unlock"
+            )
 
     @property
     def sees_cluster(self) -> bool:

@@ -33,7 +33,7 @@ from peer.accounts.users import Users
 from peer.base.caches import remember
 from peer.errors import AtollError, Denied, Unavailable, UnknownOutcome
 from peer.objects.buckets import Buckets
-from peer.objects.callers import CALLER, unrestricted
+from peer.objects.callers import CALLER, SYSTEM, as_system
 from peer.objects.heads import Bucket
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.replica import Replica
@@ -154,7 +154,7 @@ class Quotas:
         Return None if none of the three has limits, if the ring's format level is too low for accounts, or if no client
         caused the write, as in upkeep. If a tenant or user cannot be read, its last known limits apply, if any.
         """
-        if CALLER.get() is None or self._replica.epoch.format_level < LEVEL:
+        if CALLER.get() is SYSTEM or self._replica.epoch.format_level < LEVEL:
             return None
         found = []
         limits = limits_of(bucket)
@@ -182,7 +182,7 @@ class Quotas:
 
     async def _of_bucket(self, bucket: Bucket) -> Limits:
         """Read a bucket's present limits, bypassing the cache. Raises NotFound if the bucket is gone; Unavailable."""
-        with unrestricted():
+        with as_system():
             return limits_of(await self._buckets.find(bucket.name, fresh=True))
 
     async def _limits_in(self, fresh: Fresh[R], id: bytes) -> Limits:

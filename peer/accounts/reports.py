@@ -11,7 +11,7 @@ from peer.accounts.tenants import Tenants
 from peer.accounts.usage import NOTHING, Amount, Usage
 from peer.accounts.users import Users
 from peer.objects.buckets import LIST_MOST, Buckets
-from peer.objects.callers import unrestricted
+from peer.objects.callers import as_system
 from peer.objects.heads import Bucket
 from peer.objects.weights import bucket_label, user_label
 
@@ -74,7 +74,7 @@ class Reports:
         """Report the usage of up to `limit` buckets of all tenants that follow the name `after`; on the first page also
         that of the TENANTS_MOST tenants with the most bytes. Tenants without buckets are left out. The caller checks
         that the sender is an operator. Raises Unavailable."""
-        with unrestricted():
+        with as_system():
             page = await self._page(after, limit)
             if after:
                 return page
@@ -106,7 +106,7 @@ class Reports:
 
     async def _walk(self) -> AsyncIterator[tuple[list[tuple[Bucket, Amount]], bool]]:
         """Yield the active buckets of the caller's tenant, page by page: pairs (bucket, usage), and whether the count
-        is complete. Inside `with unrestricted()`, yield those of all tenants."""
+        is complete. Inside `with as_system()`, yield those of all tenants."""
         after: str | None = ""
         while after is not None:
             found, after = await self._buckets.list(after, LIST_MOST)

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import ClassVar, Generic, TypeVar
 
 from aiohttp import web
 
+from peer.access.actions import Action
+from peer.access.facts import PLAIN, Does
+from peer.access.gate import Gate, Permit
 from peer.accounts.networks import Origin, network_of
 from peer.accounts.principal import STRANGER, Principal
 from peer.accounts.service import Accounts
@@ -18,6 +22,7 @@ from peer.http.proxies import Proxies
 from peer.objects.callers import CALLER
 from peer.objects.deletions import Deletions
 from peer.objects.store import Objects
+from peer.replication.replica import Replica
 from peer.tls.certificates import Certificates
 
 
@@ -26,27 +31,33 @@ class Context:
     """One HTTP port of a peer. A surface extends it with the parts that only its own handlers use."""
 
     objects: Objects
+    """For the port's own machinery. Handlers reach it through a permit (GATE-1)."""
     accounts: Accounts
+    replica: Replica
     requests: Requests
     limits: HttpLimits = field(default_factory=HttpLimits)
     proxies: Proxies = field(default_factory=Proxies)
+    gate: Gate = field(init=False)
     transfers: Transfers = field(init=False)
     deletions: Deletions = field(init=False)
     certificates: Certificates | None = None
     """The certificates that the port shows to clients; None if it speaks plain HTTP."""
 
     def __post_init__(self) -> None:
-        """Make this port's `transfers` and `deletions`."""
+        self.gate = Gate(self.objects, self.replica)
         self.transfers = Transfers(self.objects, self.requests, self.limits)
         self.deletions = Deletions(self.objects)
 
 
+FROM_HEADERS = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
 ContextT_co = TypeVar("ContextT_co", bound=Context, covariant=True)
 
 
 @dataclass(slots=True)
 class Call(Generic[ContextT_co]):
     """One request, decoded. `operation` is the name under which it is counted (`accounting`), once that is known."""
+
+    is_s3: ClassVar[bool] = False
 
     request: web.BaseRequest
     """Its `remote`, `scheme` and `secure` are those of the client, also behind a trusted proxy."""
@@ -57,6 +68,8 @@ class Call(Generic[ContextT_co]):
     operation: str = OTHER
     principal: Principal = STRANGER
     """The sender of the request, once it is authenticated."""
+    permit: Permit = field(init=False)
+    """For the action of the request's route or operation, unless its handler asks the gate itself."""
     extra_headers: dict[str, str] = field(default_factory=dict)
     """Headers that are added to the answer, even if it is an error."""
     audited: tuple[str, str] | None = None
@@ -69,6 +82,25 @@ class Call(Generic[ContextT_co]):
         credentials or rights."""
         self.principal = principal
         CALLER.set(principal.caller)
+
+    def need(
+        self, action: Action, bucket: str = "", key: bytes = b"", version: str | None = None, does: Does = PLAIN
+    ) -> Awaitable[Permit]:  # fmt: skip
+        """Ask the gate for a permit for the sender (`Gate.permit`)."""
+        return self.context.gate.permit(self.principal, action, bucket, key, version, self, does)
+
+    @property
+    def objects(self) -> Objects:
+        """The objects, by way of `permit`."""
+        return self.permit.objects
+
+    def fact(self, key: str) -> str | None:
+        """What the request's connection or headers say for a policy's condition key (`peer.access.facts`)."""
+        if key == "aws:sourceip":
+            return self._connection("aws:SourceIp").remote
+        if key == "aws:securetransport":
+            return str(self._connection("aws:SecureTransport").secure).lower()
+        return self.request.headers.get(FROM_HEADERS[key]) if key in FROM_HEADERS else None
 
     def audit(self, kind: str, about: str = "") -> None:
         """Mark the request for the audit log. A second call replaces the first. `kind` is subject and verb, as in
@@ -84,7 +116,7 @@ class Call(Generic[ContextT_co]):
         """The client's network, and the first 200 characters of its User-Agent."""
         return Origin(network_of(self.request.remote), self.request.headers.get("User-Agent", "")[:200])
 
-    def judged_by(self, key: str) -> web.BaseRequest:
+    def _connection(self, key: str) -> web.BaseRequest:
         """Return the request for a policy's condition `key` about the client's connection. Warns operators if a proxy
         hides that connection."""
         self.context.proxies.warn_if_hidden(self.request, key, believed=self.forwarded)

@@ -30,6 +30,7 @@ import msgpack
 
 from peer.base.caches import remember
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable
+from peer.objects import callers
 from peer.objects.bucketkeys import BucketKeys, KeyId
 from peer.objects.callers import CALLER, JUDGED, OPERATORS
 from peer.objects.heads import ACTIVE, DELETING, ENABLED, NEVER, Bucket, bucket_names
@@ -98,15 +99,31 @@ class Buckets:
         Raises NotFound, and Invalid for a malformed name. Raises Unavailable while the deletion is being decided or the
         settings keep changing. Raises BucketChanged if the request was allowed by rights that have changed
         (RIGHTS-2)."""
-        caller = CALLER.get()
-        if not fresh:
-            known = self._cache.get(name)
-            if known is not None and (caller is None or caller.tenant == known.tenant):
-                return _as_judged(known)
+        opened, judged = JUDGED.get(), None
+        if opened is None:
+            tenant = _tenant()
+        else:
+            judged = opened.get(name)
+            tenant = callers.NOBODY.tenant if judged is None else judged.tenant
+        bucket = None if fresh else self._cache.get(name)
+        if bucket is None or (tenant != bucket.tenant and tenant is not None):
+            bucket = await self._present(name, tenant)
+        if (
+            judged is not None
+            and judged.rights_id != (id := rights_id(bucket))
+            and judged.rights_id is not None
+        ):
+            await judged.judge_again()
+            if judged.rights_id != id:
+                raise BucketChanged(f"the rights in bucket {name!r} changed meanwhile; try again")
+        return bucket
+
+    async def _present(self, name: str, tenant: bytes | None) -> Bucket:
+        """Read an active bucket of this tenant, or with None of any, from its register."""
         check_bucket_name(name)
         for _ in range(CHANGES_MOST):
             bucket = await self._read(name)
-            if bucket is not None and caller is not None and caller.tenant != bucket.tenant:
+            if bucket is not None and tenant not in (None, bucket.tenant):
                 bucket = None
             if bucket is not None and bucket.state == DELETING:
                 bucket = await self._settle(bucket)
@@ -115,9 +132,9 @@ class Buckets:
                     f"bucket {name!r} does not exist; check its name, or create it", code="NoSuchBucket"
                 )
             if not is_changing(bucket):
-                return _as_judged(self._keep(bucket))
+                return self._keep(bucket)
             if (changed := await self._finish_change(bucket)) is not None:
-                return _as_judged(changed)
+                return changed
         raise Unavailable(f"the settings of bucket {name!r} keep changing; try again")
 
     async def create(
@@ -144,8 +161,7 @@ class Buckets:
             existing = await self._settle(existing)
         if existing is not None:
             return self._own(existing), bool(operation) and await self._was_done(name, operation)
-        caller = CALLER.get()
-        tenant = OPERATORS if caller is None else caller.tenant
+        tenant = CALLER.get().tenant
         bucket = Bucket(
             self._new_id(), name, self._env.wall_us(), shards, generation=1, tenant=tenant, more=more
         )
@@ -167,9 +183,8 @@ class Buckets:
         return self._own(winner), stands.done
 
     def _own(self, bucket: Bucket) -> Bucket:
-        """Cache and return the bucket. Raises Conflict instead if there is a caller, and the bucket is another tenant's."""
-        caller = CALLER.get()
-        if caller is not None and caller.tenant != bucket.tenant:
+        """Cache and return the bucket. Raises Conflict instead if the bucket is another tenant's."""
+        if _tenant() not in (None, bucket.tenant):
             raise Conflict(
                 f"the bucket name {bucket.name!r} is taken; names are shared by all tenants, choose another one",
                 code="BucketAlreadyExists",
@@ -218,7 +233,7 @@ class Buckets:
         return bucket if bucket.versioning == versioning else await self.reconfigure(bucket, changed)
 
     async def set_tenant(self, name: str, tenant: bytes) -> Bucket:
-        """Give a bucket to another tenant. The caller must be able to see the bucket (`callers.unrestricted`). When
+        """Give a bucket to another tenant. The caller must be able to see the bucket. When
         this returns, the former one cannot reach its objects, even through a peer that has the old record cached.
         Raises NotFound, Unavailable, and 501 below format level 3."""
         need(self._replica.epoch, 3)
@@ -304,16 +319,16 @@ class Buckets:
         """Return the first `limit` active buckets after the name `after` that the caller may see and whose names
         `knows` accepts; and the `after` of the next page, None at the end. That is the name of the last bucket
         returned, so it reveals no hidden one. Raises Unavailable."""
-        caller = CALLER.get()
+        tenant = _tenant()
         found: list[Bucket] = []
         rest: str | None = after
         rows = limit + 1
         while rest is not None and len(found) <= limit:
-            if caller is None or caller.tenant == OPERATORS:
+            if tenant is None or tenant == OPERATORS:
                 page, rest = await self.page(rest, rows)
             else:
-                page, rest = await self.page_of(caller.tenant, rest, rows, knows)
-            seen = [bucket for bucket in page if caller is None or bucket.tenant == caller.tenant]
+                page, rest = await self.page_of(tenant, rest, rows, knows)
+            seen = [bucket for bucket in page if tenant in (None, bucket.tenant)]
             found += [bucket for bucket in seen if bucket.state == ACTIVE and knows(bucket.name)]
             rows = min(4 * rows, LIST_MOST)  # so that few reads pass many hidden buckets
         return found[:limit], found[limit - 1].name if len(found) > limit else None
@@ -512,13 +527,10 @@ def rights_id(bucket: Bucket) -> str:
     return "" if bucket.more is None else bucket.more.get(RIGHTS, "")
 
 
-def _as_judged(bucket: Bucket) -> Bucket:
-    """Return the bucket. Raises BucketChanged if the request was allowed by other rights than the present ones
-    (RIGHTS-2)."""
-    judged = JUDGED.get()
-    if judged is not None and judged.get(bucket.name, here := rights_id(bucket)) != here:
-        raise BucketChanged(f"the rights in bucket {bucket.name!r} changed meanwhile; try again")
-    return bucket
+def _tenant() -> bytes | None:
+    """The tenant whose buckets the caller finds; None for all."""
+    caller = CALLER.get()
+    return None if caller is callers.SYSTEM else caller.tenant
 
 
 def is_changing(bucket: Bucket) -> bool:

@@ -1,13 +1,13 @@
-"""On whose behalf a request is handled, and which buckets it may see.
+"""On whose behalf work is done, and which buckets it finds.
 
-A surface sets `CALLER` for each request before it uses a bucket, and the tasks that the request starts inherit it.
-`Buckets.find` does not find a bucket of another tenant, wherever the bucket's name came from.
+By default it finds none. The gate (`peer.access.gate`) sets `CALLER` and `JUDGED` for a request, and the tasks that the
+request starts inherit them. Workers say that they act `as_system`.
 """
 
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
-from contextvars import ContextVar, Token
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final
 
@@ -27,50 +27,60 @@ class Caller:
 
 ROOT: Final = Caller()
 NOBODY: Final = Caller(b"nobody")
-"""A caller that sees no bucket."""
-CALLER: Final[ContextVar[Caller | None]] = ContextVar("caller", default=None)
-"""The caller of this request. None stands for this peer itself, whose workers see all buckets."""
+"""A caller that finds no bucket."""
+SYSTEM: Final = Caller()
+"""This peer itself, which finds all buckets and has no quotas. It equals ROOT, so compare with `is`."""
+CALLER: Final[ContextVar[Caller]] = ContextVar("caller", default=SYSTEM)
 ADDRESS: Final[ContextVar[str]] = ContextVar("address", default="")
 """The IP address of the client whose request is handled; "" for this peer itself."""
+
+
+@dataclass(slots=True, eq=False)
+class Judged:
+    """What a bucket's record must say for a request to find it: the `tenant`, and the id of the rights that allowed the
+    request (RIGHTS-2). None stands for any."""
+
+    tenant: bytes | None
+    rights_id: str | None
+
+    async def judge_again(self) -> None:
+        """Called when the bucket has other rights. The request goes on if this takes over their id."""
+
+
+JUDGED: Final[ContextVar[dict[str, Judged] | None]] = ContextVar("judged", default=None)
+"""By name, the only buckets that this request finds. None: those of the caller's tenant."""
 
 
 def user() -> bytes:
     """Return the user for whom this request stores data; b"" for the root key, for unsigned requests and for this peer
     itself."""
-    caller = CALLER.get()
-    return b"" if caller is None else caller.user
+    return CALLER.get().user
 
 
 class _Acting:
-    """Sets another caller within a `with` block. It is a class because a generator takes three times as long, and every
-    request to the S3 port enters one."""
+    """Sets another caller within a `with` block. It is a class because a generator takes three times as long."""
 
-    __slots__ = ("_caller", "_token")
+    __slots__ = ("_caller", "_tokens")
 
-    def __init__(self, caller: Caller | None) -> None:
+    def __init__(self, caller: Caller) -> None:
         self._caller = caller
-        self._token: Token[Caller | None]
 
     def __enter__(self) -> None:
-        """Set CALLER to the other caller."""
-        self._token = CALLER.set(self._caller)
+        self._tokens = CALLER.set(self._caller), JUDGED.set(None)
 
     def __exit__(self, *_: object) -> None:
-        """Restore the previous CALLER."""
-        CALLER.reset(self._token)
+        CALLER.reset(self._tokens[0])
+        JUDGED.reset(self._tokens[1])
 
 
-def unrestricted() -> AbstractContextManager[None]:
-    """Within a `with` block, see the buckets of all tenants. For what operators do with buckets, never for access to
-    the objects in them. The block counts as this peer's own work: it has no user and no quotas."""
-    return _Acting(None)
+def as_system() -> AbstractContextManager[None]:
+    """The permit of the system: within a `with` block, act as SYSTEM. A test of layers lists who may."""
+    return _Acting(SYSTEM)
 
 
-JUDGED: Final[ContextVar[dict[str, str] | None]] = ContextVar("judged", default=None)
-"""By the name of a bucket: the id of the rights that allowed this request (`peer.objects.rights`, RIGHTS-2)."""
+unrestricted = as_system
 
 
 def acting_for(tenant: bytes) -> AbstractContextManager[None]:
-    """Within a `with` block, see the buckets of this tenant in place of the caller's own. The user stays the same. No
-    rights are checked here: check first that the request may do so."""
+    """Within a `with` block, find the buckets of this tenant. The user stays the same. No rights are checked here."""
     return _Acting(Caller(tenant, user()))

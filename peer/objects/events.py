@@ -342,6 +342,6 @@ def _described(found: Version | None) -> Head | None:
 
 
 def _removed() -> str:
-    """Return the family of events for deletions: REMOVED for a client's request, EXPIRED if there is no caller, as when
-    this peer applies a lifecycle rule."""
-    return EXPIRED if callers.CALLER.get() is None else REMOVED
+    """Return the family of events for deletions: REMOVED for a client's request, EXPIRED when this peer
+    applies a lifecycle rule."""
+    return EXPIRED if callers.CALLER.get() is callers.SYSTEM else REMOVED

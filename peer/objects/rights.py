@@ -1,13 +1,13 @@
 """Rights in a bucket: what its tenant allows to others, and what it denies to everybody.
 
-They are a map of texts. Only the surface that sets the texts understands them (`peer.s3.policy`, `peer.s3.acls`). This
+They are a map of texts. Only the rooms above understand them (`peer.access.rules`). This
 module stores the map, and makes sure that every peer obeys a change once it is answered.
 
 RIGHTS-1  The map with one id never changes. It is stored in a setting that has the id in its name, and the bucket's record
     names the id. So a peer that knows the record may cache the map.
 RIGHTS-2  A request is allowed by the map with one id, which `JUDGED` holds. If the request finds another id in the record
-    before it ends, it fails with BucketChanged. Owners refuse requests that act by an old record (BUCKET-3), so no peer acts
-    by rights that were withdrawn.
+    before it ends, it is judged again or fails with BucketChanged. Owners refuse requests that act by an old record
+    (BUCKET-3), so no peer acts by rights that were withdrawn.
 
 A change writes the new map, then the record, and then removes the old map. If a peer dies in between, an unused map is left,
 which is removed with the bucket.
@@ -73,11 +73,12 @@ class Rights:
 
     async def change(self, name: str, changes: Mapping[str, str | None]) -> None:
         """Set these entries of a bucket's rights, such as its policy; None removes one, and the others stay. When this
-        returns, every peer obeys the change. The bucket is removed from this request's `JUDGED`. Raises NotFound,
+        returns, every peer obeys the change. Raises NotFound,
         Invalid if the rights together exceed `settings.MOST_BYTES`, Unavailable, and 501 below format level 3. After
         Unavailable the change may have taken effect."""
         need(self._replica.epoch, LEVEL)
-        (JUDGED.get() or {}).pop(name, None)  # so that this request does not fail because of its own change
+        if (judged := (JUDGED.get() or {}).get(name)) is not None:
+            judged.rights_id = None  # so that this request does not fail because of its own change
         for _ in range(TRIES):
             bucket, rights = await self.judging(name, fresh=True)
             merged = {part: text for part, text in ({**rights, **changes}).items() if text is not None}

@@ -6,9 +6,7 @@ requests for them, raise S3Error or the errors of `peer.errors`, which `server` 
 
 server        the port: from a request to its handler
 routes        method and parameters -> operation and handler
-access        which rights each operation needs
-rights        what a sender may do in a bucket, by its policy and by ACLs
-policy        bucket policies as documents: what they allow and deny
+access        tells the gate (`peer.access`) what a request is about to do
 context       what the operations use of a peer, and one request
 buckets       the service and its buckets
 objects       put, get, head and delete objects

@@ -1,99 +1,69 @@
-"""Which rights an operation needs. `peer.s3.rights` decides whether the sender has them.
+"""Tells the gate (`peer.access`) what an S3 request is about to do.
 
-Keys in a body or a header (DeleteObjects, the source of a copy) are checked by their handlers.
+Keys in a body or a header (DeleteObjects, a form, the source of a copy) are asked for by their handlers.
 """
 
 from __future__ import annotations
 
-from peer.accounts.principal import READ, WRITE
-from peer.objects.callers import JUDGED
+from peer.access.actions import Action
+from peer.access.facts import PLAIN, Does
+from peer.access.gate import Forbidden
 from peer.objects.locks import Default
-from peer.s3 import acls, encryption, locks
+from peer.s3 import acls, encryption, locks, tagging
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.objects import OVERRIDES
-from peer.s3.rights import ALSO, OF_POLICY, enter, enter_own, find_where
-from peer.s3.routes import Operation
 
-OF_VERSIONS = frozenset(
-    ("GetObject", "DeleteObject", "GetObjectAcl", "PutObjectAcl", "GetObjectAttributes")
-) | frozenset(f"{verb}ObjectTagging" for verb in ("Get", "Put", "Delete"))
-"""Actions that have another name if the request names a version."""
-
-
-async def check_access(call: S3Call, operation: Operation) -> None:
-    """Check that the sender may use the operation, set `call.where`, and let the request act for the bucket's tenant.
-    Raises S3Error or Denied if it may not, and NotFound if the bucket is missing.
-
-    ListBuckets and CreateBucket need a signature, and leave `call.where` None. For an operation without an action
-    (PostObject, DeleteObjects), this only looks up the bucket (`find_where`): the handler must check the rights.
-    """
-    principal, action = call.principal, operation.action
-    signed = call.signed.access_key is not None
-    if not call.bucket or action == "CreateBucket":
-        if not signed:
-            raise S3Error("AccessDenied")
-        if call.bucket:
-            principal.need(WRITE, call.bucket)
-        return
-    if action and call.method not in ("GET", "HEAD") and _needs_present_record(call):
-        await find_where(call, call.bucket, fresh=True)  # renews the cache
-    if action and enter_own(call):
-        return
-    JUDGED.set({})
-    if not action:
-        call.where = await find_where(call, call.bucket, fresh=True)
-        return
-    if signed and principal.grants is not None:
-        _check_key(call, operation)
-    where = await enter(call, *_actions(call, action))
-    if action in OF_POLICY and not where.own:
-        raise S3Error(
-            "MethodNotAllowed", "Only the bucket's own tenant may use its policy.", Method=call.method
-        )
-    if not signed and not call.query.keys().isdisjoint(OVERRIDES):
-        raise S3Error(
-            "InvalidRequest", "Request specific response headers cannot be used for anonymous GET requests."
-        )
+ALSO = {
+    acls.HEADER: Action.PutObjectAcl,
+    tagging.HEADER: Action.PutObjectTagging,
+    locks.MODE: Action.PutObjectRetention,
+    locks.HOLD: Action.PutObjectLegalHold,
+}
+"""Header of a request that writes an object -> the action that it needs in addition."""
 
 
-def _actions(call: S3Call, action: str) -> list[str]:
-    """All actions that a request needs for the `action` of its operation. An ACL is asked for the first."""
-    actions = ["GetObject", action] if action == "GetObjectAttributes" else [action]
-    if action in OF_VERSIONS and "versionId" in call.query:
-        return [one.replace("Object", "ObjectVersion") for one in actions]
-    if action == "PutObject":
-        actions += [besides for header, besides in ALSO.items() if header in call.headers]
-    return actions
+async def enter(call: S3Call, action: Action) -> None:
+    """Set `call.permit` for the action on the request's bucket and key."""
+    reads, query = call.method in ("GET", "HEAD"), call.query
+    if not reads and call.key and _needs_present_record(call):
+        await call.context.gate.look(call.bucket, fresh=True)  # renews the cache
+    does = PLAIN if reads and not query else _does(call, action)
+    try:
+        call.permit = await call.need(action, call.bucket, call.key, query.get("versionId"), does)
+    except Forbidden as error:
+        if error.status == 405:
+            raise S3Error(error.code, str(error), Method=call.method) from None
+        raise
+
+
+def _does(call: S3Call, action: Action) -> Does:
+    """What the request does, as far as its query and headers say it."""
+    headers, query = call.headers, call.query
+    if action is Action.PutObject:
+        also = tuple([besides for header, besides in ALSO.items() if header in headers])
+        copies = "x-amz-copy-source" in headers and headers.get("x-amz-tagging-directive") != "REPLACE"
+        if not (also or copies or query):
+            return PLAIN
+        return Does(tags_later=copies, upload=query.get("uploadId", ""), also=also)
+    return Does(
+        tags_later=action is Action.PutObjectTagging,
+        upload=query.get("uploadId", ""),
+        prefix=query["prefix"].encode("utf-8", "surrogateescape") if "prefix" in query else None,
+        also=(Action.GetObject,) if action is Action.GetObjectAttributes else (),
+    )
 
 
 def _needs_present_record(call: S3Call) -> bool:
-    """Whether the bucket's cached record has to be read anew before a write is judged; False if none is cached.
+    """Whether the bucket's cached record has to be read anew before a write of an object is judged.
 
-    Most writes need not, because the object's owners notice an outdated record (RIGHTS-2). Two kinds may never reach these
-    owners: a change of the bucket itself, and a write with an ACL, a lock or encryption, which the old record could refuse.
+    Most writes need not, because the object's owners notice an outdated record (RIGHTS-2). One with an ACL, a lock or
+    encryption may never reach them, because the old record could refuse it.
     """
-    headers, cached = call.headers, call.context.objects.buckets.known(call.bucket)
-    if cached is None:
-        return False  # it is read anyway
-    if not call.key or "acl" in call.query or headers.get(acls.HEADER, "private") != "private":
+    headers = call.headers
+    if "acl" in call.query or headers.get(acls.HEADER, "private") != "private":
         return True
-    if (locks.MODE in headers or locks.HOLD in headers) and Default.of(cached) is None:
-        return True
-    return encryption.HEADER in headers and not cached.key_number
-
-
-def _check_key(call: S3Call, operation: Operation) -> None:
-    """Raise Denied unless the grants of the sender's access key allow the operation."""
-    principal = call.principal
-    action = READ if call.method in ("GET", "HEAD") else WRITE
-    if call.key:
-        principal.need(action, call.bucket, call.key)
-        if operation.action == "PutObjectAcl":  # a key that can publish an object can read it
-            principal.need(READ, call.bucket, call.key)
-    elif action == READ and ("prefix" in operation.takes):
-        principal.need(READ, call.bucket, call.query.get("prefix", "").encode("utf-8", "surrogateescape"))
-    elif action == WRITE and operation.action not in ("PutObject", "DeleteObject"):
-        principal.need_whole(call.bucket)
-    elif action == WRITE or operation.counted != "bucket" or not principal.knows(call.bucket):
-        principal.need(action, call.bucket)
+    locked, encrypted = locks.MODE in headers or locks.HOLD in headers, encryption.HEADER in headers
+    cached = call.context.gate.cached(call.bucket) if locked or encrypted else None
+    return cached is not None and (
+        (locked and Default.of(cached) is None) or (encrypted and not cached.key_number)
+    )

@@ -7,33 +7,29 @@ A bucket and every object in it belong to the bucket's tenant, whichever user up
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 
 from aiohttp import web
 
+from peer.access.rules import (
+    BLOCK_ACLS,
+    CANNED,
+    ENFORCED,
+    OWNER_ALONE,
+    OWNERSHIP,
+    SAME,
+    SIGNED_ONLY,
+    acl_of,
+    blocks,
+)
 from peer.objects.heads import ACL
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.rights import (
-    BLOCK_ACLS,
-    CANNED,
-    ENFORCED,
-    OWNERSHIP,
-    SIGNED_ONLY,
-    Stored,
-    acl_of,
-    blocks,
-    need_stored,
-)
 from peer.s3.versions import version_header, version_of
 from peer.s3.xml import Node, Xml, element, malformed
 
 HEADER = "x-amz-acl"
 OWNERSHIP_HEADER = "x-amz-object-ownership"
-OWNER_ALONE = "bucket-owner-full-control"
-SAME = {OWNER_ALONE: "private", "bucket-owner-read": "private"}
-"""ACLs that change nothing, because objects belong to the owner of the bucket."""
 OWNERSHIPS = ("BucketOwnerPreferred", "ObjectWriter", ENFORCED)
 _INSTANCE = "http://www.w3.org/2001/XMLSchema-instance"
 _CANONICAL = re.compile("[0-9a-f]{64}")
@@ -54,14 +50,9 @@ def canned(call: S3Call) -> str:
     acl = SAME.get(given, given)
     if acl not in CANNED:
         raise S3Error("InvalidArgument", ArgumentName=HEADER, ArgumentValue=given[:80])
-    if given != OWNER_ALONE and _rights(call).get(OWNERSHIP) == ENFORCED:
+    if given != OWNER_ALONE and call.permit.rights.get(OWNERSHIP) == ENFORCED:
         raise S3Error("AccessControlListNotSupported")
     return _allowed(call, acl)
-
-
-def _rights(call: S3Call) -> Mapping[str, str]:
-    """The bucket's access settings (`Where.rights`), such as policy and ACL; {} during CreateBucket."""
-    return {} if call.where is None else call.where.rights
 
 
 def _allowed(call: S3Call, acl: str) -> str:
@@ -69,9 +60,9 @@ def _allowed(call: S3Call, acl: str) -> str:
     BucketOwnerEnforced or BlockPublicAcls."""
     if acl == "private":
         return ""
-    if _rights(call).get(OWNERSHIP) == ENFORCED:
+    if call.permit.rights.get(OWNERSHIP) == ENFORCED:
         raise S3Error("AccessControlListNotSupported")
-    if BLOCK_ACLS in blocks(_rights(call)):
+    if BLOCK_ACLS in blocks(call.permit.rights):
         raise S3Error(
             "AccessDenied", "The ACL is public, and the bucket's BlockPublicAcls prevents such ACLs."
         )
@@ -91,7 +82,7 @@ async def _asked(call: S3Call) -> str:
     given = {_grant(grant) for grant in listed.all("Grant")}
     for acl in CANNED:
         if given == {(_group(acl), one) for one in CANNED[acl]} | {(call.owner, "FULL_CONTROL")}:
-            await need_stored(call, Stored(acl=acl))
+            await call.stores(acl=acl)
             return _allowed(call, acl)
     raise S3Error(
         "NotImplemented", "Atoll implements only canned ACLs; use a bucket policy for other grants."
@@ -126,8 +117,8 @@ async def _acl_answer(call: S3Call, acl: str) -> web.Response:
     """Return the answer that lists the grants of a canned ACL. Unlike other answers, it has the owner's DisplayName,
     which clients show."""
     tenant = None
-    if call.where is not None:
-        tenant = await call.context.accounts.tenants.fresh.get(call.where.bucket.tenant)
+    if call.permit.bucket is not None:
+        tenant = await call.context.accounts.tenants.fresh.get(call.permit.bucket.tenant)
     known = element("ID", call.owner), element("DisplayName", "" if tenant is None else tenant.name)
     grants = [_granted("Group", element("URI", _group(acl)), permission) for permission in CANNED[acl]]
     grants.append(_granted("CanonicalUser", Xml("".join(known)), "FULL_CONTROL"))
@@ -147,19 +138,19 @@ def _granted(kind: str, grantee: Xml, permission: str) -> Xml:
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetBucketAcl."""
-    _, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
+    _, rights = await call.objects.rights.judging(call.bucket, fresh=True)
     return await _acl_answer(call, rights.get(ACL, "private"))
 
 
 async def put(call: S3Call) -> web.StreamResponse:
     """PutBucketAcl, only for grants that equal a canned ACL."""
-    await call.context.objects.rights.change(call.bucket, {ACL: await _asked(call) or None})
+    await call.objects.rights.change(call.bucket, {ACL: await _asked(call) or None})
     return web.Response()
 
 
 async def get_of_object(call: S3Call) -> web.StreamResponse:
     """GetObjectAcl."""
-    found = await call.context.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
+    found = await call.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
     answer = await _acl_answer(call, acl_of(found.head))
     answer.headers.update(await version_header(call, found.head.version))
     return answer
@@ -168,13 +159,13 @@ async def get_of_object(call: S3Call) -> web.StreamResponse:
 async def put_of_object(call: S3Call) -> web.StreamResponse:
     """PutObjectAcl, only for grants that equal a canned ACL."""
     acl = await _asked(call)
-    head = await call.context.objects.set_acl(call.bucket, call.key, acl, version_of(call))
+    head = await call.objects.set_acl(call.bucket, call.key, acl, version_of(call))
     return web.Response(headers=await version_header(call, head.version))
 
 
 async def get_ownership(call: S3Call) -> web.StreamResponse:
     """GetBucketOwnershipControls. Raises S3Error if the bucket has none."""
-    _, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
+    _, rights = await call.objects.rights.judging(call.bucket, fresh=True)
     if OWNERSHIP not in rights:
         raise S3Error("OwnershipControlsNotFoundError", BucketName=call.bucket)
     return xml_answer("OwnershipControls", element("Rule", element("ObjectOwnership", rights[OWNERSHIP])))
@@ -186,9 +177,9 @@ async def put_ownership(call: S3Call) -> web.StreamResponse:
     rule = asked.one("Rule")
     ownership = None if rule is None else rule.get("ObjectOwnership")
     checked = checked_ownership(ownership)
-    if checked == ENFORCED and ACL in _rights(call):
+    if checked == ENFORCED and ACL in call.permit.rights:
         raise S3Error("InvalidBucketAclWithObjectOwnership")
-    await call.context.objects.rights.change(call.bucket, {OWNERSHIP: checked})
+    await call.objects.rights.change(call.bucket, {OWNERSHIP: checked})
     return web.Response()
 
 
@@ -201,5 +192,5 @@ def checked_ownership(name: str | None) -> str:
 
 async def delete_ownership(call: S3Call) -> web.StreamResponse:
     """DeleteBucketOwnershipControls."""
-    await call.context.objects.rights.change(call.bucket, {OWNERSHIP: None})
+    await call.objects.rights.change(call.bucket, {OWNERSHIP: None})
     return web.Response(status=NO_CONTENT)

@@ -29,7 +29,7 @@ async def get(call: S3Call) -> web.StreamResponse:
     if not asked or not asked <= set(ATTRIBUTES):
         raise S3Error("InvalidArgument", "Invalid attribute name specified.", ArgumentName=ASKED)
     try:
-        found = await call.context.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
+        found = await call.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
     except DeleteMarker as marker:
         return marker_answer(call, marker)
     head = found.head
@@ -51,7 +51,7 @@ async def get(call: S3Call) -> web.StreamResponse:
 async def _parts(call: S3Call, head: Head) -> Xml | None:
     """Return the ObjectParts element with the page of parts that the request selects (MARKER, LIMIT); None if the
     object was not uploaded in parts."""
-    parts = await call.context.objects.multipart.parts_of(head)
+    parts = await call.objects.multipart.parts_of(head)
     if not parts:
         return None
     after, limit = call.number(MARKER, 0, 0, MOST), limit_of(call, LIMIT)

@@ -6,6 +6,7 @@ import re
 
 from aiohttp import web
 
+from peer.access.rules import ENFORCED, OWNERSHIP
 from peer.objects.buckets import LIST_MOST
 from peer.objects.heads import ACL, ENABLED, Bucket
 from peer.objects.levels import need
@@ -16,7 +17,6 @@ from peer.s3.context import REGION, S3Call
 from peer.s3.errors import S3Error
 from peer.s3.locks import is_wanted
 from peer.s3.retries import operation_id
-from peer.s3.rights import ENFORCED, OWNERSHIP
 from peer.s3.tagging import MOST_OF_BUCKET, listed_tags, tag_bucket
 from peer.s3.xml import element
 
@@ -64,9 +64,9 @@ async def _buckets(call: S3Call, after: str, prefix: str, most: int) -> list[Buc
     found: list[Bucket] = []
     rest: str | None = after
     while rest is not None and (not most or len(found) < most):
-        page, rest = await call.context.objects.buckets.list(rest, LIST_MOST)
+        page, rest = await call.objects.buckets.list(rest, LIST_MOST)
         matching = [bucket for bucket in page if bucket.name.startswith(prefix)]
-        known = [bucket for bucket in matching if call.principal.knows(bucket.name)]
+        known = [bucket for bucket in matching if call.permit.shows(bucket.name)]
         found += known
         if page and len(matching) < len(page):
             break
@@ -103,17 +103,17 @@ async def create(call: S3Call) -> web.StreamResponse:
         need(call.context.replica.epoch, LEVEL)
     if tags:
         need(call.context.replica.epoch, 2)
-    tenants, buckets = call.context.accounts.tenants, call.context.objects.buckets
+    tenants, buckets = call.context.accounts.tenants, call.objects.buckets
     _, created = await tenants.create_bucket(buckets, call.bucket, operation=operation_id(call))
     if not created:
         raise S3Error("BucketAlreadyOwnedByYou", BucketName=call.bucket)
     if (
         with_locks and Default.of(await buckets.find(call.bucket, fresh=True)) is None
     ):  # a retry resets nothing
-        await call.context.objects.buckets.set_versioning(call.bucket, ENABLED)
-        await call.context.objects.set_locks(call.bucket, Default())
+        await call.objects.buckets.set_versioning(call.bucket, ENABLED)
+        await call.objects.set_locks(call.bucket, Default())
     if any(wished.values()):
-        await call.context.objects.rights.change(call.bucket, wished)
+        await call.objects.rights.change(call.bucket, wished)
     if tags:
         await tag_bucket(call, tags)
     return web.Response(headers={"Location": f"/{call.bucket}"})
@@ -121,18 +121,18 @@ async def create(call: S3Call) -> web.StreamResponse:
 
 async def head(call: S3Call) -> web.StreamResponse:
     """HeadBucket."""
-    await call.context.objects.buckets.find(call.bucket, fresh=True)
+    await call.objects.buckets.find(call.bucket, fresh=True)
     return web.Response(headers={REGION_HEADER: REGION, "x-amz-access-point-alias": "false"})
 
 
 async def location(call: S3Call) -> web.StreamResponse:
     """GetBucketLocation: an empty element, which means us-east-1. Raises NotFound if the bucket does not exist."""
-    await call.context.objects.buckets.find(call.bucket, fresh=True)
+    await call.objects.buckets.find(call.bucket, fresh=True)
     return xml_answer("LocationConstraint")
 
 
 async def delete(call: S3Call) -> web.StreamResponse:
     """DeleteBucket. Raises Conflict (BucketNotEmpty) if the bucket has a version or a delete marker. Unfinished uploads
     do not prevent the deletion."""
-    await call.context.objects.buckets.delete(call.bucket)
+    await call.objects.buckets.delete(call.bucket)
     return web.Response(status=NO_CONTENT)

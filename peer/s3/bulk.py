@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from aiohttp import web
 
-from peer.accounts.principal import WRITE
+from peer.access.actions import Action
 from peer.errors import AtollError, Unavailable
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion
 from peer.objects.store import Deleted
 from peer.s3.answers import xml_answer
-from peer.s3.context import S3Call, Where
+from peer.s3.context import S3Call
 from peer.s3.errors import S3Error, translated
 from peer.s3.headers import as_stored
 from peer.s3.locks import may_bypass
 from peer.s3.retries import operation_id
-from peer.s3.rights import act_there, guarded, may
 from peer.s3.versions import checked
 from peer.s3.xml import Node, Xml, element
 
@@ -37,34 +34,24 @@ async def delete_objects(call: S3Call) -> web.StreamResponse:
     unwanted = [_unwanted(entry) for entry in asked.all("Object")]
     if not 1 <= len(unwanted) <= MOST:
         raise S3Error("MalformedXML")
-    assert call.where is not None, "the request names a bucket"
-    allowed = [await _may_delete(call, call.where, one) for one in unwanted]
-    done: Iterator[Deleted | AtollError] = iter(())
-    if any(allowed):
-        act_there(call, call.where)
-        wanted = [
-            one._replace(
-                conditions=guarded(call, one.key, one.conditions),
-                bypass=await may_bypass(call, one.key, one.version),
-            )
-            for one, yes in zip(unwanted, allowed, strict=True)
-            if yes
-        ]
-        done = iter(await call.context.deletions.run(call.bucket, wanted, operation_id(call)))
-    results = [next(done) if yes else S3Error("AccessDenied") for yes in allowed]
+    gate, who = call.context.gate, call.principal
+    permits = [
+        await gate.offer(who, Action.DeleteObject, call.bucket, one.key, one.version, call)
+        for one in unwanted
+    ]
+    wanted = [
+        one._replace(conditions=permit.guard(one.conditions), bypass=await may_bypass(call, permit))
+        for one, permit in zip(unwanted, permits, strict=True)
+        if permit
+    ]
+    first = next(filter(None, permits), None)
+    done = iter(await first.deletions.run(call.bucket, wanted, operation_id(call)) if first else ())
+    results = [next(done) if permit else S3Error("AccessDenied") for permit in permits]
     for result in results:
         if isinstance(result, Unavailable):
             raise result
     told = (_result(one, result, quiet) for one, result in zip(unwanted, results, strict=True))
     return xml_answer("DeleteResult", *(one for one in told if one is not None))
-
-
-async def _may_delete(call: S3Call, where: Where, unwanted: Deletion) -> bool:
-    """Whether the sender may delete this key. Raises Denied if the grants of the access key do not cover it."""
-    if call.signed.access_key is not None:
-        call.principal.need(WRITE, call.bucket, unwanted.key)
-    action = "DeleteObject" if unwanted.version is None else "DeleteObjectVersion"
-    return await may(call, where, action, unwanted.key, version=unwanted.version)
 
 
 def _unwanted(entry: Node) -> Deletion:

@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
+from typing import ClassVar
 
 from multidict import CIMultiDict
 
+from peer.access.facts import PAYLOAD_KEY
+from peer.access.policy import COPY_SOURCE, OF_LISTINGS, REQUEST_TAG, spelled
+from peer.access.rules import owner_of
 from peer.http import context
+from peer.http.urls import parse_query
 from peer.notifications.targets import Targets
-from peer.objects.heads import Bucket
-from peer.replication.replica import Replica
 from peer.s3.checksums import HEADER_PREFIX
 from peer.s3.errors import S3Error
 from peer.s3.payload import S3Body
-from peer.s3.signature import Headers, Signed
+from peer.s3.signature import UNSIGNED, Headers, Signed
 from peer.s3.xml import MAX_BYTES, Node, read
 
 REGION = "us-east-1"
@@ -27,7 +28,6 @@ REGION = "us-east-1"
 class S3Context(context.Context):
     """The S3 port of one peer."""
 
-    replica: Replica
     targets: Targets
     domain: str = ""
     """Requests to BUCKET.DOMAIN are for that bucket; "": only the path names buckets."""
@@ -41,27 +41,6 @@ class S3Context(context.Context):
         return bucket if dot and not rest else ""
 
 
-@lru_cache(1000)
-def owner_of(cluster_id: str, tenant: bytes) -> str:
-    """The canonical id of a tenant: 64 hex digits, the same on every peer."""
-    return hashlib.sha256(f"{tenant.hex() or 'root'} of {cluster_id}".encode()).hexdigest()
-
-
-@dataclass(slots=True)
-class Where:
-    """A bucket and its rights at the time of a request."""
-
-    bucket: Bucket
-    rights: Mapping[str, str]
-    """What is set there (`peer.s3.rights`)."""
-    own: bool
-    """Whether it belongs to the tenant that has signed the request."""
-    actions: tuple[str, ...] = ()
-    """The actions for which the request was admitted; () if there was nothing to check."""
-    by_acl: frozenset[bytes] = frozenset()
-    """The keys that only the bucket's ACL lets the sender write or delete."""
-
-
 @dataclass(slots=True)
 class S3Call(context.Call[S3Context]):
     """One request. The server sets the fields below before it calls a handler. `bucket` and `key` are empty if the
@@ -70,14 +49,37 @@ class S3Call(context.Call[S3Context]):
     signed: Signed = field(init=False)
     bucket: str = field(init=False)
     key: bytes = field(init=False)
-    where: Where | None = None
-    """The bucket and its rights, once `check_access` has run; None for ListBuckets and CreateBucket."""
+
+    is_s3: ClassVar[bool] = True
+
+    def fact(self, key: str) -> str | None:
+        """As `Call.fact`, and for the condition keys that stand for S3's headers and parameters."""
+        if key.startswith(REQUEST_TAG):
+            return parse_query(self.headers.get("x-amz-tagging", "")).get(key.removeprefix(REQUEST_TAG))
+        name = key.removeprefix("s3:")
+        if not name.startswith("x-amz-"):
+            return self.query.get(name) if key in OF_LISTINGS else context.Call.fact(self, key)
+        given = self.headers.get(name)
+        if key == COPY_SOURCE:
+            return given and spelled(given.replace("*", "%2A"))
+        payload = self.signed.payload
+        return UNSIGNED if given and key == PAYLOAD_KEY and not (payload.sha256 or payload.chunked) else given
+
+    async def stores(self, *, tags: Mapping[str, str] | None = None, acl: str | None = None) -> None:
+        """Ask the gate again, now that the handler knows which tags or ACL the request stores (ACCESS-3)."""
+        ask = self.permit.ask
+        does = ask.does._replace(tags=tags, tags_later=False, acl=acl)
+        self.permit = await self.need(ask.action, ask.bucket, ask.key, ask.version, does)
 
     @property
     def owner(self) -> str:
         """The canonical id of the tenant that owns the bucket. For ListBuckets and CreateBucket, that of the sender's
         tenant."""
-        tenant = self.principal.caller.tenant if self.where is None else self.where.bucket.tenant
+        bucket = self.permit.bucket
+        return self.id_of(self.principal.caller.tenant if bucket is None else bucket.tenant)
+
+    def id_of(self, tenant: bytes) -> str:
+        """The canonical id of a tenant."""
         return owner_of(self.context.replica.epoch.cluster_id, tenant)
 
     @property

@@ -10,12 +10,11 @@ from typing import NamedTuple
 from aiohttp import web
 from multidict import CIMultiDict
 
-from peer.accounts.principal import READ
+from peer.access.actions import Action
 from peer.base.etag import shown_etag
 from peer.errors import Invalid, NotFound
 from peer.http.ranges import Span
 from peer.http.urls import decode_segment
-from peer.objects.callers import acting_for, unrestricted
 from peer.objects.copies import Changes
 from peer.objects.heads import Found
 from peer.objects.store import DeleteMarker
@@ -23,13 +22,12 @@ from peer.s3 import encryption
 from peer.s3.acls import canned
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.checksums import Algorithm, Hasher, algorithm, encoded
-from peer.s3.context import S3Call, owner_of
+from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.headers import described, read_conditions, sum_elements, sums_of, write_conditions
 from peer.s3.lifecycle import expiration
 from peer.s3.locks import lock_in
 from peer.s3.retries import operation_id
-from peer.s3.rights import Stored, guarded, hides, need, need_stored
 from peer.s3.tagging import tags_of
 from peer.s3.versions import VERSION_ID, checked, new_version, version_header
 from peer.s3.xml import element
@@ -80,23 +78,20 @@ async def find_source(call: S3Call, named: Source) -> Found:
     """Return the object to copy. Raises Denied or S3Error if the sender may not read it; S3Error if a condition on the
     source fails, or if the named version is a delete marker; NotFound, Unavailable. A missing object is AccessDenied
     for a sender outside the bucket's tenant that may not list it (ACCESS-1)."""
-    if call.signed.access_key is not None:
-        call.principal.need(READ, named.bucket, named.key)
-    action = "GetObject" if named.version is None else "GetObjectVersion"
-    where = await need(call, named.bucket, action, key=named.key, version=named.version)
-    owner = owner_of(call.context.replica.epoch.cluster_id, where.bucket.tenant)
+    permit = await call.need(Action.GetObject, named.bucket, named.key, named.version)
+    assert permit.bucket is not None, "the action is about a bucket"
+    owner = call.id_of(permit.bucket.tenant)
     if call.headers.get(EXPECTED_OWNER, owner) != owner:
         raise S3Error("AccessDenied")
     try:
-        with acting_for(where.bucket.tenant):
-            found = await call.context.objects.find(named.bucket, named.key, version=named.version)
+        found = await permit.objects.find(named.bucket, named.key, version=named.version)
     except NotFound as error:
         if isinstance(error, DeleteMarker) and named.version is not None:
             raise S3Error(
                 "InvalidRequest",
                 "The source of a copy request may not specifically refer to a delete marker by version id.",
             ) from None
-        if await hides(call, where, named.key):
+        if await permit.hides_missing():
             raise S3Error("AccessDenied") from None
         raise
     wanted = CIMultiDict(
@@ -125,7 +120,7 @@ async def copy(call: S3Call) -> web.StreamResponse:
         )
     found = await find_source(call, named)
     if changes.tags is None:
-        await need_stored(call, Stored(tags=found.head.tags or {}))
+        await call.stores(tags=found.head.tags or {})
     if found.head.size > LARGEST_COPY:
         raise S3Error(
             "InvalidRequest",
@@ -135,12 +130,12 @@ async def copy(call: S3Call) -> web.StreamResponse:
     if wanted is not None and wanted.name not in sums_of(found.head):
         sums = await sums_of_span(call, found, Span(0, found.head.size, False), {wanted})
         changes = changes._replace(sums=sums)
-    head = await call.context.objects.copies.copy(
+    head = await call.objects.copies.copy(
         found,
         call.bucket,
         call.key,
         changes,
-        conditions=guarded(call, call.key, write_conditions(call.headers)),
+        conditions=call.permit.guard(write_conditions(call.headers)),
         operation=operation_id(call),
     )
     answer = xml_answer(
@@ -156,7 +151,7 @@ async def copy(call: S3Call) -> web.StreamResponse:
 
 async def sums_of_span(call: S3Call, found: Found, span: Span, wanted: Iterable[Algorithm]) -> dict[str, str]:
     """Read a range of an object, and return {algorithm: checksum}. Raises as `Objects.read`."""
-    objects, hashers = call.context.objects, {one.name: one.new() for one in wanted}
+    objects, hashers = call.objects, {one.name: one.new() for one in wanted}
     async with aclosing(objects.read(found, span.start, span.stop)) as pieces:
         async for view, release in pieces:
             try:
@@ -174,8 +169,7 @@ def _update(hashers: Iterable[Hasher], view: memoryview) -> None:
 
 async def source_version(call: S3Call, named: Source, found: Found) -> dict[str, str]:
     """The header with the version that was copied; {} if the source bucket never kept versions."""
-    with unrestricted():
-        told = await version_header(call, found.head.version, named.bucket)
+    told = await version_header(call, found.head.version, named.bucket)
     return {"x-amz-copy-source-version-id": told[VERSION_ID]} if told else {}
 
 

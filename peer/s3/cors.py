@@ -14,11 +14,10 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from peer.objects.callers import unrestricted
+from peer.access.policy import Pattern
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import S3Error
-from peer.s3.policy import Pattern
 from peer.s3.signature import Headers
 from peer.s3.xml import Node, element, malformed
 
@@ -72,8 +71,7 @@ async def headers_for(
     names = [name for part in asked.split(",") if (name := part.strip())]
     method = headers.get(WISHED_METHOD, method)
     for fresh in (True,) if asks else (False, True):  # cached rules may be outdated
-        with unrestricted():
-            _, rights = await context.objects.rights.judging(bucket, fresh=fresh)
+        _, rights = await context.gate.look(bucket, fresh=fresh)
         fitting = (one for one in _rules(rights.get(CORS, "[]")) if one.fits(origin, method, names))
         if (rule := next(fitting, None)) is not None:
             break
@@ -116,7 +114,7 @@ def _rules(text: str) -> tuple[Rule, ...]:
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetBucketCors. Raises S3Error if the bucket has no rules."""
-    _, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
+    _, rights = await call.objects.rights.judging(call.bucket, fresh=True)
     if CORS not in rights:
         raise S3Error("NoSuchCORSConfiguration", BucketName=call.bucket)
     return xml_answer(
@@ -143,13 +141,13 @@ async def put(call: S3Call) -> web.StreamResponse:
     rules = [_rule(node) for node in asked.all("CORSRule")]
     if not 1 <= len(rules) <= MOST:
         raise malformed(f"a bucket has 1 to {MOST} rules")
-    await call.context.objects.rights.change(call.bucket, {CORS: json.dumps(rules)})
+    await call.objects.rights.change(call.bucket, {CORS: json.dumps(rules)})
     return web.Response()
 
 
 async def delete(call: S3Call) -> web.StreamResponse:
     """DeleteBucketCors."""
-    await call.context.objects.rights.change(call.bucket, {CORS: None})
+    await call.objects.rights.change(call.bucket, {CORS: None})
     return web.Response(status=NO_CONTENT)
 
 

@@ -55,7 +55,7 @@ async def delete(call: S3Call) -> web.StreamResponse:
 async def confirm(call: S3Call) -> None:
     """Raise S3Error (NotImplemented) if a write asks for an encryption that the bucket does not have."""
     if (wanted := call.headers.get(HEADER)) is not None:
-        _confirm(await call.context.objects.buckets.find(call.bucket), wanted)
+        _confirm(await call.objects.buckets.find(call.bucket), wanted)
 
 
 def header_for(source: Head | Bucket) -> dict[str, str]:
@@ -65,7 +65,7 @@ def header_for(source: Head | Bucket) -> dict[str, str]:
 
 async def _bucket(call: S3Call) -> Bucket:
     """Read the request's bucket, bypassing the cache."""
-    return await call.context.objects.buckets.find(call.bucket, fresh=True)
+    return await call.objects.buckets.find(call.bucket, fresh=True)
 
 
 def _confirm(bucket: Bucket, wanted: str) -> None:

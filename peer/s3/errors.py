@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from peer.access.gate import Forbidden
+from peer.access.policy import PolicyError
 from peer.errors import AtollError, Conflict, NotFound, Refused, Unavailable
 from peer.http.errors import error_headers
 from peer.s3.xml import XML_TYPE, document, element
@@ -183,6 +185,10 @@ def translated(error: AtollError) -> S3Error:
     """
     if isinstance(error, S3Error):
         return error
+    if isinstance(error, Forbidden):
+        return S3Error(error.code)  # strangers learn nothing about the bucket's rules
+    if isinstance(error, PolicyError):
+        return S3Error(error.code, str(error))
     if isinstance(error, Unavailable | Refused):
         return S3Error("SlowDown", sentence(error))
     code = TRANSLATIONS.get(error.code, error.code)

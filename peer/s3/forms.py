@@ -18,12 +18,14 @@ from aiohttp import web
 from aiohttp.multipart import BodyPartReader, MultipartReader
 from multidict import CIMultiDict
 
-from peer.accounts.principal import WRITE
+from peer.access.actions import Action
+from peer.accounts.principal import STRANGER
 from peer.http.bodies import BODY_ERRORS, Body
 from peer.http.dispositions import names_in
 from peer.http.formparts import FormPart
 from peer.objects.tags import MOST
 from peer.s3 import tagging
+from peer.s3.access import enter
 from peer.s3.acls import HEADER as ACL_HEADER
 from peer.s3.answers import NO_CONTENT, object_url
 from peer.s3.checksums import HEADER_PREFIX
@@ -33,7 +35,6 @@ from peer.s3.errors import S3Error
 from peer.s3.headers import check_headers
 from peer.s3.objects import LARGEST_PUT, store
 from peer.s3.payload import S3Body
-from peer.s3.rights import ALSO, enter
 from peer.s3.senders import known_sender
 from peer.s3.signature import HEADERS_IN_QUERY, Payload, Signed, authenticate_form
 from peer.s3.xml import XML_TYPE, document, element, read
@@ -125,9 +126,9 @@ async def _store(call: S3Call, fields: dict[str, str], part: FormPart, filename:
     headers = _headers(fields)
     check_headers(headers, (ACL_HEADER, tagging.HEADER, ENCRYPTION))
     call.signed = Signed(access_key, Payload(), False, headers)
-    if access_key is not None:
-        call.principal.need(WRITE, call.bucket, call.key)
-    await enter(call, "PutObject", *(besides for header, besides in ALSO.items() if header in headers))
+    if access_key is None:
+        call.act_for(STRANGER)  # also if the request's own headers are signed
+    await enter(call, Action.PutObject)
     answer = await store(call, S3Body(call, call.signed, sizes.most, _File(part, sizes.least)))
     return _answer(call, fields, answer)
 

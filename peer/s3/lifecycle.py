@@ -37,7 +37,7 @@ each rule, so that clients get back the form that they sent."""
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetBucketLifecycleConfiguration."""
-    content = await call.context.objects.settings.get(call.bucket, SETTING)
+    content = await call.objects.settings.get(call.bucket, SETTING)
     if content is None:
         raise S3Error("NoSuchLifecycleConfiguration", BucketName=call.bucket)
     lifecycle = Lifecycle.decode(content)
@@ -59,13 +59,13 @@ async def put(call: S3Call) -> web.StreamResponse:
     read = [_read(node) for node in asked.all("Rule")]
     source = "".join(form for _, form in read) + (VARIES if smallest == BY_CLASS else "")
     lifecycle = Lifecycle.parse({"rules": [rule for rule, _ in read]}, source)
-    await call.context.objects.set_lifecycle(call.bucket, lifecycle)
+    await call.objects.set_lifecycle(call.bucket, lifecycle)
     return web.Response(headers={SMALLEST_MOVED: smallest})
 
 
 async def delete(call: S3Call) -> web.StreamResponse:
     """DeleteBucketLifecycle: remove all rules, so that nothing expires any more."""
-    await call.context.objects.set_lifecycle(call.bucket, None)
+    await call.objects.set_lifecycle(call.bucket, None)
     return web.Response(status=NO_CONTENT)
 
 
@@ -73,7 +73,7 @@ def expiration(call: S3Call, head: Head) -> dict[str, str]:
     """The header that says when `head` expires, and by which rule. It assumes that `head` is the current version of the
     request's key. Returns {} if no rule expires it, or if the bucket's rights have no copy of the rules
     (`Objects.set_lifecycle`)."""
-    rules = "" if call.where is None else call.where.rights.get(SETTING, "")
+    rules = call.permit.rights.get(SETTING, "")
     expiry = _rules(rules).expiry(call.key, head) if rules else None
     if expiry is None:
         return {}
@@ -83,7 +83,7 @@ def expiration(call: S3Call, head: Head) -> dict[str, str]:
 def abortion(call: S3Call, upload: str) -> dict[str, str]:
     """The headers that say when an unfinished upload of the request's key expires, and by which rule; {} in the same
     cases as `expiration`."""
-    rules = "" if call.where is None else call.where.rights.get(SETTING, "")
+    rules = call.permit.rights.get(SETTING, "")
     due = _rules(rules).abortion(call.key, begun_us(upload)) if rules else None
     if due is None:
         return {}

@@ -77,7 +77,7 @@ def limit_of(call: S3Call, name: str = "max-keys") -> int:
 async def _page(call: S3Call, after: bytes, limit: int) -> Listing:
     """List up to `limit` objects and common prefixes after the key `after`, with the request's prefix and delimiter."""
     return await list_objects(
-        call.context.objects,
+        call.objects,
         call.context.replica,
         call.bucket,
         prefix=call.query.get("prefix", "").encode(),
@@ -130,7 +130,7 @@ async def list_versions(call: S3Call) -> web.StreamResponse:
     limit = limit_of(call)
     if version_marker and not key_marker:
         raise S3Error("InvalidArgument", "A version-id marker cannot be specified without a key marker.")
-    page = await call.context.objects.versions(
+    page = await call.objects.versions(
         call.bucket,
         prefix=query.get("prefix", "").encode(),
         delimiter=query.get("delimiter", "").encode(),

@@ -8,6 +8,8 @@ from typing import Final, TypeVar
 
 from aiohttp import web
 
+from peer.access.actions import Action
+from peer.access.gate import Permit
 from peer.base.times import LAST_SECOND
 from peer.errors import Denied, Invalid
 from peer.objects.heads import Head
@@ -15,7 +17,6 @@ from peer.objects.locks import COMPLIANCE, DAYS_MOST, GOVERNANCE, LOCK, UNLOCKED
 from peer.s3.answers import time_of, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.rights import may
 from peer.s3.versions import version_of
 from peer.s3.xml import Node, Xml, element, malformed
 
@@ -39,7 +40,7 @@ T = TypeVar("T")
 
 async def get_configuration(call: S3Call) -> web.StreamResponse:
     """GetObjectLockConfiguration."""
-    bucket = await call.context.objects.buckets.find(call.bucket, fresh=True)
+    bucket = await call.objects.buckets.find(call.bucket, fresh=True)
     default = Default.of(bucket)
     if default is None:
         raise S3Error("ObjectLockConfigurationNotFoundError", BucketName=call.bucket)
@@ -64,7 +65,7 @@ async def put_configuration(call: S3Call) -> web.StreamResponse:
     if asked.get("ObjectLockEnabled") != "Enabled":
         raise malformed("ObjectLockEnabled is Enabled")
     rule = asked.one("Rule")
-    await call.context.objects.set_locks(call.bucket, Default() if rule is None else _default(rule))
+    await call.objects.set_locks(call.bucket, Default() if rule is None else _default(rule))
     return web.Response()
 
 
@@ -120,12 +121,12 @@ async def put_retention(call: S3Call) -> web.StreamResponse:
         """Return the requested retention, with the legal hold of the present `lock`."""
         return wanted._replace(held=lock.held)
 
-    await call.context.objects.lock(
+    await call.objects.lock(
         call.bucket,
         call.key,
         change,
         version_of(call),
-        bypass=await may_bypass(call, call.key, version_of(call)),
+        bypass=await may_bypass(call, call.permit),
     )
     return web.Response()
 
@@ -141,13 +142,13 @@ async def put_hold(call: S3Call) -> web.StreamResponse:
     asked = await call.read_xml("LegalHold")
     asked.only("Status")
     held = _held(asked.need("Status"))
-    keeps = not _key_unlocks(call)
+    keeps = not await call.permit.allows(Action.LiftLegalHold)
 
     def change(lock: Lock) -> Lock:
         """Return `lock` with the requested hold; one that the sender may not lift stays on."""
         return lock._replace(held=held or (lock.held and keeps))
 
-    head = await call.context.objects.lock(call.bucket, call.key, change, version_of(call))
+    head = await call.objects.lock(call.bucket, call.key, change, version_of(call))
     if Lock.of(head.more).held != held:
         raise Denied(
             f"access key {call.principal.access_key} may not lift a legal hold; use a key without grants, or one that was"
@@ -156,18 +157,10 @@ async def put_hold(call: S3Call) -> web.StreamResponse:
     return web.Response()
 
 
-async def may_bypass(call: S3Call, key: bytes, version: str | None) -> bool:
-    """Whether the request may override a retention in governance mode. Its BYPASS header must be `true`, its access key
-    must be allowed to unlock, and the sender needs BypassGovernanceRetention for this version of `key` (None: the current
-    one)."""
-    if call.headers.get(BYPASS, "").lower() != "true" or call.where is None or not _key_unlocks(call):
-        return False
-    return await may(call, call.where, "BypassGovernanceRetention", key, version=version)
-
-
-def _key_unlocks(call: S3Call) -> bool:
-    """Whether the access key, if the request has one, allows lifting holds and bypassing governance."""
-    return call.signed.access_key is None or call.principal.may_unlock
+async def may_bypass(call: S3Call, permit: Permit) -> bool:
+    """Whether the request asks to override a retention in governance mode, and may do so for the permit's version."""
+    asks = call.headers.get(BYPASS, "").lower() == "true"
+    return asks and await permit.allows(Action.BypassGovernanceRetention)
 
 
 def lock_in(call: S3Call) -> Lock:
@@ -201,7 +194,7 @@ def headers_of(head: Head) -> dict[str, str]:
 async def _found(call: S3Call) -> Lock:
     """Return the lock of the version that a request is about. Raises Invalid if the bucket has no object lock, and
     NotFound if the version is missing."""
-    objects = call.context.objects
+    objects = call.objects
     if Default.of(await objects.buckets.find(call.bucket, fresh=True)) is None:
         raise no_locks()
     found = await objects.find(call.bucket, call.key, inline=False, version=version_of(call))

@@ -52,7 +52,6 @@ from peer.s3.lifecycle import abortion, expiration
 from peer.s3.listing import MOST, limit_of, prefixes
 from peer.s3.locks import lock_in
 from peer.s3.objects import body_of, need_locks
-from peer.s3.rights import begun_by, guarded
 from peer.s3.tagging import tags_of
 from peer.s3.versions import new_version
 from peer.s3.xml import Node, Xml, element
@@ -105,13 +104,13 @@ async def begin(call: S3Call) -> web.StreamResponse:
     await encryption.confirm(call)
     if (lock := lock_in(call)) != UNLOCKED:
         await need_locks(call)
-    upload = await call.context.objects.multipart.begin(
+    upload = await call.objects.multipart.begin(
         call.bucket,
         call.key,
         content_type=content_type,
         metadata=metadata,
         tags=tags_of(call.headers),
-        more=lock.into(more | begun_by(call) | ({ACL: acl} if acl else {})),
+        more=lock.into(more | call.permit.begun_by() | ({ACL: acl} if acl else {})),
     )
     answer = xml_answer(
         "InitiateMultipartUploadResult",
@@ -128,14 +127,12 @@ async def begin(call: S3Call) -> web.StreamResponse:
 
 async def _encrypted(call: S3Call) -> dict[str, str]:
     """The header that says that the bucket's uploads are encrypted; {} if they are not."""
-    return encryption.header_for(await call.context.objects.buckets.find(call.bucket))
+    return encryption.header_for(await call.objects.buckets.find(call.bucket))
 
 
 async def _checksum_of_upload(call: S3Call) -> Checksum | None:
     """Read which kind of checksum the request's upload names. Raises NotFound (NoSuchUpload)."""
-    return Checksum.of(
-        await call.context.objects.multipart.find(call.bucket, call.key, call.query["uploadId"])
-    )
+    return Checksum.of(await call.objects.multipart.find(call.bucket, call.key, call.query["uploadId"]))
 
 
 # --- parts
@@ -147,7 +144,7 @@ async def put_part(call: S3Call) -> web.StreamResponse:
     checksum = await _checksum_of_upload(call)
     body = body_of(call, None if checksum is None else checksum.algorithm)
     try:
-        part = await call.context.objects.multipart.put_part(
+        part = await call.objects.multipart.put_part(
             call.bucket,
             call.key,
             call.query["uploadId"],
@@ -155,7 +152,7 @@ async def put_part(call: S3Call) -> web.StreamResponse:
             body,
             size=body.size,
             seal=body.seal,
-            hash_chunk=body.hash_in_buffers(call.context.objects.chunk_bytes),
+            hash_chunk=body.hash_in_buffers(call.objects.chunk_bytes),
         )
     finally:
         body.done()
@@ -170,7 +167,7 @@ async def copy_part(call: S3Call) -> web.StreamResponse:
     found = await find_source(call, named)
     span = _span(call, found.head.size)
     told = await _digests(call, found, span, await _checksum_of_upload(call))
-    part = await call.context.objects.multipart.copy_part(
+    part = await call.objects.multipart.copy_part(
         found,
         span.start,
         span.stop,
@@ -239,7 +236,7 @@ async def list_parts(call: S3Call) -> web.StreamResponse:
     """ListParts."""
     upload = call.query["uploadId"]
     after, limit = call.number("part-number-marker", 0, 0, MOST), limit_of(call, "max-parts")
-    page = await call.context.objects.multipart.parts(
+    page = await call.objects.multipart.parts(
         call.bucket, call.key, upload, after=min(after, PARTS_MOST), limit=limit
     )
     checksum = Checksum.of(page.upload)
@@ -278,7 +275,7 @@ async def list_uploads(call: S3Call) -> web.StreamResponse:
     names, query = NameEncoder(call), call.query
     key_marker, upload_marker = query.get("key-marker", ""), query.get("upload-id-marker", "")
     limit = limit_of(call, "max-uploads")
-    page = await call.context.objects.multipart.uploads(
+    page = await call.objects.multipart.uploads(
         call.bucket,
         prefix=query.get("prefix", "").encode(),
         delimiter=query.get("delimiter", "").encode(),
@@ -328,7 +325,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
     wanted = [_wanted(part) for part in asked.all("Part")]
     if not wanted:
         raise S3Error("MalformedXML")
-    multipart, upload = call.context.objects.multipart, call.query["uploadId"]
+    multipart, upload = call.objects.multipart, call.query["uploadId"]
     checksum = None
     try:
         checksum = await _checksum_of_upload(call)
@@ -340,7 +337,7 @@ async def complete(call: S3Call) -> web.StreamResponse:
         call.key,
         upload,
         wanted,
-        conditions=guarded(call, call.key, write_conditions(call.headers)),
+        conditions=call.permit.guard(write_conditions(call.headers)),
         least_bytes=LEAST_PART,
         seal=_seal(call, checksum),
     )
@@ -421,5 +418,5 @@ def _sums_of_object(parts: Sequence[Part], checksum: Checksum | None) -> dict[st
 async def abort(call: S3Call) -> web.StreamResponse:
     """AbortMultipartUpload. Raises NotFound if the upload is unknown or finished, Conflict while it is being
     completed."""
-    await call.context.objects.multipart.abort(call.bucket, call.key, call.query["uploadId"])
+    await call.objects.multipart.abort(call.bucket, call.key, call.query["uploadId"])
     return web.Response(status=NO_CONTENT)

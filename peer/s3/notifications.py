@@ -30,7 +30,7 @@ UNCHECKED: Final = "x-amz-skip-destination-validation"
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetBucketNotificationConfiguration."""
-    found = await call.context.objects.buckets.find(call.bucket, fresh=True)
+    found = await call.objects.buckets.find(call.bucket, fresh=True)
     return xml_answer("NotificationConfiguration", *map(_written, rules_of(found)))
 
 

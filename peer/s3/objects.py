@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from aiohttp import hdrs, web
 
+from peer.access.actions import Action
 from peer.base.etag import shown_etag
 from peer.errors import Invalid
 from peer.http.conditions import read_status
@@ -33,7 +34,6 @@ from peer.s3.lifecycle import EXPIRATION, expiration
 from peer.s3.locks import headers_of, lock_in, may_bypass
 from peer.s3.payload import S3Body
 from peer.s3.retries import operation_id
-from peer.s3.rights import guarded, withhold
 from peer.s3.tagging import tags_of
 from peer.s3.versions import DELETE_MARKER, VERSION_ID, new_version, version_of
 
@@ -48,6 +48,13 @@ OVERRIDES = {
     "response-content-encoding": "Content-Encoding",
 }
 """Query parameter of a GET -> the header of its answer that it replaces."""
+SHOWN_BY = {
+    "x-amz-object-lock-mode": Action.GetObjectRetention,
+    "x-amz-object-lock-retain-until-date": Action.GetObjectRetention,
+    "x-amz-object-lock-legal-hold": Action.GetObjectLegalHold,
+    "x-amz-tagging-count": Action.GetObjectTagging,
+}
+"""Header of the answer to a read -> the action without which it is left out."""
 
 
 async def put(call: S3Call) -> web.StreamResponse:
@@ -64,18 +71,18 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
         content_type, metadata = described(headers)
         if (lock := lock_in(call)) != UNLOCKED:
             await need_locks(call)
-        head = await call.context.objects.put(
+        head = await call.objects.put(
             call.bucket,
             call.key,
             body,
             size=body.size,
             content_type=content_type,
             metadata=metadata,
-            conditions=guarded(call, call.key, write_conditions(headers)),
+            conditions=call.permit.guard(write_conditions(headers)),
             operation=operation_id(call),
             tags=tags_of(headers),
             seal=body.seal,
-            hash_chunk=body.hash_in_buffers(call.context.objects.chunk_bytes),
+            hash_chunk=body.hash_in_buffers(call.objects.chunk_bytes),
             acl=canned(call),
             lock=lock,
             how=POST if call.method == "POST" else PUT,
@@ -88,7 +95,7 @@ async def store(call: S3Call, body: S3Body) -> web.Response:
 
 async def need_locks(call: S3Call) -> None:
     """Raise Invalid unless the bucket has object lock, so that a client learns it before it sends the object."""
-    buckets = call.context.objects.buckets
+    buckets = call.objects.buckets
     for fresh in (False, True):
         if Default.of(await buckets.find(call.bucket, fresh=fresh)) is not None:
             return
@@ -116,14 +123,16 @@ async def get(call: S3Call) -> web.StreamResponse:
         raise S3Error("InvalidRequest", f"{encryption.HEADER} is only for writes.")
     version = version_of(call) if query else None
     try:
-        found = await call.context.objects.find(call.bucket, call.key, inline=reads, version=version)
+        found = await call.objects.find(call.bucket, call.key, inline=reads, version=version)
     except DeleteMarker as marker:
         return marker_answer(call, marker)
     head = found.head
     etag = shown_etag(head.etag)
     told = _describing(call, head, etag)
-    if call.where is not None and call.where.actions:
-        await withhold(call, call.where, told, version)
+    if (head.tags or head.more) and not call.permit.allows_all:
+        for header in SHOWN_BY.keys() & told.keys():
+            if not await call.permit.allows(SHOWN_BY[header], head=head):
+                del told[header]
     if version is not None and EXPIRATION in told and not await _is_current(call, head):
         del told[EXPIRATION]
     status = read_status(headers, etag, head.modified_us)
@@ -154,15 +163,15 @@ async def get(call: S3Call) -> web.StreamResponse:
 
 async def _is_current(call: S3Call, head: Head) -> bool:
     """Read the request's key again, and return whether `head` is its current version."""
-    objects = call.context.objects
+    objects = call.objects
     now = await objects.in_bucket(call.bucket, lambda known: objects.current(known, call.key))
     return now is not None and now.attempt == head.attempt
 
 
 def _describing(call: S3Call, head: Head, etag: str) -> dict[str, str]:
     """The headers of an answer that describe an object. `etag`: as S3 shows it."""
-    where = call.where
-    assert where is not None, "the operation has a bucket"
+    permit = call.permit
+    assert permit.bucket is not None, "the operation has a bucket"
     told = object_headers(head, METADATA)
     told["ETag"] = f'"{etag}"'
     if head.tags:
@@ -172,10 +181,10 @@ def _describing(call: S3Call, head: Head, etag: str) -> dict[str, str]:
         told |= encryption.header_for(head)
     if head.more:
         told |= headers_of(head)
-    if where.rights:  # they include a copy of the lifecycle rules
+    if permit.rights:  # they include a copy of the lifecycle rules
         told |= expiration(call, head)
-    # The record in `where` may be outdated. If it is, reading the head has cached a newer one.
-    if (call.context.objects.buckets.known(call.bucket) or where.bucket).versioning != NEVER:
+    # The record in the permit may be outdated. If it is, reading the head has cached a newer one.
+    if (permit.objects.buckets.known(call.bucket) or permit.bucket).versioning != NEVER:
         told[VERSION_ID] = head.version
     return told
 
@@ -227,7 +236,7 @@ async def _part(call: S3Call, head: Head) -> tuple[Span, dict[str, str]]:
     number = call.number("partNumber", None, 1, PARTS_MOST)
     if "Range" in call.headers:
         raise S3Error("InvalidRequest", "Cannot specify both Range header and partNumber query parameter")
-    parts = await call.context.objects.multipart.parts_of(head)
+    parts = await call.objects.multipart.parts_of(head)
     if number > max(1, len(parts)):
         raise S3Error(
             "InvalidPart", "The requested partnumber is not satisfiable", PartNumberRequested=number
@@ -246,13 +255,13 @@ async def _part(call: S3Call, head: Head) -> tuple[Span, dict[str, str]]:
 async def delete(call: S3Call) -> web.StreamResponse:
     """DeleteObject. With `versionId`, remove that version for good. Without it, a bucket that keeps versions gets a
     delete marker, and a missing key is no error."""
-    deleted = await call.context.objects.delete(
+    deleted = await call.objects.delete(
         call.bucket,
         call.key,
-        guarded(call, call.key, write_conditions(call.headers)),
+        call.permit.guard(write_conditions(call.headers)),
         operation_id(call),
         version_of(call),
-        bypass=await may_bypass(call, call.key, version_of(call)),
+        bypass=await may_bypass(call, call.permit),
     )
     headers = {DELETE_MARKER: "true"} if deleted.marker else {}
     if deleted.version is not None:

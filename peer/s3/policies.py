@@ -6,13 +6,8 @@ import json
 
 from aiohttp import web
 
-from peer.errors import Invalid, NotFound
-from peer.objects.heads import ACL
-from peer.s3.answers import NO_CONTENT, xml_answer
-from peer.s3.context import S3Call, owner_of
-from peer.s3.errors import S3Error
-from peer.s3.policy import MAX_BYTES, check_actions, malformed, names_in
-from peer.s3.rights import (
+from peer.access.policy import MAX_BYTES, check_actions, malformed, names_in
+from peer.access.rules import (
     BLOCK,
     BLOCK_ACLS,
     BLOCK_POLICY,
@@ -23,8 +18,14 @@ from peer.s3.rights import (
     RESTRICT,
     blocks,
     obeys_acls,
+    owner_of,
     read_policy,
 )
+from peer.errors import Invalid, NotFound
+from peer.objects.heads import ACL
+from peer.s3.answers import NO_CONTENT, xml_answer
+from peer.s3.context import S3Call
+from peer.s3.errors import S3Error
 from peer.s3.xml import element
 from peer.s3.xml import malformed as malformed_xml
 
@@ -36,7 +37,7 @@ SWITCHES = (BLOCK_ACLS, IGNORE_ACLS, BLOCK_POLICY, RESTRICT)
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetBucketPolicy: the text as it was set."""
-    _, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
+    _, rights = await call.objects.rights.judging(call.bucket, fresh=True)
     if POLICY not in rights:
         raise S3Error("NoSuchBucketPolicy", BucketName=call.bucket)
     return web.Response(text=rights[POLICY], content_type="application/json")
@@ -51,23 +52,23 @@ async def put(call: S3Call) -> web.StreamResponse:
     check_actions(text)
     for statement in policy.statements:
         statement.check_applies(call.bucket)
-    _, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
+    _, rights = await call.objects.rights.judging(call.bucket, fresh=True)
     if policy.is_public and BLOCK_POLICY in blocks(rights):
         raise S3Error(
             "AccessDenied", "The policy is public, and the bucket's BlockPublicPolicy prevents such policies."
         )
-    await call.context.objects.rights.change(call.bucket, {POLICY: text, PRINCIPALS: principals})
+    await call.objects.rights.change(call.bucket, {POLICY: text, PRINCIPALS: principals})
     return web.Response(status=NO_CONTENT)
 
 
 async def delete(call: S3Call) -> web.StreamResponse:
     """DeleteBucketPolicy."""
-    await call.context.objects.rights.change(call.bucket, {POLICY: None, PRINCIPALS: None})
+    await call.objects.rights.change(call.bucket, {POLICY: None, PRINCIPALS: None})
     return web.Response(status=NO_CONTENT)
 
 
 async def _id_of(call: S3Call, name: str) -> str:
-    """Return the id of a principal in a policy, in the form of `rights.senders`. It remains that of this tenant or
+    """Return the id of a principal in a policy, as the gate names senders. It remains that of this tenant or
     user, even if another one gets the name later. Any 64 letters and digits count as a canonical id, and are returned
     unchecked. For any other name, raises S3Error if there is no such tenant or user."""
     if len(name) == 64 and name.isalnum():
@@ -90,7 +91,7 @@ async def _id_of(call: S3Call, name: str) -> str:
 async def status(call: S3Call) -> web.StreamResponse:
     """GetBucketPolicyStatus: whether the bucket is public by its policy or its ACL. A policy or ACL does not count if
     the public access block or the object ownership disables it."""
-    bucket, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
+    bucket, rights = await call.objects.rights.judging(call.bucket, fresh=True)
     by_policy = POLICY in rights and read_policy(rights[POLICY], bucket.name, rights[PRINCIPALS]).is_public
     by_acl = bool(CANNED[rights.get(ACL, "private")]) and obeys_acls(rights)
     public = by_acl or (by_policy and RESTRICT not in blocks(rights))
@@ -102,7 +103,7 @@ async def status(call: S3Call) -> web.StreamResponse:
 
 async def get_block(call: S3Call) -> web.StreamResponse:
     """GetPublicAccessBlock."""
-    _, rights = await call.context.objects.rights.judging(call.bucket, fresh=True)
+    _, rights = await call.objects.rights.judging(call.bucket, fresh=True)
     if BLOCK not in rights:
         raise S3Error("NoSuchPublicAccessBlockConfiguration", BucketName=call.bucket)
     switches = (element(name, name in blocks(rights)) for name in SWITCHES)
@@ -117,11 +118,11 @@ async def put_block(call: S3Call) -> web.StreamResponse:
     if not set(given.values()) <= {"true", "false"}:
         raise malformed_xml("each switch is true or false")
     on = " ".join(name for name, value in given.items() if value == "true")
-    await call.context.objects.rights.change(call.bucket, {BLOCK: on})
+    await call.objects.rights.change(call.bucket, {BLOCK: on})
     return web.Response()
 
 
 async def delete_block(call: S3Call) -> web.StreamResponse:
     """DeletePublicAccessBlock."""
-    await call.context.objects.rights.change(call.bucket, {BLOCK: None})
+    await call.objects.rights.change(call.bucket, {BLOCK: None})
     return web.Response(status=NO_CONTENT)

@@ -19,6 +19,7 @@ from urllib.parse import unquote_plus
 
 from aiohttp import web
 
+from peer.access.actions import Action
 from peer.http.accounting import OTHER
 from peer.http.urls import parse_query
 from peer.s3 import (
@@ -53,9 +54,8 @@ class Operation(NamedTuple):
 
     method: str
     needs: frozenset[str]
-    action: str
-    """The action in policies, without `s3:`; "" if the handler checks the rights for each thing that is asked
-    (`peer.s3.access`)."""
+    action: Action | None
+    """What the gate is asked for; None if the handler asks, because the keys are in the body."""
     counted: str
     """The name under which its requests are counted."""
     handler: Handler
@@ -64,10 +64,11 @@ class Operation(NamedTuple):
 
 def _on(method: str, needs: str, action: str, counted: str, handler: Handler, takes: str = "") -> Operation:
     """Make an entry of the table. `needs`: the parameters and headers that select the operation; `takes`: those that it
-    accepts besides. Both are names, separated by blanks. `action`: its name in policies; `counted`: its name in the
-    metrics."""
+    accepts besides. Both are names, separated by blanks. `action`: the name of an Action; `counted`: the operation's name in
+    the metrics."""
+    asked = Action[action] if action else None
     return Operation(
-        method, frozenset(needs.split()), action, counted, handler, frozenset(f"{needs} {takes}".split())
+        method, frozenset(needs.split()), asked, counted, handler, frozenset(f"{needs} {takes}".split())
     )
 
 
@@ -98,7 +99,7 @@ BUCKET = _table(
         buckets.create,
         f"{acls.HEADER} {acls.OWNERSHIP_HEADER} {locks.ENABLED}",
     ),
-    _on("HEAD", "", "ListBucket", "bucket", buckets.head),
+    _on("HEAD", "", "HeadBucket", "bucket", buckets.head),
     _on("GET", "location", "GetBucketLocation", "bucket", buckets.location),
     _on("DELETE", "", "DeleteBucket", "bucket", buckets.delete),
     _on("GET", "versioning", "GetBucketVersioning", "bucket", versions.get_versioning),

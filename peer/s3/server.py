@@ -15,11 +15,11 @@ from peer.http.server import Server
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.buckets import BucketChanged
 from peer.s3 import cors
-from peer.s3.access import check_access
+from peer.s3.access import enter
 from peer.s3.context import S3Call, S3Context
 from peer.s3.errors import REQUEST_ID, S3Error, error_response
 from peer.s3.headers import check_headers
-from peer.s3.rights import hides
+from peer.s3.objects import OVERRIDES
 from peer.s3.routes import READS, TAKEN, Operation, operation_of, query_of
 from peer.s3.senders import known_sender
 from peer.s3.signature import authenticate
@@ -88,20 +88,33 @@ def _continue(call: S3Call) -> None:
 
 
 async def _if_allowed(call: S3Call, operation: Operation) -> web.StreamResponse:
-    """Check the sender's rights, the headers and the expected bucket owner, and call the handler. Raises what these
-    raise, except that the handler's NotFound or 404 becomes AccessDenied if the sender must not learn that the key is
-    missing (ACCESS-1)."""
-    await check_access(call, operation)
+    """Ask the gate, check the headers and the expected bucket owner, and call the handler. Its NotFound or 404 becomes
+    AccessDenied if the sender must not learn that the key is missing (ACCESS-1)."""
+    found = None
+    if operation.action is None:
+        found, _ = await call.context.gate.look(call.bucket, fresh=True)
+    else:
+        await enter(call, operation.action)
+    if call.query and call.signed.access_key is None and not call.query.keys().isdisjoint(OVERRIDES):
+        raise S3Error(
+            "InvalidRequest", "Request specific response headers cannot be used for anonymous GET requests."
+        )
     headers = call.headers
     check_headers(headers, operation.takes, TAKEN, reads=call.method in READS)
-    if EXPECTED_OWNER in headers and headers[EXPECTED_OWNER] != call.owner:
+    if EXPECTED_OWNER in headers and headers[EXPECTED_OWNER] != (
+        call.id_of(found.tenant) if found else call.owner
+    ):
         raise S3Error("AccessDenied")
     try:
         response = await operation.handler(call)
     except NotFound:
-        if await hides(call, call.where, call.key):
-            raise S3Error("AccessDenied") from None
+        await _hide_missing(call)
         raise
-    if response.status == 404 and await hides(call, call.where, call.key):
-        raise S3Error("AccessDenied")
+    if response.status == 404:
+        await _hide_missing(call)
     return response
+
+
+async def _hide_missing(call: S3Call) -> None:
+    if hasattr(call, "permit") and await call.permit.hides_missing():
+        raise S3Error("AccessDenied") from None

@@ -15,7 +15,6 @@ from peer.objects.tags import VALUE_CHARACTERS
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
-from peer.s3.rights import Stored, need_stored
 from peer.s3.signature import Headers
 from peer.s3.versions import version_header, version_of
 from peer.s3.xml import Node, Xml, element
@@ -28,7 +27,7 @@ SETTING = "tagging"
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetObjectTagging."""
-    found = await call.context.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
+    found = await call.objects.find(call.bucket, call.key, inline=False, version=version_of(call))
     answer = xml_answer("Tagging", tag_set(found.head.tags))
     answer.headers.update(await version_header(call, found.head.version))
     return answer
@@ -37,20 +36,20 @@ async def get(call: S3Call) -> web.StreamResponse:
 async def put(call: S3Call) -> web.StreamResponse:
     """PutObjectTagging: replace all tags of the object, or of the version that the request names."""
     tags = tags_in(await call.read_xml("Tagging"), MOST_OF_OBJECT)
-    await need_stored(call, Stored(tags=tags or {}))
-    head = await call.context.objects.retag(call.bucket, call.key, tags, version_of(call))
+    await call.stores(tags=tags or {})
+    head = await call.objects.retag(call.bucket, call.key, tags, version_of(call))
     return web.Response(headers=await version_header(call, head.version))
 
 
 async def delete(call: S3Call) -> web.StreamResponse:
     """DeleteObjectTagging."""
-    head = await call.context.objects.retag(call.bucket, call.key, None, version_of(call))
+    head = await call.objects.retag(call.bucket, call.key, None, version_of(call))
     return web.Response(status=NO_CONTENT, headers=await version_header(call, head.version))
 
 
 async def get_of_bucket(call: S3Call) -> web.StreamResponse:
     """GetBucketTagging."""
-    content = await call.context.objects.settings.get(call.bucket, SETTING)
+    content = await call.objects.settings.get(call.bucket, SETTING)
     if content is None:
         raise S3Error("NoSuchTagSet", BucketName=call.bucket)
     return xml_answer("Tagging", tag_set(json.loads(content)))
@@ -64,12 +63,12 @@ async def put_of_bucket(call: S3Call) -> web.StreamResponse:
 
 async def tag_bucket(call: S3Call, tags: dict[str, str] | None) -> None:
     """Replace the tags of the request's bucket."""
-    await call.context.objects.settings.set(call.bucket, SETTING, json.dumps(tags or {}).encode())
+    await call.objects.settings.set(call.bucket, SETTING, json.dumps(tags or {}).encode())
 
 
 async def delete_of_bucket(call: S3Call) -> web.StreamResponse:
     """DeleteBucketTagging."""
-    await call.context.objects.settings.set(call.bucket, SETTING, None)
+    await call.objects.settings.set(call.bucket, SETTING, None)
     return web.Response(status=NO_CONTENT)
 
 

@@ -57,7 +57,7 @@ def _kind(result: str) -> Handler:
 
 async def _need_bucket(call: S3Call) -> None:
     """Raise NotFound unless the bucket exists."""
-    await call.context.objects.buckets.find(call.bucket, fresh=True)
+    await call.objects.buckets.find(call.bucket, fresh=True)
 
 
 async def remove(call: S3Call) -> web.StreamResponse:

@@ -17,7 +17,7 @@ _STATUS = {ENABLED: "Enabled", SUSPENDED: "Suspended"}
 
 async def get_versioning(call: S3Call) -> web.StreamResponse:
     """GetBucketVersioning. The answer has no Status if versioning was never set."""
-    bucket = await call.context.objects.buckets.find(call.bucket, fresh=True)
+    bucket = await call.objects.buckets.find(call.bucket, fresh=True)
     return xml_answer("VersioningConfiguration", element("Status", _STATUS.get(bucket.versioning)))
 
 
@@ -35,7 +35,7 @@ async def put_versioning(call: S3Call) -> web.StreamResponse:
     if status not in _STATUS.values():
         raise S3Error("IllegalVersioningConfigurationException")
     wished = next(one for one, name in _STATUS.items() if name == status)
-    await call.context.objects.buckets.set_versioning(call.bucket, wished)
+    await call.objects.buckets.set_versioning(call.bucket, wished)
     return web.Response()
 
 
@@ -59,7 +59,7 @@ def checked(version: str) -> str:
 async def version_header(call: S3Call, version: str, name: str = "") -> dict[str, str]:
     """The header `x-amz-version-id` with this version; {} if the bucket never kept versions. `name`: the bucket, by
     default that of the request. Raises NotFound if it is missing."""
-    bucket = await call.context.objects.buckets.find(name or call.bucket)
+    bucket = await call.objects.buckets.find(name or call.bucket)
     return {VERSION_ID: version} if bucket.versioning != NEVER else {}
 
 

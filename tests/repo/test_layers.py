@@ -74,7 +74,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.accounts": (*peer_rooms("accounts", "objects", "replication"), "ring"),
     "peer.notifications": peer_rooms("notifications", "objects", "accounts", "replication", "rpc.resolver"),
     "peer.recovery": (*peer_rooms("recovery", "storage", "replication", "objects"), "ring"),
-    "peer.http": peer_rooms("http", "tls", "objects", "accounts"),
+    "peer.access": peer_rooms("access", "accounts", "objects", "replication"),
+    "peer.http": peer_rooms("http", "tls", "access", "objects", "accounts", "replication.replica"),
     "peer.status": (
         *peer_rooms("status", "membership", "objects", "replication", "storage", "tls"),
         "ring",
@@ -83,11 +84,22 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.console": peer_rooms("console"),
     "peer.api": (
         *peer_rooms(
-            "api", "http", "status", "objects", "replication", "accounts", "console", "notifications"
+            "api",
+            "http",
+            "access",
+            "status",
+            "objects",
+            "replication",
+            "accounts",
+            "console",
+            "notifications",
         ),
         "ring",
     ),
-    "peer.s3": (*peer_rooms("s3", "http", "objects", "replication", "accounts", "notifications"), "ring"),
+    "peer.s3": (
+        *peer_rooms("s3", "http", "access", "objects", "replication", "accounts", "notifications"),
+        "ring",
+    ),
     "peer.metrics": ("peer", "ring"),
     "peer.runtime": ("peer", "ring", "gossip"),
     "atoll": ("peer.client",),

@@ -24,6 +24,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from peer.access.actions import Action
 from peer.api.routes import ROUTES
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
 from tests.support.cluster_world import Answer, ClusterWorld
@@ -516,10 +517,12 @@ def test_no_s3_operation_reveals_or_changes_data_for_a_sender_without_access(sce
             if who != "a narrowed key" and scene.real["bucket"] in text:
                 wrong.append((operation.action, status, text))
             continue
+        if who == "an operator" and operation.action in (Action.PutBucketPolicy, Action.DeleteBucketPolicy):
+            continue  # the root key can replace every policy (GATE-3)
         given = {name: ANY.get(name, "") for name in operation.needs}
         headers = {name: value for name, value in given.items() if name.startswith("x-amz-")}
         query = "&".join(f"{name}={value}" for name, value in given.items() if name not in headers)
-        body = DELETION if operation.action == "" else ""
+        body = DELETION if operation.action is None else ""
         answers = []
         for key, upload in (("known", scene.real["upload"]), ("none", scene.free["upload"])):
             names = {"bucket": scene.real["bucket"], "upload": upload, "own": sender.own}
@@ -539,14 +542,14 @@ def test_no_s3_operation_reveals_or_changes_data_for_a_sender_without_access(sce
 
 def _s3_expected(who: str, operation: Operation) -> tuple[int, ...]:
     """The statuses with which an S3 request of this sender may be answered."""
-    if operation.action == "CreateBucket" and who in ("another tenant", "an operator"):
+    if operation.action is Action.CreateBucket and who in ("another tenant", "an operator"):
         return (409,)  # the name is in use
-    if who == "a narrowed key" and (operation.action, operation.method) in OF_KNOWN:
+    if who == "a narrowed key" and operation.action in OF_KNOWN:
         return (200,)
     if operation.action:
         return (403,)
     return 200, 403, 412  # 200 with an error for each object to delete, or 412 as the body is not a form
 
 
-OF_KNOWN = {("ListBucket", "HEAD"), ("GetBucketLocation", "GET"), ("GetBucketVersioning", "GET")}
+OF_KNOWN = {Action.HeadBucket, Action.GetBucketLocation, Action.GetBucketVersioning}
 """The operations on a bucket that every key with any grant for it may use."""

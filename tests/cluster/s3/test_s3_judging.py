@@ -14,7 +14,7 @@ from botocore import UNSIGNED
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from peer.s3.rights import POLICY, PRINCIPALS
+from peer.access.rules import POLICY, PRINCIPALS
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_inside import Inside
 from tests.support.s3_world import boto, code_of, repeat_next

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from peer.accounts.usage import Amount, MissingRows
 from peer.errors import AtollError
-from peer.objects.callers import CALLER, OPERATORS, Caller
+from peer.objects.callers import CALLER, OPERATORS, SYSTEM, Caller
 from peer.objects.completion import RequestedPart
 from peer.objects.heads import ENABLED, NEVER, SUSPENDED
 from peer.objects.weights import bucket_label, user_label
@@ -55,11 +55,11 @@ class Client:
             pass
 
     async def put(self, gateway: Gateway, key: bytes, size: int, as_user: bool) -> None:
-        CALLER.set(USER if as_user else None)
+        CALLER.set(USER if as_user else SYSTEM)
         try:
             await gateway.put(key, b"x" * size)
         finally:
-            CALLER.set(None)
+            CALLER.set(SYSTEM)
 
     async def delete(self, gateway: Gateway, key: bytes) -> None:
         await gateway.objects.delete("bucket", key)

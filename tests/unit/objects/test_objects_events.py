@@ -11,7 +11,7 @@ import pytest
 
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.notifications.settling import happened
-from peer.objects.callers import CALLER, ROOT
+from peer.objects.callers import CALLER, ROOT, SYSTEM
 from peer.objects.conditions import Conditions
 from peer.objects.events import ANNOUNCED, DONE, EVENTS_ID
 from peer.objects.heads import ENABLED, NEVER
@@ -114,7 +114,7 @@ def test_rules_select_events_by_kind_prefix_and_suffix() -> None:
         for key in (b"in/a.jpg", b"in/a.png", b"out/a.jpg", "in/é.jpg".encode()):
             await it.put(it.a, key=key)
         await it.a.delete("bucket", b"in/a.jpg")
-        CALLER.set(None)
+        CALLER.set(SYSTEM)
         await it.a.delete("bucket", b"in/a.png")
         await it.settled()
         found = [(event.kind, event.key.decode(), event.rule) for _, event in await it.rows()]

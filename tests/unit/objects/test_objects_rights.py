@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.errors import Unavailable
 from peer.objects.buckets import BucketChanged, rights_id
-from peer.objects.callers import JUDGED
+from peer.objects.callers import JUDGED, Judged
 from peer.objects.store import Objects
 from tests.support.objects_world import objects_of
 from tests.support.replication_chunks import Store, simulate_stores
@@ -23,7 +23,7 @@ def test_owners_refuse_a_request_authorised_by_outdated_rights() -> None:
         assert rights == {"acl": "public"}
         assert (await error_of(b.find("photos", b"key"))).code == "NoSuchKey"
         await a.rights.change("photos", {"acl": None})
-        token = JUDGED.set({"photos": rights_id(bucket)})
+        token = JUDGED.set({"photos": Judged(bucket.tenant, rights_id(bucket))})
         assert isinstance(await error_of(b.find("photos", b"key")), BucketChanged)
         JUDGED.reset(token)
         assert (await b.rights.judging("photos"))[1] == {}

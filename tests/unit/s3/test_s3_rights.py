@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from peer.access.rules import ENFORCED, OWNERSHIP
 from peer.objects.buckets import BucketChanged
 from peer.objects.heads import ACL, Head
-from peer.s3.rights import ENFORCED, OWNERSHIP
 from tests.support.s3_inside import Inside
 
 PUBLIC = {"x-amz-acl": "public-read"}

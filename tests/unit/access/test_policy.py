@@ -9,8 +9,17 @@ from typing import Any
 
 import pytest
 
-from peer.s3.errors import S3Error
-from peer.s3.policy import ALLOW, DENY, ON_OBJECTS, Pattern, Policy, RequestedAction, check_actions, names_in
+from peer.access.policy import (
+    ALLOW,
+    DENY,
+    ON_OBJECTS,
+    Pattern,
+    Policy,
+    PolicyError,
+    RequestedAction,
+    check_actions,
+    names_in,
+)
 from peer.s3.routes import BUCKET, OBJECT, SERVICE
 
 ANN, HER_TENANT = "t1/ann", "t1"
@@ -120,7 +129,7 @@ def test_a_policy_with_a_malformed_or_unsupported_part_is_refused(
     statement: dict[str, Any], code: str
 ) -> None:
     """Goal: a policy with a part that Atoll does not understand is refused, not applied without that part."""
-    with pytest.raises(S3Error) as refused:
+    with pytest.raises(PolicyError) as refused:
         policy(statement)
     assert refused.value.code == code
 
@@ -128,14 +137,14 @@ def test_a_policy_with_a_malformed_or_unsupported_part_is_refused(
 def test_a_misspelt_action_is_refused_by_name() -> None:
     """Goal: a misspelt action is refused by name, since it would never apply; every action that Atoll checks is known."""
     asked = {
-        f"s3:{operation.action}"
+        operation.action.in_policies(None)
         for table in (SERVICE, BUCKET, OBJECT)
         for operation in table
         if operation.action
     }
     check_actions(json.dumps({"Statement": {"Action": [*asked, "s3:get*", "s3:*", "*"]}}))
     for action in ("s3:GetObjct", "s3:Gett*"):
-        with pytest.raises(S3Error, match=re.escape(action)):
+        with pytest.raises(PolicyError, match=re.escape(action)):
             check_actions(json.dumps({"Statement": [{"NotAction": action}]}))
 
 
@@ -144,7 +153,7 @@ def test_a_misspelt_action_is_refused_by_name() -> None:
 )
 def test_a_malformed_document_raises_an_s3_error(text: str) -> None:
     """Goal: a malformed policy is answered with an S3 error, however deeply it is nested."""
-    with pytest.raises(S3Error):
+    with pytest.raises(PolicyError):
         names_in(text)
 
 
@@ -186,12 +195,12 @@ def test_each_action_of_a_new_statement_needs_a_resource_of_its_kind(
     """Goal: a statement that can never apply to one of its actions is found, also with wildcards and negations."""
     named = {name: f"arn:aws:s3:::{value}" for name, value in statement.items() if "Resource" in name}
     (parsed,) = policy(statement | named).statements
-    with nullcontext() if applies else pytest.raises(S3Error, match="not apply"):
+    with nullcontext() if applies else pytest.raises(PolicyError, match="not apply"):
         parsed.check_applies("box")
 
 
 def test_the_actions_of_operations_have_the_kind_of_their_resource() -> None:
     """Goal: no policy that would work is refused because an action is taken for one of the other kind."""
     for table in (BUCKET, OBJECT):
-        for action in {operation.action for operation in table} - {""}:
-            assert (f"s3:{action.lower()}" in ON_OBJECTS) == (table is OBJECT), action
+        for action in filter(None, {operation.action for operation in table}):
+            assert (action.in_policies(None).lower() in ON_OBJECTS) == (table is OBJECT), action

@@ -20,7 +20,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
-from peer.s3.errors import S3Error
+from peer.errors import Invalid
 
 ALLOW: Final = "Allow"
 DENY: Final = "Deny"
@@ -80,8 +80,12 @@ ON_OBJECTS: Final = frozenset(filter(_ON_OBJECT.match, ACTIONS))
 """The actions whose resource is an object. That of the others is the bucket."""
 LISTINGS: Final = frozenset(("s3:listbucket", "s3:listbucketversions", "s3:listbucketmultipartuploads"))
 
-Facts = Callable[[str], str | None]
+Fact = Callable[[str], str | None]
 """Key of a condition in lower case -> its value for the request; None if it has none."""
+
+
+class PolicyError(Invalid):
+    """A policy is malformed, or uses what Atoll lacks. The message is S3's."""
 
 
 class RequestedAction(NamedTuple):
@@ -93,7 +97,7 @@ class RequestedAction(NamedTuple):
     """BUCKET, or BUCKET/KEY."""
     sender: frozenset[str]
     """All ids by which a policy may name the sender: see `Policy.parse`. Empty for requests without a signature."""
-    facts: Facts
+    facts: Fact
     undecided: tuple[str, ...] = ()
     """The beginnings of keys whose conditions are judged at another step. Here they hold in an Allow, and not in a Deny."""
 
@@ -208,7 +212,7 @@ class Condition(NamedTuple):
 
     @staticmethod
     def parse(name: str, key: str, wanted: tuple[str, ...]) -> Condition:
-        """Read one condition. `name` is its operator as written, such as `StringNotLikeIfExists`. Raises S3Error:
+        """Read one condition. `name` is its operator as written, such as `StringNotLikeIfExists`. Raises PolicyError:
         NotImplemented for an unknown operator or key, or a policy variable; MalformedPolicy for an invalid value."""
         operator = name.removesuffix("IfExists")
         base = NEGATED.get(operator, operator)
@@ -231,7 +235,7 @@ class Condition(NamedTuple):
             wanted = tuple(map(spelled, wanted))
         return Condition(base, operator in NEGATED, name != operator, kept, wanted)
 
-    def holds(self, facts: Facts) -> bool:
+    def holds(self, facts: Fact) -> bool:
         """Whether the condition holds for a request. Null tests whether the request lacks a value for the key. If it
         lacks one, any other condition holds only if it is negated or IfExists. A malformed value matches nothing."""
         found = facts(self.key)
@@ -294,7 +298,7 @@ class Statement:
         )
 
     def check_applies(self, bucket: str) -> None:
-        """Raise S3Error if the statement can never apply to one of its actions: it has no resource of the action's kind, or
+        """Refuse a statement that can never apply to one of its actions: it has no resource of the action's kind, or
         a condition that only listings can meet. Of the actions that a pattern or a NotAction stands for, one suffices."""
         named = {one.text: set(filter(one.matches, ACTIONS)) for one in self.actions}
         if self.other_actions:
@@ -339,21 +343,16 @@ class Policy:
         self.statements = statements
         self.is_public = any(one.is_public for one in statements)
         """Whether it allows something to everybody."""
-        self.asks_for_tags = any(
-            condition.key.startswith(OBJECT_TAG) for one in statements for condition in one.conditions
-        )
+        self.keys = frozenset(condition.key for one in statements for condition in one.conditions)
+        self.asks_for_tags = any(key.startswith(OBJECT_TAG) for key in self.keys)
         """Whether a condition needs the tags of the object."""
-        self.asks_for_headers = any(
-            condition.key.startswith((REQUEST_TAG, "s3:x-amz-"))
-            for one in statements
-            for condition in one.conditions
-        )
+        self.asks_for_headers = any(key.startswith((REQUEST_TAG, "s3:x-amz-")) for key in self.keys)
         """Whether a condition is about a header of S3."""
 
     @staticmethod
     def parse(text: str, bucket: str, principals: Mapping[str, str]) -> Policy:
         """Parse the policy of this bucket. `principals` maps each name from `names_in` to its id in
-        `RequestedAction.sender`. Raises S3Error if the policy is malformed or uses a feature that Atoll lacks. Whether
+        `RequestedAction.sender`. Raises PolicyError if the policy is malformed or uses a feature that Atoll lacks. Whether
         its actions exist and can apply is left to `check_actions` and `Statement.check_applies`, for new policies only."""
         found = _document(text)
         return Policy(tuple(_statement(one, bucket, principals) for one in _statements(found)))
@@ -365,22 +364,22 @@ class Policy:
 
 
 def names_in(text: str) -> set[str]:
-    """Return the principals in a policy, except `*`. Raises S3Error."""
+    """Return the principals in a policy, except `*`. Raises PolicyError."""
     return {name for one in _statements(_document(text)) for name in _principals(one)[0]} - {EVERYBODY}
 
 
-def malformed(why: str) -> S3Error:
+def malformed(why: str) -> PolicyError:
     """The error (MalformedPolicy) with the message `why`."""
-    return S3Error("MalformedPolicy", why)
+    return PolicyError(why, code="MalformedPolicy")
 
 
-def _unknown(what: str) -> S3Error:
+def _unknown(what: str) -> PolicyError:
     """The error (NotImplemented) for a feature of policies that Atoll lacks."""
-    return S3Error("NotImplemented", f"Atoll does not implement {what} in policies.")
+    return PolicyError(f"Atoll does not implement {what} in policies.", code="NotImplemented", status=501)
 
 
 def _document(text: str) -> dict[str, Any]:
-    """Parse a policy's JSON. Raises S3Error if it is too long or no object, or has an unknown field or version."""
+    """Parse a policy's JSON. Raises PolicyError if it is too long or no object, or has an unknown field or version."""
     if len(text.encode()) > MAX_BYTES:
         raise malformed(f"Policies have up to {MAX_BYTES} bytes")
     try:
@@ -396,13 +395,13 @@ def _document(text: str) -> dict[str, Any]:
 
 
 def _only(found: Mapping[str, Any], *names: str) -> None:
-    """Raise S3Error if `found` has a field other than these."""
+    """Raise PolicyError if `found` has a field other than these."""
     if unknown := found.keys() - set(names):
         raise malformed(f"Unknown field {min(unknown)[:80]}")
 
 
 def check_actions(text: str) -> None:
-    """Raise S3Error if an action or action pattern in a policy matches none of ACTIONS. `text` must have passed
+    """Raise PolicyError if an action or action pattern in a policy matches none of ACTIONS. `text` must have passed
     `Policy.parse`. Only new policies are checked, so that older ones keep working."""
     for one in _statements(json.loads(text)):
         for action in _field_or_negation(one, "Action")[0]:
@@ -411,7 +410,7 @@ def check_actions(text: str) -> None:
 
 
 def _statements(document: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the statements of a policy as a list. Raises S3Error if there is none, or if one has an unknown field."""
+    """Return the statements of a policy as a list. Raises PolicyError if there is none, or if one has an unknown field."""
     listed = document.get("Statement")
     listed = [listed] if isinstance(listed, dict) else listed
     if not isinstance(listed, list) or not listed or not all(isinstance(one, dict) for one in listed):
@@ -424,7 +423,7 @@ def _statements(document: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def _statement(one: dict[str, Any], bucket: str, principals: Mapping[str, str]) -> Statement:
-    """Parse one statement of the policy of `bucket`. `principals` maps names to ids. Raises S3Error if it is malformed,
+    """Parse one statement of the policy of `bucket`. `principals` maps names to ids. Raises PolicyError if it is malformed,
     names a resource in another bucket, or uses a feature that Atoll lacks."""
     effect = one.get("Effect")
     if effect not in (ALLOW, DENY):
@@ -460,7 +459,7 @@ def _bucket_of(resource: str) -> str:
 
 def _principals(one: dict[str, Any]) -> tuple[tuple[str, ...], bool]:
     """Return the principals of a statement as they are written, and whether it is about everybody except these
-    (NotPrincipal). Raises S3Error if they are missing, malformed, or of a kind other than AWS and CanonicalUser."""
+    (NotPrincipal). Raises PolicyError if they are missing, malformed, or of a kind other than AWS and CanonicalUser."""
     others = "NotPrincipal" in one
     if others == ("Principal" in one):
         raise malformed("Missing required field Principal")
@@ -476,7 +475,7 @@ def _principals(one: dict[str, Any]) -> tuple[tuple[str, ...], bool]:
 
 def _field_or_negation(one: dict[str, Any], name: str) -> tuple[tuple[str, ...], bool]:
     """Return the values of a statement's field, such as Action, or of its negation (NotAction), and whether it is the
-    negation. Raises S3Error unless exactly one of the two is there, with valid values."""
+    negation. Raises PolicyError unless exactly one of the two is there, with valid values."""
     negated = f"Not{name}" in one
     if negated == (name in one):
         raise malformed(f"Missing required field {name}")
@@ -484,7 +483,7 @@ def _field_or_negation(one: dict[str, Any], name: str) -> tuple[tuple[str, ...],
 
 
 def _texts(told: Any, what: str) -> tuple[str, ...]:
-    """Return one string or a list of strings as a tuple. Raises S3Error, which names the field `what`, for anything
+    """Return one string or a list of strings as a tuple. Raises PolicyError, which names the field `what`, for anything
     else, and for an empty list or string."""
     listed = told if isinstance(told, list) else [told]
     if not listed or not all(isinstance(text, str) and text for text in listed):
@@ -493,7 +492,7 @@ def _texts(told: Any, what: str) -> tuple[str, ...]:
 
 
 def _conditions(told: Any) -> Iterator[Condition]:
-    """Read the conditions of a statement. Raises S3Error."""
+    """Read the conditions of a statement. Raises PolicyError."""
     if not isinstance(told, dict) or not all(isinstance(keys, dict) for keys in told.values()):
         raise malformed("Policy has invalid conditions")
     for operator, keys in told.items():

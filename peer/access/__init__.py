@@ -1,0 +1,12 @@
+"""Who may do what. `Gate.permit` in `gate` decides it for every request, on both ports. Start there.
+
+gate      `Gate.permit`: sender, action, bucket and key -> a `Permit`, the only way to objects and buckets; or Denied
+actions   the table of actions: which grant and which ACL allow each, and what policies call it
+judge     what a bucket's policy and ACLs say about one request
+facts     what the conditions of a policy see of a request
+policy    the language of policies: parses one, and finds the statements that apply
+rules     what a bucket's tenant has set: policy, ACL, public access block, object ownership
+
+May import `peer.accounts`, which finds out who the sender is, and `peer.objects`, which finds only the buckets that a
+permit has opened (`peer.objects.callers`).
+"""

@@ -1,0 +1,284 @@
+"""The gate decides whether a request may do what it asks. S3, the API, copies, forms, zips and links all ask here.
+
+`Gate.permit` allows a request if all of these hold:
+
+1. The sender's role and the grants of its access key allow the action (`Gate.check`, by the table in `actions`).
+2. No statement of the bucket's policy denies it (`Judge.verdict`).
+3. The bucket belongs to the sender's tenant; or, at the S3 port, its policy or an ACL allows the request.
+
+GATE-1  Only the gate makes a Permit, and a request finds only the buckets for which it has one.
+GATE-2  A request acts by the bucket's present rights (RIGHTS-2). Cached rights may be outdated, so they are never the
+    reason for a refusal.
+GATE-3  Nobody is locked out: the root key, and keys of the bucket's tenant without grants, can always replace its policy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+from dataclasses import replace
+
+from peer.access.actions import About, Action, Needs
+from peer.access.facts import PLAIN, Ask, Does, Facts
+from peer.access.judge import NO_SIGNATURE, Judge, Verdict, is_owner, is_rescue
+from peer.access.rules import POLICY
+from peer.accounts.principal import READ, STRANGER, WRITE, Principal
+from peer.errors import Denied
+from peer.objects.buckets import rights_id
+from peer.objects.callers import CALLER, JUDGED, Judged, acting_for, as_system
+from peer.objects.conditions import Conditions
+from peer.objects.deletions import Deletions
+from peer.objects.heads import Bucket, Head
+from peer.objects.rights import NONE
+from peer.objects.store import Objects
+from peer.replication.replica import Replica
+
+
+class Forbidden(Denied):
+    """The rules of a bucket refuse a request, or it needs credentials and has none."""
+
+
+def forbidden(action: Action, bucket: str, key: bytes = b"") -> Forbidden:
+    """The error for an action that a bucket's policy denies."""
+    what = f"{key[:80].decode('utf-8', 'replace')!r} in it" if key else "it"
+    return Forbidden(
+        f"the policy of bucket {bucket!r} denies {action.in_policies(None)} for {what};"
+        f" see `atoll bucket policy {bucket}`"
+    )
+
+
+class Gate:
+    """Makes the permits of one port."""
+
+    def __init__(self, objects: Objects, replica: Replica) -> None:
+        self._objects = objects
+        self._replica = replica
+        self._deletions = Deletions(objects)
+
+    async def permit(
+        self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
+        does: Does = PLAIN,
+    ) -> Permit:  # fmt: skip
+        """Return the permit for an action on a key, or with b"" on the bucket, and open that bucket for the running
+        request. Raises Denied, or NotFound if there is no such bucket. The API finds no bucket of another tenant."""
+        ask = Ask(principal, action, bucket, key, version, facts, does)
+        self._check(ask)
+        if not action.has_rules:
+            any_tenant = principal.operator and action is not Action.CreateBucket
+            return self._open(Permit(self, ask, None if any_tenant else principal.caller.tenant))
+        # The owners of an object notice an outdated record. A change of the bucket itself never reaches them.
+        permit = None if action.changes_bucket else self._of_owner(ask) or await self._judged(ask)
+        if (permit := permit or await self._judged(ask, fresh=True)) is None:  # GATE-2
+            raise forbidden(action, bucket, key)
+        return permit
+
+    async def offer(
+        self, principal: Principal, action: Action, bucket: str, key: bytes, version: str | None, facts: Facts,
+        does: Does = PLAIN,
+    ) -> Permit | None:  # fmt: skip
+        """As `permit`, for one of many keys: None if the bucket's rules refuse. These are not read anew, so `look` at
+        them with `fresh` first."""
+        ask = Ask(principal, action, bucket, key, version, facts, does)
+        self._check(ask)
+        return self._of_owner(ask) or await self._judged(ask)
+
+    async def look(self, bucket: str, *, fresh: bool) -> tuple[Bucket, Mapping[str, str]]:
+        """Return a bucket of any tenant with its rights, for what precedes a permit, such as CORS. Opens nothing."""
+        with as_system():
+            return await self._objects.rights.judging(bucket, fresh=fresh)
+
+    def cached(self, bucket: str) -> Bucket | None:
+        """The bucket's record in this peer's cache, which may be outdated."""
+        return self._objects.buckets.known(bucket)
+
+    # --- the sender's own limits
+
+    @staticmethod
+    def check(principal: Principal, action: Action, bucket: str = "", key: bytes = b"") -> None:
+        """Raise Denied unless the sender's role and grants allow the action. For a listing, `key` is the prefix."""
+        match action.rule.needs:
+            case Needs.CREDENTIALS if principal is STRANGER:
+                raise Forbidden("this needs credentials; sign in, or use an access key")
+            case Needs.VIEWER if not principal.sees_cluster:
+                principal.need_operator()
+            case Needs.OPERATOR:
+                principal.need_operator()
+            case Needs.ANY_GRANT if not principal.knows(bucket):
+                principal.need(READ, bucket)
+            case Needs.READ_KEY | Needs.READ_PREFIX:
+                principal.need(READ, bucket, key)
+            case Needs.WRITE_KEY:
+                principal.need(WRITE, bucket, key)
+            case Needs.PUBLISH_KEY:
+                principal.need(WRITE, bucket, key)
+                principal.need(READ, bucket, key)
+            case Needs.UNLOCK_KEY:
+                principal.need(WRITE, bucket, key)
+                principal.need_unlock()
+            case Needs.READ_ALL:
+                principal.need(READ, bucket)
+            case Needs.WRITE_ALL:
+                principal.need(WRITE, bucket)
+            case Needs.NO_GRANTS:
+                principal.need_whole(bucket)
+
+    def _check(self, ask: Ask) -> None:
+        principal, action = ask.principal, ask.action
+        if action.has_rules:
+            # An unsigned request has no key that could limit it. The bucket's rules decide.
+            if principal.grants is None or principal is STRANGER:
+                return
+        elif principal is STRANGER and action is not Action.Anybody:
+            action = Action.Authenticated
+        key = (ask.does.prefix or b"") if action.rule.needs is Needs.READ_PREFIX else ask.key
+        self.check(principal, action, ask.bucket, key)
+
+    # --- the bucket's rules
+
+    def _of_owner(self, ask: Ask) -> Permit | None:
+        """The permit for most requests, without waiting: the bucket is cached, is the sender's, and has no policy."""
+        known = self._objects.rights.known(ask.bucket)
+        if known is None or known[0].tenant != ask.principal.caller.tenant or POLICY in known[1]:
+            return None
+        permit = Permit(self, ask, known[0].tenant, *known)
+        return self._open(permit) if permit.follows() else None
+
+    async def _judged(self, ask: Ask, *, fresh: bool = False) -> Permit | None:
+        finds_all = ask.facts.is_s3 or is_rescue(ask)
+        with as_system() if finds_all else acting_for(ask.principal.caller.tenant):
+            bucket, rights = await self._objects.rights.judging(ask.bucket, fresh=fresh)
+        permit = Permit(self, ask, bucket.tenant, bucket, rights)
+        if not await permit.judged_by(bucket, rights, alone=permit.follows()):
+            return None
+        if ask.action.rule.about is About.POLICY and not permit.own:
+            raise Forbidden(
+                "Only the bucket's own tenant may use its policy.", code="MethodNotAllowed", status=405
+            )
+        if is_rescue(ask) and bucket.tenant != ask.principal.caller.tenant:
+            ask.facts.audit("bucket.change", bucket.name)
+        return self._open(permit)
+
+    @staticmethod
+    def _open(permit: Permit) -> Permit:
+        """Let the running request act for the sender, and find the permit's bucket (GATE-1)."""
+        CALLER.set(permit.ask.principal.caller)
+        if permit.ask.action.on_bucket:
+            opened = JUDGED.get()
+            if opened is None:
+                JUDGED.set(opened := {})
+            opened[permit.ask.bucket] = permit
+        return permit
+
+
+class Permit(Judged):
+    """Leave for one request to take one action, and the way to the objects. `bucket` and `rights` are those by which it
+    was judged; None and {} for an action that no rule of a bucket binds."""
+
+    __slots__ = ("_earlier", "_gate", "_verdict", "ask", "bucket", "objects", "rights")
+
+    def __init__(
+        self, gate: Gate, ask: Ask, tenant: bytes | None, bucket: Bucket | None = None, rights: Mapping[str, str] = NONE
+    ) -> None:  # fmt: skip
+        self.tenant = tenant
+        self.rights_id = None if bucket is None else rights_id(bucket)
+        self.ask = ask
+        self.bucket = bucket
+        self.rights = rights
+        self.objects = gate._objects
+        self._gate = gate
+        self._verdict = Verdict.ALLOWED
+        self._earlier: Permit | None = None
+
+    # --- for handlers
+
+    @property
+    def deletions(self) -> Deletions:
+        """Deletes many objects, each of which needs a permit."""
+        return self._gate._deletions
+
+    @property
+    def own(self) -> bool:
+        """Whether the bucket belongs to the sender's tenant."""
+        return self.bucket is None or is_owner(self.ask, self.bucket)
+
+    @property
+    def allows_all(self) -> bool:
+        """Whether the bucket's rules refuse the sender nothing. Grants may."""
+        return POLICY not in self.rights and self.own
+
+    async def allows(self, action: Action, key: bytes | None = None, head: Head | None = None) -> bool:
+        """Whether the sender may also take this action: on the same key and version, or on the current version of `key`.
+        `head`: that object's, if the handler has read it."""
+        ask = self.ask._replace(action=action, does=Does(head=head))
+        if key is not None:
+            ask = ask._replace(key=key, version=None)
+        try:
+            self._gate._check(ask)
+        except Denied:
+            return False
+        return self.allows_all or await self._judge().verdict(ask) is not Verdict.REFUSED
+
+    async def hides_missing(self) -> bool:
+        """Whether the sender must not learn that the key is missing (ACCESS-1)."""
+        return bool(self.ask.key) and not self.own and not await self._judge().may_list(self.ask)
+
+    def guard(self, conditions: Conditions | None) -> Conditions | None:
+        """Return the conditions for a write or deletion of the key: the client's, and that of ACCESS-2."""
+        if self._verdict is Verdict.ALLOWED:
+            return conditions
+        return replace(conditions or Conditions(), user=self.ask.principal.caller.user)
+
+    def begun_by(self) -> dict[str, bool]:
+        """The optional fields by which a new upload in parts is known as the sender's, besides its user."""
+        return {NO_SIGNATURE: True} if self.ask.principal is STRANGER else {}
+
+    def shows(self, bucket: str, key: bytes | None = None) -> bool:
+        """Whether the sender's grants let a list show this bucket, or this key in it."""
+        principal = self.ask.principal
+        return principal.knows(bucket) if key is None else principal.may(READ, bucket, key)
+
+    def of_tenant(self, tenant: bytes) -> AbstractContextManager[None]:
+        """Within a `with` block, an operator finds the buckets of this tenant. Never for access to their objects."""
+        self.ask.principal.need_operator()
+        return acting_for(tenant)
+
+    def everywhere(self) -> AbstractContextManager[None]:
+        """As `of_tenant`, for the buckets of all tenants."""
+        self.ask.principal.need_operator()
+        return as_system()
+
+    # --- when rights change (GATE-2)
+
+    def follows(self) -> bool:
+        """Chain this permit to the request's earlier ones for its bucket. Return whether they have the same rights."""
+        earlier = (JUDGED.get() or {}).get(self.ask.bucket)
+        if not isinstance(earlier, Permit) or earlier.bucket is None:
+            return True
+        self._earlier = earlier
+        return (earlier.tenant, earlier.rights_id) == (self.tenant, self.rights_id)
+
+    async def judged_by(self, bucket: Bucket, rights: Mapping[str, str], *, alone: bool) -> bool:
+        """Whether these rights allow this permit and, unless `alone`, the earlier ones. If so, they act by them."""
+        judge, verdicts = Judge(self.objects, self._gate._replica, bucket, rights), []
+        one: Permit | None = self
+        while one is not None:
+            if (verdict := await judge.verdict(one.ask)) is Verdict.REFUSED:
+                return False
+            verdicts.append((one, verdict))
+            one = None if alone else one._earlier
+        for one, verdict in verdicts:
+            one.bucket, one.rights, one.rights_id, one._verdict = bucket, rights, rights_id(bucket), verdict
+        return True
+
+    async def judge_again(self) -> None:
+        """Judge a request to the API by the bucket's new rights. An S3 request begins anew instead, because its handler has
+        acted by the former ones."""
+        if self.ask.facts.is_s3:
+            return
+        bucket, rights = await self._gate.look(self.ask.bucket, fresh=False)
+        if self.rights_id != rights_id(bucket) and not await self.judged_by(bucket, rights, alone=False):
+            raise forbidden(self.ask.action, self.ask.bucket, self.ask.key)
+
+    def _judge(self) -> Judge:
+        assert self.bucket is not None, "the action is about a bucket"
+        return Judge(self.objects, self._gate._replica, self.bucket, self.rights)

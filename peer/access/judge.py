@@ -1,0 +1,171 @@
+"""What a bucket's policy and ACLs say about one request. `gate` has checked the grants of the access key before.
+
+ACCESS-1  A request that is not allowed is refused whether its key exists or not. Only senders that may list the key learn
+    that it is missing.
+ACCESS-2  A bucket's ACL lets others add objects. It lets them replace or delete only the objects that their user has stored,
+    and reach only the uploads that they have begun. The commit judges the object that it replaces (`Permit.guard`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum, auto
+from typing import Final
+
+from peer.access.actions import OBJECT, About, Action
+from peer.access.facts import ACL_KEY, CLASS_KEY, ENCRYPTION_KEY, Ask, Does, views
+from peer.access.policy import ALLOW, DENY, REQUEST_TAG, RequestedAction
+from peer.access.rules import CANNED, RESTRICT, SIGNED_ONLY, acl_of, blocks, obeys_acls, owner_of, policy_in
+from peer.accounts.principal import ROOT, STRANGER
+from peer.errors import NotFound
+from peer.objects.callers import as_system
+from peer.objects.heads import ACL, Bucket, Head
+from peer.objects.parts import UploadRecord
+from peer.objects.store import Objects
+from peer.replication.replica import Replica
+
+LOCKING: Final = (Action.PutObjectRetention, Action.PutObjectLegalHold)
+"""Actions that no ACL allows, not even as a part of a put, because they keep the owner from deleting an object."""
+OF_UPLOADS: Final = (ENCRYPTION_KEY, CLASS_KEY)
+"""How the condition keys begin whose headers a part cannot have, and which change nothing in what is stored."""
+NO_SIGNATURE: Final = "unsigned"
+"""The optional field of an upload that was begun without a signature. Like those of the root key, it names no user."""
+
+
+class Verdict(Enum):
+    """Whether a bucket's rules allow a request. With OWN_OBJECTS, only its ACL does (ACCESS-2)."""
+
+    REFUSED = auto()
+    ALLOWED = auto()
+    OWN_OBJECTS = auto()
+
+
+def is_rescue(ask: Ask) -> bool:
+    """Whether the root key replaces a policy, which it may in the buckets of all tenants (GATE-3)."""
+    return ask.principal is ROOT and ask.action.rule.about is About.POLICY and ask.action.changes_bucket
+
+
+def is_owner(ask: Ask, bucket: Bucket) -> bool:
+    """Whether the sender counts as one of the bucket's tenant."""
+    return ask.principal.caller.tenant == bucket.tenant or is_rescue(ask)
+
+
+class Judge:
+    """Judges requests by one bucket's rights. It reads heads and uploads only if a rule asks for them."""
+
+    def __init__(self, objects: Objects, replica: Replica, bucket: Bucket, rights: Mapping[str, str]) -> None:
+        self._objects = objects
+        self._replica = replica
+        self._bucket = bucket
+        self._rights = rights
+        self._policy = policy_in(rights, bucket.name)
+
+    async def verdict(self, ask: Ask) -> Verdict:
+        """A Deny of the action, or of one that is part of it, refuses. Otherwise the owner is allowed, and others need
+        an Allow or an ACL for each."""
+        own = is_owner(ask, self._bucket)
+        if own and ask.action.rule.about is About.POLICY:
+            return Verdict.ALLOWED  # GATE-3
+        if not own and not (ask.facts.is_s3 and self._is_open()):
+            return Verdict.REFUSED
+        said = {action: await self._said(ask, action) for action in (ask.action, *ask.does.also)}
+        # Tags that a copy takes from its source need no Allow, but obey a Deny.
+        tags = ask.action is Action.PutObject and ask.does.tags
+        if DENY in said.values() or (tags and await self._said(ask, Action.PutObjectTagging) == DENY):
+            return Verdict.REFUSED
+        left = [action for action, effect in said.items() if effect != ALLOW]
+        if own or not left:
+            return Verdict.ALLOWED
+        if any(action in LOCKING for action in left) or not await self._by_acl(ask):
+            return Verdict.REFUSED
+        return Verdict.OWN_OBJECTS if ask.action in left else Verdict.ALLOWED
+
+    async def may_list(self, ask: Ask) -> bool:
+        """Whether the sender may list the key that it asks for, and so learn that it is missing (ACCESS-1)."""
+        listing = ask._replace(action=Action.ListBucket, key=b"", version=None, does=Does(prefix=ask.key))
+        return await self.verdict(listing) is not Verdict.REFUSED
+
+    def _is_open(self) -> bool:
+        """RestrictPublicBuckets closes a bucket with a public policy to all other tenants."""
+        return not (self._policy is not None and self._policy.is_public and RESTRICT in blocks(self._rights))
+
+    # --- the policy
+
+    async def _said(self, ask: Ask, action: Action) -> str | None:
+        """What the policy says about `action` within this request: ALLOW, DENY, or None if no statement applies."""
+        policy, does = self._policy, ask.does
+        if policy is None:
+            return None
+        undecided: tuple[str, ...] = (REQUEST_TAG,) if does.tags_later else ()
+        if policy.asks_for_headers and ask.action is Action.PutObject and does.upload:
+            does, undecided = _of_upload(ask, await self._upload(ask))
+        if policy.asks_for_tags and ask.key:
+            does = does._replace(head=await self._head(ask))
+        resource = f"{ask.bucket}/{ask.key.decode('utf-8', 'replace')}" if ask.key else ask.bucket
+        name, sender = action.in_policies(ask.version), self._ids(ask)
+        now_s, encrypted = self._replica.env.wall_us() / 1e6, bool(self._bucket.key_number)
+        for view in views(ask._replace(does=does), policy.keys, now_s, encrypted=encrypted):
+            if (effect := policy.judge(RequestedAction(name, resource, sender, view, undecided))) != DENY:
+                return effect
+        return DENY
+
+    def _ids(self, ask: Ask) -> frozenset[str]:
+        """The ids by which a policy may name the sender: that of its tenant, and that of its user."""
+        if ask.principal is STRANGER:
+            return frozenset()
+        caller = ask.principal.caller
+        tenant = owner_of(self._replica.epoch.cluster_id, caller.tenant)
+        return frozenset((tenant, f"{tenant}/{caller.user.hex()}"))
+
+    # --- ACLs
+
+    async def _by_acl(self, ask: Ask) -> bool:
+        """Whether an ACL allows the request to a sender outside the bucket's tenant."""
+        acl, wanted = self._rights.get(ACL, "private"), ask.action.rule.acl
+        if wanted == OBJECT:
+            head = await self._head(ask)
+            if head is None:
+                return await self.may_list(ask)  # so that the answer is 404
+            acl, wanted = acl_of(head), "READ"
+        if not obeys_acls(self._rights) or wanted not in CANNED[acl]:
+            return False
+        if wanted == "WRITE":  # ACCESS-2
+            upload = await self._upload(ask) if ask.does.upload else None
+            return ask.version is None and (upload is None or _has_begun(ask, upload))
+        return acl != SIGNED_ONLY or ask.principal is not STRANGER
+
+    async def _head(self, ask: Ask) -> Head | None:
+        """The head of the version that is asked for; None if it is missing or a delete marker."""
+        if ask.does.head is not None:
+            return ask.does.head
+        with as_system():
+            try:
+                return (await self._objects.find(ask.bucket, ask.key, inline=False, version=ask.version)).head
+            except NotFound:
+                return None
+
+    async def _upload(self, ask: Ask) -> UploadRecord | None:
+        with as_system():
+            try:
+                return await self._objects.multipart.find(ask.bucket, ask.key, ask.does.upload)
+            except NotFound:
+                return None
+
+
+def _of_upload(ask: Ask, upload: UploadRecord | None) -> tuple[Does, tuple[str, ...]]:
+    """Return what a part or the completion of `upload` stores, and the condition keys that only its beginning decides. An
+    upload does not keep by which name it was made private. Without an upload nothing is stored."""
+    if upload is None:
+        return ask.does, (*OF_UPLOADS, ACL_KEY, REQUEST_TAG)
+    acl = (upload.more or {}).get(ACL)
+    decided = acl is not None or not _has_begun(ask, upload)
+    return ask.does._replace(tags=upload.tags or {}, acl=acl), OF_UPLOADS if decided else (
+        *OF_UPLOADS,
+        ACL_KEY,
+    )
+
+
+def _has_begun(ask: Ask, upload: UploadRecord) -> bool:
+    """Whether the sender has begun this upload. All senders without a signature count as one."""
+    unsigned = NO_SIGNATURE in (upload.more or {})
+    return upload.user == ask.principal.caller.user and unsigned == (ask.principal is STRANGER)
