@@ -87,6 +87,11 @@ class Gate:
         with as_system():
             return await self._objects.rights.judging(bucket, fresh=fresh)
 
+    async def find(self, principal: Principal, bucket: str, *, fresh: bool = False) -> None:
+        """Raise NotFound unless the sender's tenant has this bucket. For a handler that knows no key yet. Opens nothing."""
+        with acting_for(principal.caller.tenant):
+            await self._objects.buckets.find(bucket, fresh=fresh)
+
     def cached(self, bucket: str) -> Bucket | None:
         """The bucket's record in this peer's cache, which may be outdated."""
         return self._objects.buckets.known(bucket)
