@@ -123,13 +123,26 @@ class Completion:
             return await self._make(claimed, parts)
         except Cancelled:
             if not await self._writes.in_bucket(self._bucket, self._reopen_cancelled):
-                raise no_such_upload() from None
+                return await self._writes.in_bucket(self._bucket, self._made)
             raise Unavailable("another peer took the completion over; try again") from None
-        except AtollError as error:
-            if self._alone and not isinstance(error, UnknownOutcome):
-                with contextlib.suppress(AtollError):
-                    await self._writes.in_bucket(self._bucket, self._reopen)
+        except UnknownOutcome:
             raise
+        except AtollError as error:
+            with contextlib.suppress(AtollError):
+                if self._alone:
+                    await self._writes.in_bucket(self._bucket, self._reopen)
+                if not isinstance(
+                    error, Unavailable
+                ):  # another request may have made it, and removed the parts
+                    return await self._writes.in_bucket(self._bucket, self._made)
+            raise
+
+    async def _made(self, known: Bucket) -> Head:
+        """Return the object that another request has made of the upload. Raises NotFound if there is none."""
+        made = await made_by(self._writes, known, self._key, self._upload)
+        if made is None:
+            raise no_such_upload()
+        return made
 
     def _rows(self, known: Bucket) -> UploadRows:
         """Return the accessor of this upload's row and parts in the bucket `known`."""
@@ -144,10 +157,7 @@ class Completion:
         while True:
             record = await rows.read()
             if record is None:
-                made = await made_by(self._writes, known, self._key, self._upload)
-                if made is None:
-                    raise no_such_upload()
-                return made
+                return await self._made(known)
             now = self._replica.registers.clock.next()
             begins = record.state == OPEN
             if begins:

@@ -15,7 +15,7 @@ from peer.base.etag import etag_of
 from peer.errors import AtollError, Conflict, Invalid, NotFound
 from peer.objects import pages
 from peer.objects.commit import Cancelled
-from peer.objects.completion import Completion, cancel
+from peer.objects.completion import RENEW_S, Completion, cancel
 from peer.objects.conditions import Conditions
 from peer.objects.heads import CHUNKS, ENABLED, PIECES, Head
 from peer.objects.parts import UploadRows, upload_in
@@ -193,6 +193,31 @@ def test_of_two_completions_at_once_one_makes_the_object(versioned: bool) -> Non
         )
 
     simulate(scenario, versioned=versioned)
+
+
+@pytest.mark.parametrize("step", ["_chosen", "_refer", "_listed"])
+@pytest.mark.parametrize("named", [False, True], ids=["all parts", "named parts"])
+def test_an_overtaken_completion_returns_the_object(
+    step: str, named: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: a completion stalls before one of its steps, while another makes the object and removes upload and parts.
+    Both return that object."""
+    real = getattr(Completion, step)
+
+    async def scenario(it: Uploading) -> None:
+        parts = [await it.put(1, CONTENT)][:named]
+        made = []
+
+        async def overtaken(*arguments: object) -> object:
+            monkeypatch.undo()
+            made.append(await it.complete(*parts, by=it.b))
+            await asyncio.sleep(RENEW_S + 1)
+            return await real(*arguments)
+
+        monkeypatch.setattr(Completion, step, overtaken)
+        assert [await it.complete(*parts)] == made and await it.read() == CONTENT
+
+    simulate(scenario)
 
 
 @pytest.mark.parametrize("versioned", [False, True])
