@@ -7,7 +7,7 @@ VENV   := .venv
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 DEV    := $(VENV)/.installed-dev
-TESTS  := -m pytest -n 4 --dist loadgroup --no-loadscope-reorder -m "not full"
+TESTS  := -m pytest -n 4 --dist loadgroup --no-loadscope-reorder
 CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
@@ -26,7 +26,7 @@ compiled: $(DEV)
 	@$(BIN)/python -m pytest --collect-only -q >/dev/null || true
 
 test-full: $(DEV) lint types clients
-	$(BIN)/python -m pytest
+	$(BIN)/python -m pytest -m ""
 
 # The suite with the newest and the oldest versions that pyproject.toml allows, instead of the locked ones.
 test-newest test-oldest: test-%: .venv-%/.installed
@@ -41,7 +41,7 @@ test-pythons: $(DEV)
 	  [ -x $$python ] || $(CONDA) $$home/conda python=$$one; \
 	  $(MAKE) --silent VENV=$$home/venv PYTHON=$$python $$home/venv/.installed; \
 	  $$home/venv/bin/python -VV; \
-	  TOUR_VENV=$$home/venv $(BIN)/python -m pytest tests/cluster/peers/test_pythons.py; \
+	  TOUR_VENV=$$home/venv $(BIN)/python -m pytest -m full tests/cluster/peers/test_pythons.py; \
 	done
 
 acceptance: $(DEV)

@@ -1,9 +1,8 @@
 """The guarantees of row stores and chunk stores, as checks that every implementation must pass.
 
 `tests/unit/storage/test_storage_contract.py` checks the implementations on disk, and the simulator's storage is checked
-with the same
-lists, `ROWS_CONTRACT` and `CHUNKS_CONTRACT`. Each entry is a function that gets a new bench, and its docstring states the
-guarantee. A bench adapts one implementation (see the two Protocols).
+with the same lists, `ROWS_CONTRACT` and `CHUNKS_CONTRACT`. Each entry is a function that gets a new bench, and its
+docstring states the guarantee. A bench adapts one implementation (see the two Protocols).
 """
 
 from __future__ import annotations

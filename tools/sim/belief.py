@@ -1,9 +1,8 @@
 """Simulates what gossip tells peers: which members are dead or back, and that there is a newer epoch.
 
 The real protocol has a simulator of its own (`tools/sim/gossip_sim.py`). Here a peer that cannot be reached for some
-seconds is
-believed dead, and its return is announced at once. As in the real protocol, two peers also reach each other through a third
-one.
+seconds is believed dead, and its return is announced at once. As in the real protocol, two peers also reach each other
+through a third one.
 """
 
 from __future__ import annotations
