@@ -7,7 +7,7 @@ page. Start reading there.
     overview peers ring views repair log objects      the pages 1 to 7
     acting  actions  dialog  palette  help            what the user does: actions on peers, questions, commands
     breaking                                          deliberate failures, in clusters of `atoll dev`
-    header  newest  troubles  terminal  clean         above and below every page; errors; escaping text from elsewhere
+    header  footer  newest  troubles  terminal  clean   above and below every page; errors; escaping text from elsewhere
     rows  mapview  matrix  ringview  facts  reasons  answers   widgets; long tables are `Rows`
     peerview  lookup  fetching  saving                the page of one peer; where a key is stored; downloads
 

@@ -20,12 +20,13 @@ from textual.binding import Binding, BindingType
 from textual.command import CommandPalette
 from textual.filter import LineFilter
 from textual.screen import Screen
-from textual.widgets import ContentSwitcher, Footer, Input
+from textual.widgets import ContentSwitcher, Input
 
 from tui import palette
 from tui.acting import act
 from tui.actions import ACTIONS, title
 from tui.clean import NoControls
+from tui.footer import Keys
 from tui.header import Header
 from tui.help import HelpScreen
 from tui.newest import Newest
@@ -118,7 +119,7 @@ class TopApp(Top, TellsTroubles):
             yield self._made(1)
         yield Input(id="filter")
         yield Newest(id="newest")
-        yield Footer(show_command_palette=False)
+        yield Keys(show_command_palette=False)
 
     def on_mount(self) -> None:
         """Choose the ASCII style unless `unicode`, hide the filter line, and start periodic redraws if `redraw_s` is

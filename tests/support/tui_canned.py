@@ -7,14 +7,27 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import pytest
 from hypothesis import strategies as st
+from textual._context import visible_screen_stack
 from textual.pilot import Pilot
 
 from peer.client import Event
+from tests.support.tui_time import SKIPPED_S, run_quickly
 from tui.app import TopApp
 from tui.state import State
 
 PEERS = ("http://127.0.0.1:7401", "http://127.0.0.1:7411", "http://127.0.0.1:7421")
+
+TERMINALS = [
+    ((80, 24), True),
+    ((45, 14), False),
+    *(
+        pytest.param(size, unicode, marks=pytest.mark.full)
+        for size, unicode in (((80, 24), False), ((45, 14), True), ((200, 60), True), ((200, 60), False))
+    ),
+]
+"""Usual sizes, with and without Unicode."""
 
 
 def node(number: int, state: str = "alive", **changes: Any) -> dict[str, Any]:
@@ -143,8 +156,10 @@ def play(
             await pilot.pause()
             await tell(app, pilot, *events)
             await story(app, pilot)
+            if app.is_running:
+                screen(app)
 
-    asyncio.run(run())
+    run_quickly(run())
     return app
 
 
@@ -156,6 +171,7 @@ async def tell(app: TopApp, pilot: Pilot[None], *events: Event) -> None:
     await pilot.pause()
     app.redraw()  # a line that has grown has its rows only now
     await pilot.pause()
+    screen(app)  # renders every widget
 
 
 async def until(pilot: Pilot[None], holds: Callable[[], bool], deadline_s: float = 20.0) -> None:
@@ -163,10 +179,11 @@ async def until(pilot: Pilot[None], holds: Callable[[], bool], deadline_s: float
     try:
         async with asyncio.timeout(deadline_s):
             while not holds():
-                await pilot.pause(0.01)
+                await pilot.pause(1.2 * SKIPPED_S)
     except TimeoutError:
         app = pilot.app
         raise AssertionError(screen(app) if isinstance(app, TopApp) else "it did not happen") from None
+    await pilot.pause()
 
 
 async def finished(app: TopApp) -> None:
@@ -181,6 +198,7 @@ def screen(app: TopApp) -> str:
     width, height = app.size
     if not (width and height):
         return ""
+    visible_screen_stack.set(app._background_screens)  # what shows around a dialog
     strips = app.screen._compositor.render_strips()
     return "\n".join("".join(segment.text for segment in line) for line in strips)
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from textual.pilot import Pilot
 
-from tests.support.tui_canned import healthy_events, play, screen
+from tests.support.tui_canned import TERMINALS, healthy_events, play, screen
 from tui.app import TopApp
 from tui.dialog import Ask, Confirm, Dialog
 
@@ -90,8 +90,7 @@ def test_typed_text_is_returned_only_if_it_passes_the_check(keys: list[str], ans
     assert given == answer
 
 
-@pytest.mark.parametrize("size", [(80, 24), (45, 14), (200, 60)])
-@pytest.mark.parametrize("unicode", [True, False])
+@pytest.mark.parametrize(("size", "unicode"), TERMINALS)
 def test_the_buttons_stay_visible_with_a_long_text(size: tuple[int, int], unicode: bool) -> None:
     """Goal: the buttons stay visible with long texts and in small terminals."""
     dialog = Confirm("Remove peer-2?", [f"line {number}" for number in range(50)], "peer-2", yes="Remove it")

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from textual.pilot import Pilot
 
 from peer.client import Event
-from tests.support.tui_canned import Clock, healthy_events, play, screen, tell
+from tests.support.tui_canned import TERMINALS, Clock, healthy_events, play, screen, tell
 from tui.app import TopApp
 from tui.journal import KEPT, entry_of
 from tui.log import LogRows
@@ -86,8 +86,7 @@ def test_times_are_local_and_have_a_date_unless_they_are_of_today(monkeypatch: p
         time.tzset()
 
 
-@pytest.mark.parametrize("size", [(80, 24), (45, 14), (200, 60)])
-@pytest.mark.parametrize("unicode", [True, False])
+@pytest.mark.parametrize(("size", "unicode"), TERMINALS)
 def test_every_usual_size_shows_the_newest_events_and_details_of_the_last(
     size: tuple[int, int], unicode: bool
 ) -> None:

@@ -20,7 +20,7 @@ from textual.widgets import Input
 from peer.base.etag import etag_of
 from peer.client import AsyncClient, ObjectInfo
 from tests.support.fake_api import ACCESS_KEY, CHUNK_BYTES, SECRET_KEY, ApiError, FakeCluster, Stored
-from tests.support.tui_canned import Clock, finished, healthy_events, play, screen, tell, until
+from tests.support.tui_canned import TERMINALS, Clock, finished, healthy_events, play, screen, tell, until
 from tui.app import TopApp
 from tui.dialog import Ask, Confirm
 from tui.listing import ITSELF, Listing
@@ -154,8 +154,7 @@ def test_malformed_owners_and_unprintable_metadata_are_shown_safely() -> None:
 # --- browsing
 
 
-@pytest.mark.parametrize("size", [(80, 24), (45, 14), (200, 60)])
-@pytest.mark.parametrize("unicode", [True, False])
+@pytest.mark.parametrize(("size", "unicode"), TERMINALS)
 def test_bucket_prefix_and_object_open_and_close_step_by_step_at_every_size(
     store: FakeCluster, size: tuple[int, int], unicode: bool
 ) -> None:
@@ -304,7 +303,7 @@ async def answered(app: TopApp, pilot: Pilot[None], *keys: str, text: str | None
 async def opens(app: TopApp, pilot: Pilot[None], key: str, dialog: type[Any]) -> None:
     """Press a key, and wait until this dialog is open."""
     await pilot.press(key)
-    await until(pilot, lambda: isinstance(app.screen, dialog) and bool(app.screen.query("#dialog-cancel")))
+    await until(pilot, lambda: isinstance(app.screen, dialog) and "Cancel" in screen(app))
 
 
 def test_a_download_replaces_an_existing_file_only_after_a_confirmation(

@@ -59,7 +59,9 @@ def test_the_removal_dialog_during_a_drain_matches_its_picture() -> None:
     play(told("drain", 9), story, size=(100, 28), client=Obeying())
 
 
-@pytest.mark.parametrize("size", [(45, 14), (80, 24), (200, 60)])
+@pytest.mark.parametrize(
+    "size", [(80, 24), *(pytest.param(size, marks=pytest.mark.full) for size in ((45, 14), (200, 60)))]
+)
 @pytest.mark.parametrize("name", ["healthy", "killed", "drain"])
 def test_a_played_recording_always_shows_the_verdict_and_every_state_of_its_peers(
     name: str, size: tuple[int, int]

@@ -11,7 +11,7 @@ from textual.pilot import Pilot
 
 from peer.client import Event
 from peer.errors import AtollError, Unavailable
-from tests.support.tui_canned import JSON, cluster, finished, healthy_events, play, screen, tell
+from tests.support.tui_canned import JSON, TERMINALS, cluster, finished, healthy_events, play, screen, tell
 from tui.app import TopApp
 from tui.dialog import Ask, Confirm
 from tui.workercommands import VERBS, outcome, question, rate_problem
@@ -183,8 +183,7 @@ def told(**options: Any) -> list[Event]:
     return [*healthy_events(cluster(redundancy=redundancy)), Event("repair", workers(**options))]
 
 
-@pytest.mark.parametrize("size", [(80, 24), (45, 14), (200, 60)])
-@pytest.mark.parametrize("unicode", [True, False])
+@pytest.mark.parametrize(("size", "unicode"), TERMINALS)
 def test_every_usual_size_shows_the_workers_and_their_failures(size: tuple[int, int], unicode: bool) -> None:
     """Goal: at every usual size the page shows the workers and how many fail. Taller ones add redundancy and errors."""
 

@@ -11,7 +11,7 @@ from textual.pilot import Pilot
 from textual.widgets import Static
 
 from peer.client import Event
-from tests.support.tui_canned import JSON, PEERS, healthy_events, play, screen, tell
+from tests.support.tui_canned import JSON, PEERS, TERMINALS, healthy_events, play, screen, tell
 from tui.app import TopApp
 from tui.beliefs import beliefs_of, differing, names, summary
 from tui.matrix import Matrix, labels_of, only_differences
@@ -144,8 +144,10 @@ def events(told: dict[str, Any]) -> list[Event]:
     return [*healthy_events(), Event("views", told)]
 
 
-@pytest.mark.parametrize("size", [(80, 24), (45, 14), (120, 40), (200, 60)])
-@pytest.mark.parametrize("unicode", [True, False])
+@pytest.mark.parametrize(
+    ("size", "unicode"),
+    [*TERMINALS, ((120, 40), True), pytest.param((120, 40), False, marks=pytest.mark.full)],
+)
 def test_every_size_shows_summary_matrix_and_the_selected_pair(size: tuple[int, int], unicode: bool) -> None:
     """Goal: at every size the page shows summary, matrix and the selected pair, also without Unicode."""
 
