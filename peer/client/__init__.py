@@ -11,6 +11,7 @@ them, go on at another peer when one dies, and verify uploads and downloads.
     operations  calls       how such an operation becomes a method of both; one request, and how to read its answer
     core  wire              what both share: credentials and known peers, the meaning of answers. No I/O
     attempts  peers  pulse  when to retry a request, which peer to ask, and which peers are silent. No I/O
+    once                    writes that are never sent twice, and how the client finds out whether they were done
     watching  aio_watching  run `pulse`, with a thread or with tasks
     connections  slots  aio_connections  forks   open connections, their number, and what to do after os.fork()
     bodies  transfer        where the bytes of a put come from; checks of what was transferred

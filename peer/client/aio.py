@@ -43,6 +43,7 @@ from peer.client.model import (
     VersionInfo,
 )
 from peer.client.objects import ObjectOperations
+from peer.client.once import once
 from peer.client.operations import CoroutineClient
 from peer.client.parts import worth_parts
 from peer.client.people import AccountOperations
@@ -50,7 +51,7 @@ from peer.client.pulse import Waiting
 from peer.client.slots import most_connections
 from peer.client.transfer import Incoming, check_put, same_bytes
 from peer.client.trust import for_aiohttp, refusal
-from peer.client.wire import STREAM_SILENCE_S, Request, is_unknown
+from peer.client.wire import STREAM_SILENCE_S, Repeat, Request, is_unknown
 from peer.errors import AtollError, Denied, Unavailable
 
 T = TypeVar("T")
@@ -466,6 +467,8 @@ class AsyncClient(BucketOperations, ObjectOperations, AccountOperations, Cluster
         `body`: the bytes of a put. `preferred`: the peers to try first. `learn`: first refresh the list of peers if
         that is due. Raises the final AtollError (`attempts`), or the body's own error if reading it fails.
         """
+        if call.request.repeat is Repeat.ONCE:
+            return await self._run_steps(once(call, self._core.book))
         self._settle()
         if learn:
             await self._learn(transfer=False)

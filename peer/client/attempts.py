@@ -9,8 +9,8 @@ The rules:
 * A request that never left (no connection, as nothing listens there) may always go to the next peer at once.
 * After an answer that says "try again" (503) the request is sent again, after a jittered pause that doubles.
 * After a lost answer it is unknown whether a write was applied, unless its body was cut off, which no peer applies.
-  Unconditional writes are sent again, because writing the same bytes twice has the same result. Conditional writes are
-  not: a second attempt could be refused because of the first one. They raise UnknownOutcome, and the caller has to look.
+  Unconditional writes of objects are sent again, because peers recognize them by their id. Conditional writes are not: a
+  second attempt could be refused because of the first one. They raise UnknownOutcome, and the caller has to look.
 * If a write may have been applied, only a success ends that doubt. A refusal of the retry does not undo the first
   attempt, and may even be caused by it. So it is reported as UnknownOutcome.
 * Every peer is tried once before any pause, except those that other peers believe dead or suspect.
@@ -47,6 +47,7 @@ MOST_GIVEN_UP = 2
 helped."""
 SHORTEST_PAUSE_S = 0.05
 LONGEST_PAUSE_S = 2.0
+_NOT_AGAIN = (Repeat.ONCE, Repeat.NEVER)
 
 
 class Fate(enum.Enum):
@@ -97,7 +98,7 @@ class Attempts:
         self._clock = clock
         self._rng = rng
         self._patience_s = request.patience_s if request.patience_s is not None else patience_s
-        self._preferred = preferred
+        self._preferred = (request.peer,) if request.peer else preferred
         self._peer: str | None = None
         self._began = 0.0  # start of the present attempt
         self._refused_s = 0.0  # how long the last answer "try again" took
@@ -120,7 +121,7 @@ class Attempts:
     def may_give_up(self) -> bool:
         """Whether the present attempt may be given up if its peer is silent: the request may be repeated, and has lost
         fewer than MOST_GIVEN_UP answers (PULSE-2)."""
-        return self._request.repeat is not Repeat.NEVER and self._lost < MOST_GIVEN_UP
+        return self._request.repeat not in _NOT_AGAIN and self._lost < MOST_GIVEN_UP
 
     def pick(self) -> str:
         """Choose the peer for the next attempt, and begin that attempt."""
@@ -171,7 +172,7 @@ class Attempts:
         self._lost += failure.fate is Fate.LOST
         unknown = isinstance(failure.cause, UnknownOutcome)
         if (failure.fate is Fate.LOST and failure.whole) or unknown:
-            if self._request.repeat is Repeat.NEVER:
+            if self._request.repeat in _NOT_AGAIN:
                 raise self._unknown(peer, failure) from failure.cause
             self._doubt = self._doubt or self._request.repeat is Repeat.SAME_RESULT
         self._tried.add(peer)

@@ -3,13 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from peer.client import wire
-from peer.client.calls import Call, Steps, every, given, json_request, limits, nothing, read, send
+from peer.client.calls import (
+    Call,
+    Steps,
+    every,
+    given,
+    gone,
+    having,
+    json_request,
+    limits,
+    nothing,
+    patch,
+    read,
+    remove,
+    send,
+)
 from peer.client.model import BucketInfo, UsageInfo
 from peer.client.operations import Operation
-from peer.errors import Invalid, NotFound
+from peer.errors import Invalid
 
 
 class BucketOperations:
@@ -58,7 +73,10 @@ class BucketOperations:
             raise Invalid(f"{shards} shards: a bucket has at least one", code="InvalidArgument")
         body = None if shards is None else {"shards": shards}
         path, what = wire.bucket_path(name), f"create bucket {name}"
-        request = json_request("PUT", path, what, body, silence_s=wire.STREAM_SILENCE_S)
+        request = json_request(
+            "PUT", path, what, body, wire.Repeat.SAME_RESULT, silence_s=wire.STREAM_SILENCE_S
+        )
+        request = replace(request, headers={**request.headers, **wire.operation_header()})
         return Call(request, lambda status, headers, body: status == 201, ok=(200, 201))
 
     @Operation
@@ -96,14 +114,14 @@ class BucketOperations:
         old versions or delete markers. After a lost answer, a bucket that is not found counts as removed."""
         path, what = wire.bucket_path(name), f"delete bucket {name}"
         request = json_request("DELETE", path, what, None, silence_s=wire.STREAM_SILENCE_S)
-        return Call(request, nothing, ok=(200, 204), done_if=NotFound)
+        return Call(request, nothing, ok=(200, 204), trace=gone(path))
 
     @Operation
     def rename_bucket(self, name: str, title: str) -> Call[BucketInfo]:
         """Set the title that the console shows for a bucket; "" for none. The bucket's `name` in the API does not
         change. Raises NotFound, Invalid."""
         body = {"title": wire.text("the title", title)}
-        return send("PATCH", wire.bucket_path(name), f"rename bucket {name}", body, BucketInfo.from_json)
+        return patch(wire.bucket_path(name), f"rename bucket {name}", body, BucketInfo.from_json)
 
     @Operation
     def change_bucket(
@@ -117,7 +135,7 @@ class BucketOperations:
         """Give a bucket to another tenant, or set its limits. None leaves a setting as it is; a limit of 0 means no
         limit. For operators. Raises NotFound."""
         body = given(tenant=tenant) | limits(max_bytes, max_objects)
-        return send("PATCH", wire.bucket_path(name), f"change bucket {name}", body, BucketInfo.from_json)
+        return patch(wire.bucket_path(name), f"change bucket {name}", body, BucketInfo.from_json)
 
     @Operation
     def lifecycle(self, name: str) -> Call[dict[str, Any]]:
@@ -130,8 +148,8 @@ class BucketOperations:
         rule is wrong."""
         path, what = f"{wire.bucket_path(name)}/lifecycle", f"set the lifecycle rules of {name}"
         if rules is None:
-            return Call(json_request("DELETE", path, what, None), nothing, ok=(204,))
-        return Call(json_request("PUT", path, what, rules), nothing)
+            return remove(path, what)
+        return Call(json_request("PUT", path, what, rules), nothing, trace=having(path, rules))
 
     @Operation
     def notifications(self, name: str) -> Call[dict[str, Any]]:
@@ -143,11 +161,12 @@ class BucketOperations:
         """Replace a bucket's notification rules, given as `notifications` returns them. Returns the new rules. Raises
         Invalid if a rule is wrong, or names a target that the bucket's tenant may not use."""
         path, what = f"{wire.bucket_path(name)}/notifications", f"set the notifications of {name}"
-        return send("PUT", path, what, rules, dict[str, Any])
+        return send("PUT", path, what, rules, dict[str, Any], trace=having(path, rules))
 
 
 def _change(name: str, setting: str, what: str, body: Mapping[str, Any]) -> Call[BucketInfo]:
     """The call that PUTs `body` to the route `setting` of the bucket `name`. `what` is the request in words. It has a
     long timeout, because each shard of the bucket has to apply the change."""
     path = f"{wire.bucket_path(name)}/{setting}"
-    return send("PUT", path, what, body, BucketInfo.from_json, silence_s=wire.STREAM_SILENCE_S)
+    trace = having(wire.bucket_path(name), {"lock": body} if setting == "lock" else body)
+    return send("PUT", path, what, body, BucketInfo.from_json, trace=trace, silence_s=wire.STREAM_SILENCE_S)

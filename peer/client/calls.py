@@ -20,6 +20,31 @@ Headers = Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)
+class Trace:
+    """Where a write shows (ONCE-1). `shows` gets the JSON at `path`, None if that is not found. The `parse` of the write
+    must be able to read that answer."""
+
+    path: str
+    shows: Callable[[Mapping[str, Any] | None], bool]
+
+
+def gone(path: str) -> Trace:
+    """The trace of a write that removes what is at `path`."""
+    return Trace(path, lambda found: found is None)
+
+
+def having(path: str, fields: Mapping[str, Any]) -> Trace:
+    """The trace of a write that sets these fields of the record at `path`."""
+    return Trace(path, lambda found: found is not None and _has(found, fields))
+
+
+def _has(found: Any, wanted: Any) -> bool:
+    if isinstance(wanted, Mapping):
+        return isinstance(found, Mapping) and all(_has(found.get(name), wanted[name]) for name in wanted)
+    return bool((found or None) == (wanted or None))  # answers leave out what is empty or 0
+
+
+@dataclass(frozen=True, slots=True)
 class Call(Generic[T]):
     """A request, and how to read its answer. `ok`: the HTTP statuses for which `parse` is called; others are errors."""
 
@@ -30,6 +55,7 @@ class Call(Generic[T]):
     """The refusal that means success after a lost answer, because the first attempt has removed what the request names."""
     on_doubt: Callable[[], None] | None = None
     """Called before `parse` if an earlier attempt may have been applied. For answers that report errors among results."""
+    trace: Trace | None = None
 
 
 Steps = Generator[Call[Any] | float | Callable[[], Any], Any, T]
@@ -70,7 +96,7 @@ def json_request(
     path: str,
     what: str,
     body: Mapping[str, Any] | None,
-    repeat: Repeat = Repeat.SAME_RESULT,
+    repeat: Repeat = Repeat.ONCE,
     *,
     silence_s: float = wire.SILENCE_S,
 ) -> Request:
@@ -87,18 +113,33 @@ def send(
     what: str,
     body: Mapping[str, Any] | None,
     parse: Callable[[dict[str, Any]], T],
-    repeat: Repeat = Repeat.SAME_RESULT,
+    repeat: Repeat = Repeat.ONCE,
     *,
+    trace: Trace | None = None,
     silence_s: float = wire.SILENCE_S,
 ) -> Call[T]:
     """A call that changes something, and whose answer is JSON, read by `parse`."""
     request = json_request(method, path, what, body, repeat, silence_s=silence_s)
-    return Call(request, lambda status, headers, body: parse(parse_json(body, what)), ok=(200, 201))
+    return Call(
+        request, lambda status, headers, body: parse(parse_json(body, what)), ok=(200, 201), trace=trace
+    )
 
 
-def remove(path: str, what: str) -> Call[None]:
-    """Build a DELETE call. "Not found" counts as success if an earlier attempt may have been applied."""
-    return Call(json_request("DELETE", path, what, None), nothing, ok=(204,), done_if=NotFound)
+def patch(path: str, what: str, body: Mapping[str, Any], parse: Callable[[dict[str, Any]], T]) -> Call[T]:
+    """A call that changes the fields in `body` of the record at `path`."""
+    return send("PATCH", path, what, body, parse, trace=having(path, body))
+
+
+def remove(path: str, what: str, trace: Trace | None = None) -> Call[None]:
+    """A call that deletes something whose name can be used again. `trace`: if `path` cannot be read."""
+    return Call(json_request("DELETE", path, what, None), nothing, ok=(204,), trace=trace or gone(path))
+
+
+def revoke(path: str, what: str) -> Call[None]:
+    """A call that deletes something whose id is never used again. "Not found" counts as success if an earlier attempt may
+    have been applied."""
+    request = json_request("DELETE", path, what, None, Repeat.SAME_RESULT)
+    return Call(request, nothing, ok=(204,), done_if=NotFound)
 
 
 def nothing(status: int, headers: Headers, body: bytes) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 from urllib.parse import quote
 
 from peer.client import wire
-from peer.client.calls import Call, Headers, Steps, given, read, send
+from peer.client.calls import Call, Headers, Steps, given, having, read, send
 from peer.client.model import ClusterInfo, NodeInfo
 from peer.client.operations import Operation
 from peer.client.wire import Repeat, Request, parse_json
@@ -68,7 +68,8 @@ class ClusterOperations:
         path, what = "/v1/cluster/encryption", "encryption"
         if new_buckets is None:
             return read(path, what, dict[str, Any])
-        return send("POST", path, what, {"new_buckets": new_buckets}, dict[str, Any])
+        body = {"new_buckets": new_buckets}
+        return send("POST", path, what, body, dict[str, Any], trace=having(path, body))
 
     @Operation
     def rotate_master(self) -> Call[int]:
@@ -77,7 +78,13 @@ class ClusterOperations:
         key, and Unavailable if no peer has any."""
         path, what = "/v1/cluster/encryption/rotate", "rotate the master key"
         return send(
-            "POST", path, what, None, lambda answer: int(answer["sealed"]), silence_s=wire.STREAM_SILENCE_S
+            "POST",
+            path,
+            what,
+            None,
+            lambda answer: int(answer["sealed"]),
+            Repeat.SAME_RESULT,
+            silence_s=wire.STREAM_SILENCE_S,
         )
 
     @Operation
@@ -128,7 +135,7 @@ class ClusterOperations:
         done to the peer. After a lost answer it raises UnknownOutcome instead of retrying.
         """
         path, what = f"/v1/dev/{quote(verb, safe='')}", f"{verb} {peer or ''}"
-        return send("POST", path, what, given(peer=peer), lambda answer: str(answer["said"]), Repeat.NEVER)
+        return send("POST", path, what, given(peer=peer), lambda answer: str(answer["said"]))
 
     @Operation
     def change_node(
@@ -153,7 +160,7 @@ class ClusterOperations:
         If the level has to rise, raises Conflict during another change of the ring, or unless every peer is known to
         read the higher level. That also holds with `plan`.
         """
-        return _change_ring("ring/upgrade", "upgrade the ring", None, plan=plan)
+        return _change_ring("ring/upgrade", "upgrade the ring", None, Repeat.SAME_RESULT, plan=plan)
 
     @Operation
     def abort_change(self) -> Call[dict[str, Any]]:
@@ -161,7 +168,7 @@ class ClusterOperations:
         After a lost answer it raises UnknownOutcome instead of retrying, because a retry could cancel the next
         change."""
         path, what = "/v1/cluster/ring/abort", "abort the change of the ring"
-        return send("POST", path, what, None, dict[str, Any], Repeat.NEVER, silence_s=wire.RING_SILENCE_S)
+        return send("POST", path, what, None, dict[str, Any], silence_s=wire.RING_SILENCE_S)
 
 
 def cluster(patience_s: float | None = None) -> Call[ClusterInfo]:
@@ -231,8 +238,10 @@ def ready() -> Call[list[str]]:
     return Call(Request("GET", "/ready", "ready", Repeat.FREELY), parse, ok=(200, 503))
 
 
-def _change_ring(path: str, what: str, body: Mapping[str, Any] | None, *, plan: bool) -> Call[dict[str, Any]]:
+def _change_ring(
+    path: str, what: str, body: Mapping[str, Any] | None, repeat: Repeat = Repeat.ONCE, *, plan: bool
+) -> Call[dict[str, Any]]:
     """The call that changes the ring; `path` is relative to /v1/cluster/. With `plan` it is a dry run."""
     path = f"/v1/cluster/{path}" + ("?plan=true" if plan else "")
-    repeat = Repeat.FREELY if plan else Repeat.SAME_RESULT
+    repeat = Repeat.FREELY if plan else repeat
     return send("POST", path, what, body, dict[str, Any], repeat, silence_s=wire.RING_SILENCE_S)

@@ -57,9 +57,8 @@ class Deletions:
         headers = {"Content-Type": "application/json", **self._operation}
         body = json.dumps({"objects": entries}, ensure_ascii=False).encode()
         path = f"{wire.bucket_path(self.bucket)}/delete"
-        request = Request(
-            "POST", path, what, Repeat.SAME_RESULT, headers, body, silence_s=wire.UPLOAD_SILENCE_S
-        )
+        repeat = wire.repeat_of_deletion(version for _, version in self.left)
+        request = Request("POST", path, what, repeat, headers, body, silence_s=wire.UPLOAD_SILENCE_S)
 
         def parse(status: int, headers: Mapping[str, str], body: bytes) -> Sequence[Deleted]:
             """Read the answer: one result for each object, which may hold an error."""
@@ -91,7 +90,8 @@ class Deletions:
             error = result.error
             if isinstance(error, UnknownOutcome):
                 self._in_doubt.add(asked)
-            if error is not None and error.retry and self._tries < TRIES:
+            once = asked in self._in_doubt and wire.repeat_of_deletion([asked[1]]) is Repeat.ONCE
+            if error is not None and error.retry and self._tries < TRIES and not once:
                 again.append(asked)
             elif error is not None and asked in self._in_doubt and not isinstance(error, UnknownOutcome):
                 self.results.append(

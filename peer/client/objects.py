@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from urllib.parse import quote
 
 from peer.client import wire
-from peer.client.calls import Call, Headers, Steps, given, json_request, nothing, read, remove, send
+from peer.client.calls import Call, Headers, Steps, Trace, given, json_request, nothing, read, revoke, send
 from peer.client.deletions import pages
 from peer.client.model import (
     DESCRIBED,
@@ -55,7 +55,7 @@ class ObjectOperations:
         raises Denied. The result does not say whether the object existed (`existed` is None).
         """
         conditions = wire.conditions(if_match, None)
-        repeat = Repeat.NEVER if conditions else Repeat.SAME_RESULT
+        repeat = Repeat.NEVER if conditions else wire.repeat_of_deletion([version])
         headers = conditions | wire.operation_header()
         path = wire.object_path(bucket, key, version)
         request = Request("DELETE", path, f"delete {bucket}/{key}", repeat, headers)
@@ -169,7 +169,9 @@ class ObjectOperations:
         """Replace all tags of an object, or of one of its versions: at most 10, with names of up to 128 characters and
         values of up to 256. Raises NotFound, Invalid."""
         path = wire.object_path(bucket, key, version, route="tags")
-        return Call(json_request("PUT", path, f"tag {bucket}/{key}", {"tags": dict(tags)}), nothing)
+        body = {"tags": dict(tags)}
+        trace = Trace(path, lambda found: found is not None and found.get("tags") == body["tags"])
+        return Call(json_request("PUT", path, f"tag {bucket}/{key}", body), nothing, trace=trace)
 
     @Operation
     def share(
@@ -199,7 +201,6 @@ class ObjectOperations:
                 raise Invalid(
                     "the link would expire after the year 9999; give a shorter time", code="InvalidArgument"
                 ) from None
-        # A repeated request makes a second link. The first is harmless, because its address was lost with the answer.
         what = f"share {bucket}/{key or prefix or ''}"
         return send("POST", "/v1/shares", what, {"bucket": bucket, **asked}, ShareInfo.from_json)
 
@@ -218,7 +219,7 @@ class ObjectOperations:
         """Revoke one of your share links, given by its id or its address. After 5 seconds no peer accepts it. Raises
         NotFound."""
         name = share.rpartition("/s/")[2].partition("/")[0].partition("?")[0]
-        return remove(f"/v1/shares/{quote(name, safe='')}", f"revoke the link {name}")
+        return revoke(f"/v1/shares/{quote(name, safe='')}", f"revoke the link {name}")
 
     @Operation
     def uploads(self, bucket: str, prefix: str = "") -> Steps[Sequence[UploadInfo]]:
@@ -235,7 +236,7 @@ class ObjectOperations:
         """Remove an unfinished upload and its parts. `upload` is its id. Raises NotFound if there is no such upload,
         and Conflict while it is being completed."""
         path = wire.object_path(bucket, key, route="uploads") + wire.query({"upload": upload})
-        return remove(path, f"abort the upload of {bucket}/{key}")
+        return revoke(path, f"abort the upload of {bucket}/{key}")
 
     @staticmethod
     def _delete_each(bucket: str, keys: Sequence[str]) -> Steps[list[Deleted]]:

@@ -93,6 +93,7 @@ class PeerBook:
         self._turns = 0
         self._abandoned: deque[str] = deque()  # peers of requests that were given up and are still counted
         self.pinned = pinned
+        self.answered_last: str | None = None
         self._peers = {url: _Peer(url, configured=True) for url in map(normal_url, endpoints)}
         # A random order, because otherwise all short-lived programs would use the first endpoint of their profile.
         order = list(self._peers.values())
@@ -206,6 +207,7 @@ class PeerBook:
                 return  # it has left the cluster meanwhile
             if worked:
                 peer.failures, peer.not_before = 0, 0.0
+                self.answered_last = url
             elif worked is False:
                 pause = min(
                     max(FIRST_PAUSE_S, COSTLY * cost_s) * 2 ** min(peer.failures, 10), LONGEST_PAUSE_S

@@ -13,13 +13,16 @@ from peer.client.calls import (
     Call,
     Headers,
     Steps,
+    Trace,
     every,
     given,
     json_request,
     limits,
     nothing,
+    patch,
     read,
     remove,
+    revoke,
     send,
 )
 from peer.client.core import Core
@@ -265,7 +268,9 @@ class AccountOperations:
         code. Raises Denied for a wrong name, password or code, for a disabled account, and if a code is needed but
         `code` is None. Raises Unavailable (TooManyTries) after too many wrong tries.
         """
-        request = json_request("POST", "/v1/auth/login", "sign in", {"user": user, "password": password})
+        # A repeated request makes a second session. Nobody can use the first, whose token was lost with the answer.
+        body = {"user": user, "password": password}
+        request = json_request("POST", "/v1/auth/login", "sign in", body, Repeat.SAME_RESULT)
         found = yield Call(request, _signed_in, ok=(200, 401))
         if isinstance(found, Challenge):
             if code is None:
@@ -283,7 +288,9 @@ class AccountOperations:
         ended token until the next `sign_in`. With an access key and without `everywhere`, nothing ends. Raises Denied
         for the root key, and for an access key with grants."""
         path = "/v1/auth/logout" + wire.query({"everywhere": "true" if everywhere else None})
-        request = json_request("POST", path, "sign out", {})
+        request = json_request(
+            "POST", path, "sign out", {}, Repeat.ONCE if everywhere else Repeat.SAME_RESULT
+        )
         return Call(request, nothing, ok=(204,), done_if=None if everywhere else Denied)
 
     @Operation
@@ -345,7 +352,7 @@ class AccountOperations:
         """
         body = given(name=name, password=password, email=email, phone=phone, role=role, tenant=tenant)
         body |= limits(max_bytes, max_objects)
-        return send("POST", "/v1/users", f"create user {name}", body, UserInfo.from_json, Repeat.NEVER)
+        return send("POST", "/v1/users", f"create user {name}", body, UserInfo.from_json)
 
     @Operation
     def change_user(
@@ -376,7 +383,7 @@ class AccountOperations:
             reset_factors=reset_factors or None, end_sessions=end_sessions or None,
         )  # fmt: skip
         body |= limits(max_bytes, max_objects)
-        return send("PATCH", _path("users", name), f"change user {name}", body, UserInfo.from_json)
+        return patch(_path("users", name), f"change user {name}", body, UserInfo.from_json)
 
     @Operation
     def set_user_password(self, name: str, password: str) -> Call[None]:
@@ -390,7 +397,6 @@ class AccountOperations:
         """Create a link that signs a user in without the password, once, within 15 minutes. The user still needs the
         second factor, if there is one. The link becomes void if all sessions of the user are ended, as by a new
         password. Raises NotFound, and Denied if the account is disabled or not confirmed yet."""
-        # A repeated request makes a second link. The first is harmless, because its address was lost with the answer.
         return send(
             "POST", f"{_path('users', name)}/link", f"make a link for {name}", {}, SignInLink.from_json
         )
@@ -420,7 +426,7 @@ class AccountOperations:
         """Create a tenant, whose users share buckets. Raises Invalid, Conflict if the name is taken, and UnknownOutcome
         after a lost answer."""
         body = {"name": name} | limits(max_bytes, max_objects)
-        return send("POST", "/v1/tenants", f"create tenant {name}", body, TenantInfo.from_json, Repeat.NEVER)
+        return send("POST", "/v1/tenants", f"create tenant {name}", body, TenantInfo.from_json)
 
     @Operation
     def change_tenant(
@@ -434,7 +440,7 @@ class AccountOperations:
         """Change a tenant. What is not given stays as it is. `state` is "active", or "disabled" to lock its users out.
         A limit of 0 means no limit. Raises Conflict if you would disable your own tenant."""
         body = given(state=state) | limits(max_bytes, max_objects)
-        return send("PATCH", _path("tenants", name), f"change tenant {name}", body, TenantInfo.from_json)
+        return patch(_path("tenants", name), f"change tenant {name}", body, TenantInfo.from_json)
 
     @Operation
     def delete_tenant(self, name: str) -> Call[None]:
@@ -478,13 +484,12 @@ class AccountOperations:
             grants=None if grants is None else [grant.to_json() for grant in grants],
             unlock=unlock or None,
         )
-        # A repeated request makes a second key. The first is harmless, because its secret was lost with the answer.
         return send("POST", "/v1/keys", "create an access key", body, KeyInfo.from_json)
 
     @Operation
     def revoke_access_key(self, access_key: str) -> Call[None]:
         """Revoke one of your access keys; operators can revoke any. After 5 seconds no peer accepts it. Raises NotFound."""
-        return remove(_path("keys", access_key), f"revoke access key {access_key}")
+        return revoke(_path("keys", access_key), f"revoke access key {access_key}")
 
     @Operation
     def targets(self) -> Steps[Sequence[TargetInfo]]:
@@ -503,12 +508,18 @@ class AccountOperations:
         Raises Invalid, Conflict, NotFound for an unknown tenant, and UnknownOutcome after a lost answer.
         """
         body = {"name": name, "url": url, "local": local} | given(tenant=tenant)
-        return send("POST", "/v1/targets", f"create target {name}", body, TargetInfo.from_json, Repeat.NEVER)
+        return send("POST", "/v1/targets", f"create target {name}", body, TargetInfo.from_json)
 
     @Operation
     def delete_target(self, name: str) -> Call[None]:
         """Remove a webhook, and the events that wait for it. For operators. Raises NotFound."""
-        return remove(_path("targets", name), f"delete target {name}")
+
+        def lacks(found: Mapping[str, Any] | None) -> bool:
+            return bool(
+                found and not found.get("next") and all(one["name"] != name for one in found["targets"])
+            )
+
+        return remove(_path("targets", name), f"delete target {name}", Trace("/v1/targets", lacks))
 
     @Operation
     def test_target(self, name: str) -> Call[str]:

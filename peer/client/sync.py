@@ -29,12 +29,13 @@ from peer.client.model import (
     VersionInfo,
 )
 from peer.client.objects import ObjectOperations
+from peer.client.once import once
 from peer.client.operations import BlockingClient
 from peer.client.parts import worth_parts
 from peer.client.people import AccountOperations
 from peer.client.transfer import Incoming, check_put, same_bytes
 from peer.client.watching import Watcher
-from peer.client.wire import is_unknown
+from peer.client.wire import Repeat, is_unknown
 from peer.errors import AtollError, Denied
 
 T = TypeVar("T")
@@ -55,9 +56,9 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
     Methods raise the errors of `peer.errors`: NotFound, Denied, Conflict (a condition does not hold, a name is taken, a
     bucket is not empty), Invalid (the request is wrong), Unavailable (no peer could do it, with retries for
     `patience_s`), UnknownOutcome (a write may or may not have been done), Full and Corrupt. If an answer is lost, reads
-    and unconditional writes are sent again. Conditional writes are not, because a second attempt could be refused
-    because of the first: they raise UnknownOutcome. So does a write that is sent again and then refused; the refusal is
-    the error's `__cause__`.
+    and unconditional puts, copies and deletes of objects are sent again. If one is then refused, it raises UnknownOutcome,
+    whose `__cause__` is the refusal. A write that could undo another client's change or make a second thing is not sent
+    again: it raises UnknownOutcome, unless the client can read that it was done.
     """
 
     def __init__(
@@ -359,6 +360,8 @@ class Client(BucketOperations, ObjectOperations, AccountOperations, ClusterOpera
         `body`: the bytes of a put. `preferred`: the peers to try first. `learn`: first refresh the list of peers if
         that is due. Raises the final AtollError (`attempts`), or the body's own error if reading it fails.
         """
+        if call.request.repeat is Repeat.ONCE:
+            return self._run_steps(once(call, self._core.book))
         if learn:
             self._learn(transfer=False)
         attempts = self._core.attempts(call.request, preferred)

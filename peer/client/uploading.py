@@ -90,6 +90,7 @@ class UploadBase:
             self._tell(kept)
         if not is_gone(problem) or self._streams:
             raise problem
+        self._tell(f"{problem}; beginning a new upload")
         self._note(-self._moved)
         self._assembly.adopt((yield self._assembly.begin()), ())
 

@@ -9,7 +9,7 @@ import enum
 import json
 import re
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -63,7 +63,8 @@ class Repeat(enum.Enum):
     """Whether a request may be sent again after its answer was lost."""
 
     FREELY = "yes, to any peer: a read, or a request that is harmless if it is done twice"
-    SAME_RESULT = "yes: a write that has the same result if it is applied twice"
+    SAME_RESULT = "yes: a write that peers recognize when it comes again, or that nobody can undo"
+    ONCE = "no: it could undo a change of another client; the client looks whether it was done (ONCE-1)"
     NEVER = "no: with a condition, the second attempt could be refused because of the first"
 
 
@@ -83,6 +84,14 @@ class Request:
     """How many seconds this request is retried after a failure; None: as long as the client's other requests."""
     silence_s: float = SILENCE_S
     """The attempt fails if the peer does not begin its answer, or take more of the body, for this many seconds."""
+    peer: str | None = None
+    """The address of the peer to try first."""
+
+
+def repeat_of_deletion(versions: Iterable[str | None]) -> Repeat:
+    """Whether a request that deletes these versions (None: the object) may be sent again. Peers do not recognize the
+    removal of a version when it comes again, and by then another version may have the id "null"."""
+    return Repeat.ONCE if "null" in versions else Repeat.SAME_RESULT
 
 
 def text(what: str, given: object) -> str:

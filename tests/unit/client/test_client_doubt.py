@@ -18,11 +18,14 @@ from peer.client import (
     NotFound,
     Unavailable,
     UnknownOutcome,
+    calls,
 )
 from peer.client.attempts import AttemptError, Fate
+from peer.client.calls import Call
 from peer.client.cluster import ClusterOperations
 from peer.client.core import Core
 from peer.client.deletions import Deletions
+from peer.client.once import once
 from peer.client.people import AccountOperations
 from peer.client.wire import Repeat
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
@@ -139,12 +142,12 @@ def test_only_a_success_resolves_the_unknown_outcome_of_a_key_in_delete_many() -
 def test_the_plan_of_a_ring_change_is_retried_like_a_read() -> None:
     """Goal: the plan of a change of the ring changes nothing, so it is repeated like a read."""
     assert ClusterOperations.set_replicas.make(None, 3, plan=True).request.repeat is Repeat.FREELY
-    assert ClusterOperations.set_replicas.make(None, 3).request.repeat is Repeat.SAME_RESULT
+    assert ClusterOperations.set_replicas.make(None, 3).request.repeat is Repeat.ONCE
 
 
 def test_an_abort_of_a_ring_change_is_not_retried_after_a_lost_answer() -> None:
     """Goal: a retry cannot cancel the next change, such as the join that began after the first attempt's abort."""
-    assert ClusterOperations.abort_change.make(None).request.repeat is Repeat.NEVER
+    assert ClusterOperations.abort_change.make(None).request.repeat is Repeat.ONCE
 
 
 def test_a_sign_out_whose_retry_is_denied_succeeds_unless_it_is_for_all_sessions() -> None:
@@ -167,3 +170,16 @@ def test_a_sign_out_whose_retry_is_denied_succeeds_unless_it_is_for_all_sessions
     retry_is_denied(everywhere=False)
     with pytest.raises(UnknownOutcome):
         retry_is_denied(everywhere=True)
+
+
+@pytest.mark.parametrize("answered", range(3))
+def test_a_write_that_is_sent_only_once_goes_to_a_peer_that_has_just_answered(answered: int) -> None:
+    """Goal: ONCE-1 does not make such a write wait for a peer that hangs."""
+    urls = [f"http://peer-{number}:1" for number in range(3)]
+    core = Core(urls, None, None, pin=False)
+    steps = once(calls.remove("/v1/users/ann", "delete user ann"), core.book)
+    probe = next(steps)
+    assert isinstance(probe, Call) and core.attempts(probe.request).may_give_up
+    core.book.done(urls[answered], worked=True)
+    write = steps.send(None)
+    assert isinstance(write, Call) and core.attempts(write.request).pick() == urls[answered]
