@@ -107,7 +107,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "tui": ("tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.base.system", *FOR_CLIENTS),
     "tools.sim": ("tools.sim", "peer", "ring", "gossip"),
     "tools.sim.command": ("tools", "peer", "ring", "gossip"),
-    "tools.sim.gossip_sim": ("tools.sim.gossip_world", "gossip"),
+    "tools.sim.gossip_sim": ("tools.sim.gossip_world", "tools.cli.rules", "gossip"),
     "tools.sim.gossip_world": ("tools.sim.gossip_air", "gossip"),
     "tools.sim.gossip_air": ("gossip",),
     "tools.sim.hours": ("tools.sim.background", "tools.sim"),

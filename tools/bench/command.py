@@ -10,6 +10,7 @@ import click
 
 from tools.bench.workloads import BY_NAME, COMPARED, USUAL, WORKLOADS, Plan
 from tools.cli import common_options
+from tools.cli.rules import COMMAND, Case, excludes, needs, overrides
 
 if TYPE_CHECKING:
     from tools.bench.report import Report
@@ -17,6 +18,12 @@ if TYPE_CHECKING:
 
 
 @click.command()
+@excludes(COMMAND, "--patience")
+@overrides("--start", *common_options.CLUSTER, "--keep")
+@needs("--with-tls", "--start")
+@needs("--scratch", "--start", "--floor")
+@excludes("--beside", "--figures")
+@excludes("--figures", Case("a WORKLOAD", lambda given: set(given["workloads"]) - {"all"}))
 @click.argument("workloads", nargs=-1, type=click.Choice([*BY_NAME, "all"]), metavar="[WORKLOAD]...")
 @click.option(
     "--start",
@@ -77,7 +84,7 @@ if TYPE_CHECKING:
     is_flag=True,
     help="Compare the HTTP API, the S3 port and a bare aiohttp server in turns, a round each.",
 )
-@click.option("--keep", is_flag=True, help="Leave the bucket and its objects. Ignored with --start.")
+@click.option("--keep", is_flag=True, help="Leave the bucket and its objects.")
 @click.option(
     "--scratch",
     type=click.Path(path_type=Path, file_okay=False, exists=True),
@@ -110,8 +117,7 @@ def bench(
     as in s3-put-4k. The default is put-4k get-4k head put-128k get-128k put-one; --figures and --beside have their own.
 
     Clients are spread over the living peers; with --endpoint, they use only that address. CPU seconds are those of all
-    living peers together, without the load generator. The bench deletes what it has stored, unless --keep is given
-    without --start."""
+    living peers together, without the load generator. The bench deletes what it has stored, unless --keep is given."""
     names = (
         [workload.name for workload in WORKLOADS]
         if figures or "all" in workloads
@@ -124,10 +130,6 @@ def bench(
     plan = Plan(clients, rounds, seconds, warm_up, deadline, keys, verify)
     from tools.bench.run import Options
 
-    if with_tls and not start:
-        raise click.UsageError(
-            "--with-tls needs --start N; for another cluster, the profile says whether it uses TLS"
-        )
     run_and_print(Options(names, plan, scratch, start or 0, floor, figures, keep, with_tls, beside))
 
 

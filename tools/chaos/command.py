@@ -15,6 +15,7 @@ from tools.chaos.figures import OBJECTS, measure
 from tools.chaos.run import Outcome, Plan, Run
 from tools.cli.common_options import current, lists
 from tools.cli.output import Column, clean, emit_one, print_table, seconds_text, size_text, write
+from tools.cli.rules import needs, overrides
 from tools.cli.session import note
 
 FAILED = 1
@@ -42,6 +43,10 @@ _FIGURES = (
 
 
 @click.command()
+@overrides(
+    "--figures", "--peers", "--clients", "--keys", "--seconds", "--hold", "--fault", "--seed", "--quick"
+)
+@needs("--objects", "--figures")
 @click.option("--peers", type=click.IntRange(3, 12), default=3, show_default=True)
 @click.option("--clients", type=click.IntRange(1, 64), default=4, show_default=True, help="Clients at once.")
 @click.option(

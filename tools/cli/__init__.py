@@ -6,7 +6,7 @@ for peers and disks on this machine.
 
 For commands in other packages: `common_options.current()` returns the options that all commands share, `session.connect()`
 a client made from them. `output` prints records as `-o` asks for. `profiles.write_profile` stores a cluster's endpoints and
-keys.
+keys. With `rules` a command states which of its options need or exclude others.
 """
 
 from __future__ import annotations

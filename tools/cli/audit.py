@@ -12,6 +12,7 @@ from peer.client.model import parse_time
 from peer.client.sync import Client
 from tools.cli.common_options import connects, lists
 from tools.cli.output import Column, emit, time_text
+from tools.cli.rules import Case, needs
 from tools.cli.session import connect
 
 
@@ -41,6 +42,7 @@ class Moment(click.ParamType):  # type: ignore[type-arg]  # generic only in newe
 
 
 @click.command()
+@needs("--until", Case("an earlier --since", lambda given: given["since"] < given["until"]))
 @click.option(
     "--since", type=Moment(), default="1d", show_default=True, help="Start at this time; 7d is a week ago."
 )

@@ -16,6 +16,7 @@ from tools.cli.candidates import buckets, objects
 from tools.cli.common_options import connects, current, lists
 from tools.cli.limits import limits_text
 from tools.cli.output import Column, clean, emit, emit_json_array, shown, size_text, time_text, write
+from tools.cli.rules import Case, needs
 from tools.cli.session import BucketName, connect, note, split_target
 
 
@@ -45,6 +46,7 @@ def rb(bucket: str) -> None:
 
 
 @click.command()
+@needs("--recursive", Case("a bucket", lambda given: given["target"]))
 @click.argument("target", metavar="[BUCKET[/PREFIX]]", required=False, shell_complete=objects)
 @click.option("-r", "--recursive", is_flag=True, help="List every key, not only one level of folders.")
 @click.option("--limit", type=click.IntRange(min=1), help="List at most so many.")
@@ -59,8 +61,6 @@ def ls(target: str | None, recursive: bool, limit: int | None, after: str | None
     """List buckets, or the objects and folders whose keys begin with PREFIX. Objects inside those folders need -r."""
     with connect() as client:
         if not target:
-            if recursive:
-                note("-r has no effect without a bucket; `atoll ls -r BUCKET` lists its keys")
             _buckets(client, after, limit)
         else:
             bucket, prefix = split_target(target)

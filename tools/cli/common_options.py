@@ -15,6 +15,7 @@ from click.core import ParameterSource
 
 from peer.errors import Invalid
 from tools.cli.config_file import ConfigFile
+from tools.cli.rules import excludes
 
 COMPLETE = "_ATOLL_COMPLETE"
 """The environment variable by which a shell's completion script asks for candidates."""
@@ -127,8 +128,14 @@ def _shared(*names: str, **attributes: Any) -> Callable[[F], F]:
     return click.option(*names, expose_value=False, callback=remember, **attributes)
 
 
+KEYS = ("--access-key", "--secret-key-file", "--credentials-file")
+CLUSTER = ("--endpoint", "--profile", *KEYS, "--ca-file", "--patience")
+"""The options that `connects` adds."""
+
+
 def connects(command: F) -> F:
     """Add the options that say which cluster a command uses, and with which keys."""
+    command = excludes("--credentials-file", "--access-key", "--secret-key-file")(command)
     for option in reversed(
         (
             _shared("--endpoint", metavar="URL", help="Use only this peer (its API port)."),

@@ -21,6 +21,7 @@ from tools.cli.output import Records, clean, size_text
 from tools.cli.parallel import Tally, run_parallel, terminable
 from tools.cli.places import Below, below, is_path
 from tools.cli.progress import Steps, has_terminal
+from tools.cli.rules import Case, excludes
 from tools.cli.session import connect, explain_folder, need_key, note, split_target
 
 
@@ -39,6 +40,7 @@ Work = Callable[[Client, Pair], Stored]
 def _names(command: Callable[..., int]) -> Callable[..., int]:
     """Add the arguments and options that `cp` and `mv` both have."""
     for decorate in (
+        excludes("--recursive", Case("several sources", lambda given: len(given["names"]) > 2)),
         connects,
         lists,
         click.option(
@@ -60,6 +62,7 @@ def _names(command: Callable[..., int]) -> Callable[..., int]:
 
 
 @click.command()
+@excludes("--version", "--recursive", Case("several objects", lambda given: len(given["names"]) > 2))
 @of_version("Copy this version")
 @click.option("--content-type", metavar="TYPE", help="The copy's type.  [default: that of the source]")
 @click.option(
@@ -85,8 +88,6 @@ def cp(
     Without --if-none-match, an object at the target is replaced. The source's ACL and lock are not copied. To store
     local files use `atoll put`, to fetch objects `atoll get`.
     """
-    if version is not None and (recursive or len(names) > 2):
-        raise click.UsageError("--version works only with a single object")
     metadata = pairs_in("--meta", meta) or None
 
     def copy(client: Client, pair: Pair) -> Stored:
@@ -135,8 +136,6 @@ def _run(verb: str, names: tuple[str, ...], recursive: bool, jobs: int, work: Wo
     error is raised; otherwise failures of objects are printed and counted (`copy_each`, which may give up)."""
     if len(names) < 2:
         raise click.UsageError("give source and target: BUCKET/KEY... BUCKET[/KEY]")
-    if recursive and len(names) > 2:
-        raise click.UsageError("with -r give one source and one target")
     for name in names:
         if is_path(name):
             raise click.UsageError(

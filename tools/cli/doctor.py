@@ -21,6 +21,7 @@ from tools.cli.common_options import Settings, connects, current, lists
 from tools.cli.exits import DEGRADED, DOWN, remedy, sentence
 from tools.cli.output import Records, clean, count_text, write
 from tools.cli.peer_command import Choice, need_key, peer_options
+from tools.cli.rules import needs
 from tools.cli.session import client_of, note, resolve
 from tools.dev.owner import owner_of
 
@@ -59,6 +60,8 @@ def doctor(**given: Any) -> int:
 for _option in doctor.params:
     if isinstance(_option, click.Option) and _option.expose_value and _option.name not in SHOWN:
         _option.hidden = True
+    if _option.expose_value and _option.name != "data" and doctor.callback is not None:
+        doctor.callback = needs(_option.opts[0], "--data")(doctor.callback)
 
 
 def _print(one: Finding) -> None:

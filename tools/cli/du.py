@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Any
 
 import click
-from click.core import ParameterSource
 
 from peer.client.model import BucketInfo, ObjectInfo, Prefix, VersionInfo
 from peer.client.sync import Client
@@ -18,7 +17,8 @@ from tools.cli.output import Records, clean, count_text, size_text
 from tools.cli.parallel import terminable
 from tools.cli.places import Below, below
 from tools.cli.progress import Steps
-from tools.cli.session import connect, note
+from tools.cli.rules import Case, needs
+from tools.cli.session import connect
 
 PAGE = 1000
 """How many objects are counted between two updates of the progress."""
@@ -49,6 +49,7 @@ class Sum:
 
 
 @click.command()
+@needs("--depth", Case("a bucket", lambda given: given["target"] or given["depth"] <= 1))
 @click.argument("target", metavar="[BUCKET[/PREFIX]]", required=False, shell_complete=objects)
 @click.option(
     "--depth",
@@ -65,9 +66,6 @@ def du(target: str | None, depth: int) -> None:
     Sizes are those of the objects. On the disks, each object takes that size once for each replica. Old versions are
     counted separately.
     """
-    given = click.get_current_context().get_parameter_source("depth") is ParameterSource.COMMANDLINE
-    if given and depth and not target:
-        note(f"--depth has no effect without a bucket; `atoll du --depth {depth} BUCKET` shows its folders")
     with terminable(), connect() as client, Steps("counted") as steps:
         client.on_trouble(steps.say)
         found = _below(client, below(target), depth, steps) if target else _buckets(client, steps)

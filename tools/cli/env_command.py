@@ -15,12 +15,14 @@ from peer.client.profile import Profile
 from peer.errors import Denied, Invalid, Unavailable
 from tools.cli.common_options import connects, current, lists
 from tools.cli.output import write
+from tools.cli.rules import COMMAND, excludes, output
 from tools.cli.session import client_of, resolve
 
 REGION = "us-east-1"
 
 
 @click.command("env")
+@excludes(COMMAND, output("name"))
 @lists
 @connects
 def env() -> None:

@@ -15,12 +15,14 @@ import click
 from peer.client.following import Event
 from tools.cli.common_options import Seconds, connects, current, lists
 from tools.cli.output import clean, json_text
+from tools.cli.rules import output, overrides
 from tools.cli.session import connect_async
 
 Line = Callable[[float, Event], str]
 
 
 @click.command()
+@overrides("--record", output("table"), output("name"))
 @click.option(
     "--types", metavar="A,B", default="", help="Only these: cluster, ring, views, repair, requests, log, ..."
 )
@@ -40,7 +42,8 @@ def events(types: str, record: Path | None, for_s: float | None) -> None:
     With --endpoint, only that peer is tried. If --types lacks `cluster`, only the profile's peers are. With -o json or
     jsonl, and in recordings, each line is {"at": seconds since the start, "event": ..., "data": ...}.
     """
-    form = recorded if record is not None or current().output in ("json", "jsonl") else as_text
+    forms: dict[str, Line] = {"table": as_text, "name": lambda at_s, event: clean(event.kind)}
+    form = recorded if record is not None else forms.get(current().output, recorded)
     with nullcontext(sys.stdout) if record is None else record.open("w", encoding="utf-8") as out:
         asyncio.run(_follow([kind for kind in types.split(",") if kind], for_s, form, out))
 

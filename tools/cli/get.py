@@ -27,6 +27,7 @@ from tools.cli.measure import COUNT_S, measure
 from tools.cli.parallel import Tally, run_parallel, terminable
 from tools.cli.places import below
 from tools.cli.progress import Transfers, has_terminal
+from tools.cli.rules import excludes
 from tools.cli.session import connect, explain_folder, need_key
 
 
@@ -43,6 +44,7 @@ class Fetch:
 
 
 @click.command()
+@excludes("--version", "--recursive")
 @click.argument("source", metavar="BUCKET/KEY", shell_complete=objects)
 @click.argument("target", metavar="[PATH]", required=False)
 @click.option("-r", "--recursive", is_flag=True, help="Fetch everything below KEY/ into the folder PATH.")
@@ -61,8 +63,6 @@ def get(source: str, target: str | None, recursive: bool, jobs: int, version: st
     """
     with terminable():
         if recursive:
-            if version is not None:
-                raise click.UsageError("--version works only with a single object")
             return _tree(source, target, jobs)
         return _single(source, target, version)
 

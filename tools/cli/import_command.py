@@ -18,6 +18,7 @@ from tools.cli.exits import DONE, PARTLY
 from tools.cli.output import Column, clean, count_text, emit, size_text
 from tools.cli.parallel import Tally, terminable
 from tools.cli.progress import Transfers
+from tools.cli.rules import overrides
 from tools.cli.session import keys_in, note, split_target
 
 if TYPE_CHECKING:
@@ -31,6 +32,7 @@ SAID_MOST = 10_000
 
 
 @click.command("import")
+@overrides("--dry-run", "--follow")
 @click.argument("source", metavar="[BUCKET[/PREFIX]]", required=False)
 @click.argument("into", metavar="[INTO]", required=False)
 @click.option("--from", "url", metavar="URL", required=True, help="The S3 endpoint of the other store.")
@@ -39,7 +41,7 @@ SAID_MOST = 10_000
     help="Its access_key and secret_key, as JSON. Without it: AWS_ACCESS_KEY_ID or ~/.aws, as other S3 programs do.",
 )  # fmt: skip
 @click.option(
-    "--from-ca-file", "ca_file", metavar="FILE", help="Certificate authorities to trust there, as PEM."
+    "--from-ca-file", "from_ca", metavar="FILE", help="Certificate authorities to trust there, as PEM."
 )
 @click.option(
     "--versions/--latest",
@@ -51,7 +53,7 @@ SAID_MOST = 10_000
 @click.option("--jobs", type=click.IntRange(1, 64), default=8, show_default=True, help="Objects at a time.")
 @connects
 def import_(
-    source: str | None, into: str | None, url: str, keys: Path | None, ca_file: str | None, versions: bool | None,
+    source: str | None, into: str | None, url: str, keys: Path | None, from_ca: str | None, versions: bool | None,
     dry_run: bool, follow: bool, jobs: int,
 ) -> int:  # fmt: skip
     """Copy all buckets of MinIO, Garage, AWS or any other S3 store, or one BUCKET, which is named INTO here if that is
@@ -75,7 +77,7 @@ def import_(
 
     named = _named(source, into)
     access, secret = keys_in(keys) if keys is not None else (None, None)
-    there = Place([normal_url(url)], access, secret, jobs=jobs, ca_file=ca_file, name=normal_url(url))
+    there = Place([normal_url(url)], access, secret, jobs=jobs, ca_file=from_ca, name=normal_url(url))
     profile, addresses = s3_access("import ...")
     here = Place(addresses, profile.access_key, profile.secret_key, jobs=jobs, ca_file=profile.ca_file)
     with terminable(), closing(Import(there, here, jobs, versions)) as work:

@@ -12,6 +12,7 @@ from peer.client.people import Grant, KeyInfo
 from tools.cli.candidates import objects, users
 from tools.cli.common_options import LIFETIME, connects, current, lists
 from tools.cli.output import Column, Row, clean, emit, emit_one, time_text
+from tools.cli.rules import excludes, needs
 from tools.cli.session import connect, note, split_target
 
 
@@ -28,6 +29,8 @@ def key() -> None:
 
 
 @key.command()
+@excludes("--read-only", "--read", "--write")
+@needs("--unlock", "--write")
 @click.option("--label", default="", metavar="TEXT", help="What it is for.")
 @click.option(
     "--for",
@@ -75,10 +78,6 @@ def create(
     Without --read, --write and --read-only it may do everything that the user may. `-o json` prints the form that
     --credentials-file reads.
     """
-    if read_only and (read or write):
-        raise click.UsageError("--read-only applies to everything; leave out --read and --write")
-    if unlock and not write:
-        raise click.UsageError("--unlock needs --write, which says where the key may unlock")
     grants = [Grant(read=True)] if read_only else list(_grants(read, write))
     expires = None if life is None else datetime.now(UTC) + timedelta(seconds=life)
     with connect() as client:
@@ -98,14 +97,13 @@ def create(
 
 
 @key.command("list")
+@excludes("--user", "--all")
 @click.option("--user", metavar="NAME", shell_complete=users, help="The keys of this user; for operators.")
 @click.option("--all", "everybody", is_flag=True, help="The keys of all users; for operators.")
 @lists
 @connects
 def list_keys(user: str | None, everybody: bool) -> None:
     """List your access keys."""
-    if everybody and user is not None:
-        raise click.UsageError("--user and --all exclude each other")
     with connect() as client:
         found = client.access_keys(user=user, everybody=everybody)
     columns = [

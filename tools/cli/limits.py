@@ -12,6 +12,7 @@ from tools.cli.output import count_text, size_text
 
 F = TypeVar("F", bound=Callable[..., Any])
 NONE = "none"
+LIMITS = ("--quota", "--quota-objects")
 
 
 class Size(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click

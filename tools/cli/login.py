@@ -11,14 +11,15 @@ from urllib.parse import urlsplit
 import click
 
 from peer.client.profile import read_profiles
-from peer.client.sync import Client
 from peer.errors import Denied, Invalid, NotFound
 from tools.cli import profiles
-from tools.cli.common_options import connects, current
-from tools.cli.session import note, read_secret, resolve
+from tools.cli.common_options import KEYS, connects, current
+from tools.cli.rules import COMMAND, excludes
+from tools.cli.session import client_of, note, read_secret, resolve
 
 
 @click.command()
+@excludes(COMMAND, *KEYS)
 @click.argument("user", metavar="NAME|E-MAIL", required=False)
 @click.option("--password-file", metavar="FILE", help="Holds the password; `-` is stdin.  [asked for]")
 @connects
@@ -34,8 +35,7 @@ def login(user: str | None, password_file: str | None) -> None:
     found = replace(resolve(settings), access_key=None, secret_key=None, token=None)
     user = user or _ask("Name or e-mail address")
     password = read_secret(password_file) if password_file else os.environ.get("ATOLL_PASSWORD")
-    with Client(found.endpoints, pin=settings.endpoint is not None, tls=found.tls_context()) as client:
-        client.on_trouble(note)
+    with client_of(found, settings) as client:
         token = client.sign_in(user, password or _ask("Password", hidden=True), _code)
     name = found.name or settings.profile or _name_of(found.endpoints[0])
     if name not in read_profiles().usable:
@@ -46,6 +46,7 @@ def login(user: str | None, password_file: str | None) -> None:
 
 
 @click.command()
+@excludes(COMMAND, *KEYS)
 @click.option("--everywhere", is_flag=True, help="End all sessions of this user. Needs a valid session.")
 @connects
 def logout(everywhere: bool) -> None:
@@ -57,10 +58,7 @@ def logout(everywhere: bool) -> None:
     found = resolve(settings)
     if found.token is None:
         raise NotFound("this profile has no session", code="NoSuchSession")
-    with Client(
-        found.endpoints, token=found.token, pin=settings.endpoint is not None, tls=found.tls_context()
-    ) as client:
-        client.on_trouble(note)
+    with client_of(found, settings) as client:
         try:
             client.sign_out(everywhere=everywhere)
         except (Denied, NotFound) as problem:  # the session has ended already

@@ -16,10 +16,15 @@ from tools.cli.describing import of_version
 from tools.cli.exits import PARTLY
 from tools.cli.output import emit_one, size_text, time_text
 from tools.cli.root import tell
+from tools.cli.rules import Case, excludes, needs
 from tools.cli.session import connect, explain_folder, need_key, split_target
+
+_AN_OBJECT = Case("a key", lambda given: split_target(given["target"])[1])
+_SEVERAL = Case("several objects", lambda given: len(given["targets"]) > 1)
 
 
 @click.command()
+@excludes("--version", _SEVERAL)
 @click.argument("targets", metavar="BUCKET/KEY...", nargs=-1, required=True, shell_complete=objects)
 @of_version("This version")
 @connects
@@ -30,7 +35,6 @@ def cat(targets: tuple[str, ...], version: str | None) -> None:
     written anyway.
     """
     names = [need_key(target) for target in targets]
-    _one_version(version, len(names) == 1)
     with connect() as client:
         for bucket, key in names:
             sys.stdout.flush()
@@ -39,6 +43,7 @@ def cat(targets: tuple[str, ...], version: str | None) -> None:
 
 
 @click.command()
+@needs("--version", _AN_OBJECT)
 @click.argument("target", metavar="BUCKET[/KEY]", shell_complete=objects)
 @of_version("This version")
 @lists
@@ -46,7 +51,6 @@ def cat(targets: tuple[str, ...], version: str | None) -> None:
 def stat(target: str, version: str | None) -> None:
     """Describe an object, or a bucket."""
     bucket, key = split_target(target)
-    _one_version(version, bool(key))
     with connect() as client:
         if not key:
             row, lines = describe_bucket(client, bucket)
@@ -54,12 +58,6 @@ def stat(target: str, version: str | None) -> None:
             return
         info = _described(client, bucket, key, version)
     emit_one({"bucket": bucket} | info.to_json(), key, _lines(info))
-
-
-def _one_version(version: str | None, single: bool) -> None:
-    """Raise UsageError if `version` is given without `single`, which says that the command names exactly one object."""
-    if version is not None and not single:
-        raise click.UsageError("--version works only with a single object")
 
 
 def _described(client: Client, bucket: str, key: str, version: str | None = None) -> ObjectInfo:
@@ -91,6 +89,8 @@ def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
 
 
 @click.command()
+@excludes("--version", "--recursive", _SEVERAL)
+@needs("--versions", "--recursive")
 @click.argument("targets", metavar="BUCKET/KEY...", nargs=-1, required=True, shell_complete=objects)
 @click.option("-r", "--recursive", is_flag=True, help="Everything below KEY/, or the whole bucket's content.")
 @click.option(
@@ -106,13 +106,10 @@ def rm(
 ) -> int:
     """Remove objects. If the bucket's versioning is enabled they can be restored, unless you give --version or
     --versions."""
-    _one_version(version, len(targets) == 1 and not recursive)
     if recursive:
         from tools.cli.remove_tree import remove_tree
 
         return remove_tree(targets, jobs, force, versions)
-    if versions:
-        raise click.UsageError("--versions needs -r; to remove a single version use --version ID")
     names = [need_key(target) for target in targets]
     done, code = 0, 0
     with connect() as client:

@@ -18,6 +18,7 @@ from peer.runtime import settings
 from tools.cli.common_options import Folder, current, lists
 from tools.cli.exits import USAGE
 from tools.cli.output import Column, emit
+from tools.cli.rules import needs
 from tools.cli.session import note, read_secret
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -183,6 +184,7 @@ peer_options = _options(
 
 
 @click.command(cls=Sectioned)
+@needs("--output", "--print-config")
 @peer_options
 @click.option("--print-config", is_flag=True, help="Show every value and where it came from; run nothing.")
 @click.argument("more_seeds", nargs=-1, metavar="")

@@ -13,6 +13,7 @@ from peer.errors import Invalid
 from tools.cli import profiles
 from tools.cli.common_options import connects, current, lists, profile_names
 from tools.cli.output import Column, emit
+from tools.cli.rules import COMMAND, excludes
 from tools.cli.session import given_keys, note
 
 
@@ -51,6 +52,8 @@ def list_() -> None:
 
 
 @profile.command()
+@excludes(COMMAND, "--profile", "--patience")
+@excludes("--ca-fingerprint", "--ca-file")
 @click.argument("name")
 @click.option("--default/--no-default", default=None, help="Make it the default.  [if it is the first]")
 @click.option("--add-endpoint", metavar="URL", multiple=True, help="Another peer of the same cluster.")
@@ -83,13 +86,11 @@ def add(name: str, default: bool | None, add_endpoint: tuple[str, ...], ca_finge
 
 def _authority(name: str, url: str, file: str | None, fingerprint: str | None) -> str | None:
     """The absolute path of the CA certificates for the profile `name`; None without `file` and `fingerprint`. With
-    `fingerprint`, fetch the authority from `url`, verify it, and store it beside the profiles. Raises UsageError if
-    both are given, Invalid if the file cannot be read or has no certificate, and the errors of `fetch_authority`."""
+    `fingerprint`, fetch the authority from `url`, verify it, and store it beside the profiles. Raises Invalid if the
+    file cannot be read or has no certificate."""
     from peer.client.trust import fetch_authority, trust
 
     if fingerprint is not None:
-        if file is not None:
-            raise click.UsageError("give --ca-file or --ca-fingerprint, not both")
         file = str(profiles.keep_file(f"{name}.ca.pem", fetch_authority(url, fingerprint)))
     if file is None:
         return None

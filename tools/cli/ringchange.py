@@ -17,6 +17,7 @@ from tools.cli.candidates import peers
 from tools.cli.common_options import confirms, connects, current, lists
 from tools.cli.exits import UnsafeRefusal
 from tools.cli.output import Column, clean, count_text, emit_one, print_table, size_text
+from tools.cli.rules import COMMAND, needs
 from tools.cli.session import can_ask, confirm, connect, note
 
 Answer = Mapping[str, Any]
@@ -76,6 +77,7 @@ def remove(name: str, typed: str | None, plan: bool) -> None:
 
 
 @click.command("set")
+@needs(COMMAND, "--capacity", "--zone")
 @click.argument("name", shell_complete=peers)
 @click.option("--capacity", metavar="SIZE", help="Its weight on the ring, as in 500GB.")
 @click.option("--zone", metavar="ZONE", help="Its failure domain.")
@@ -90,8 +92,6 @@ def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> N
         wanted["capacity_bytes"] = parse_size(capacity, "--capacity")
     if zone is not None:
         wanted["zone"] = zone
-    if not wanted:
-        raise click.UsageError("give what to set: --capacity SIZE, --zone ZONE, or both")
     _change(lambda client, only: client.change_node(name, "set", wanted, plan=only), f"Change {name}?", plan)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any
 
@@ -14,6 +15,7 @@ from tools.cli.candidates import objects
 from tools.cli.common_options import DAY_S, LIFETIME, connects, current, lists
 from tools.cli.describing import of_version
 from tools.cli.output import Column, clean, emit, emit_one, time_text, write
+from tools.cli.rules import Case, excludes, needs, overrides
 from tools.cli.session import connect, note, read_secret, split_target
 
 
@@ -40,7 +42,15 @@ def share() -> None:
     """
 
 
+def _names_an_object(given: Mapping[str, Any]) -> bool:
+    return split_target(given["target"])[1][-1:] not in ("", "/")
+
+
 @share.command()
+@excludes("--for", "--forever")
+@excludes("--password-file", "--ask-password")
+@overrides("--ask-password", "--no-input")
+@needs("--version", Case("a single object", _names_an_object))
 @click.argument("target", metavar="BUCKET[/KEY]", shell_complete=objects)
 @click.option(
     "--for",
@@ -73,7 +83,7 @@ def create(
     """
     bucket, key = split_target(target)
     secret = read_secret(password_file) if password_file is not None else None
-    if ask and secret is None:
+    if ask:
         secret = click.prompt("Password of the link", hide_input=True, confirmation_prompt=True, err=True)
     with connect() as client:
         made = client.share(

@@ -25,18 +25,14 @@ class SimGroup(LazyGroup):
     """The simulators in `_SIMULATORS`, and those of tools.sim.command, whose own options are also options of this group."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Give the group the options of `sim registers`, then parse. To save a slow import, the options are left out if
-        `args` begin with one of `_SIMULATORS` and no config file was named before."""
-        # `sim ring` does not need the simulator of replication, but a config file may have options for it.
-        if not (args and args[0] in self.lazy) or of(ctx).config is not None:
-            self._take_options()
-        return super().parse_args(ctx, args)
+        """Give the group the options of `registers`, so that `atoll sim --seeds 5` means `atoll sim registers --seeds 5`.
 
-    def _take_options(self) -> None:
-        """Add the options of `registers` to the group, so that `atoll sim --seeds 5` means `atoll sim registers --seeds 5`.
-        Idempotent."""
-        known = {param.name for param in self.params}
-        self.params = [*(param for param in _replication().params if param.name not in known), *self.params]
+        They are left out before a command, whose variables they would misread, unless a config file may have them.
+        """
+        self.params = [param for param in self.params if param.name == "config"]
+        if not args or args[0].startswith("-") or of(ctx).config is not None:
+            self.params[:0] = (param for param in _replication().params if param.name != "config")
+        return super().parse_args(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """The group's own commands, then those of the replication simulator."""

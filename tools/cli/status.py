@@ -17,12 +17,14 @@ from tools.cli.common_options import Seconds, connects, current, lists
 from tools.cli.exits import DEGRADED, DOWN, sentence
 from tools.cli.output import clean, emit_one, print_table, write
 from tools.cli.root import tell
+from tools.cli.rules import excludes, needs
 from tools.cli.session import connect, note
 
 _HEALTH = {"healthy": 0, "degraded": DEGRADED}
 
 
 @click.command()
+@needs("--interval", "--watch")
 @click.option(
     "--watch",
     is_flag=True,
@@ -100,23 +102,22 @@ def _watch_screen(client: Client, interval_s: float) -> None:
 
 
 @click.command()
-@click.option("--alive", "peer", flag_value="alive", help="Only whether the peer at --endpoint answers.")
-@click.option(
-    "--ready", "peer", flag_value="ready", help="Only whether the peer at --endpoint takes clients."
-)
+@excludes("--ready", "--alive")
+@needs("--alive", "--endpoint")
+@needs("--ready", "--endpoint")
+@click.option("--alive", is_flag=True, help="Only whether the peer at --endpoint answers.")
+@click.option("--ready", is_flag=True, help="Only whether the peer at --endpoint takes clients.")
 @lists
 @connects
-def health(peer: str | None) -> int:
+def health(alive: bool, ready: bool) -> int:
     """Print the verdict. Exit code 0 if healthy, 10 if degraded, 11 if unavailable or not reachable.
 
     With --alive or --ready the exit code is 0 or 11, for health checks of containers. If the peer answers --ready with
     an error, the exit code is that of the error. Without keys, only the verdict is shown.
     """
-    if peer is not None and current().endpoint is None:
-        raise click.UsageError(f"--{peer} checks a single peer: give it with --endpoint URL")
     with connect() as client:
-        if peer is not None:
-            return _health_of_a_peer(client, peer)
+        if alive or ready:
+            return _health_of_a_peer(client, "ready" if ready else "alive")
         try:
             verdict, raw, reasons = _ask(client)
         except Unavailable as problem:

@@ -10,8 +10,9 @@ from peer.client.model import parse_time
 from peer.client.people import TenantInfo
 from tools.cli.candidates import tenants
 from tools.cli.common_options import confirms, connects, lists
-from tools.cli.limits import limits, limits_text
+from tools.cli.limits import LIMITS, limits, limits_text
 from tools.cli.output import Column, clean, emit, emit_one, time_text
+from tools.cli.rules import COMMAND, Case, needs
 from tools.cli.session import confirm, connect, note
 
 
@@ -68,6 +69,7 @@ def show(name: str) -> None:
 
 
 @tenant.command("set")
+@needs(COMMAND, *LIMITS, Case("--enable/--disable", option="--enable"))
 @click.argument("name", metavar="TENANT", shell_complete=tenants)
 @click.option(
     "--enable/--disable",
@@ -80,8 +82,6 @@ def show(name: str) -> None:
 @connects
 def set_(name: str, enabled: bool | None, max_bytes: int | None, max_objects: int | None) -> None:
     """Change a tenant's limits, or enable or disable it."""
-    if enabled is None and max_bytes is None and max_objects is None:
-        raise click.UsageError("give what to change: --quota, --quota-objects, --enable or --disable")
     state = {None: None, True: "active", False: "disabled"}[enabled]
     with connect() as client:
         _show(client.change_tenant(name, state=state, max_bytes=max_bytes, max_objects=max_objects))

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import click
 
 from tools.cli import common_options
+from tools.cli.rules import overrides
 
 if TYPE_CHECKING:
     from tui.source import Source
@@ -24,6 +25,7 @@ LOOK_S = 1.0
 
 
 @click.command()
+@overrides("--replay", *common_options.CLUSTER)
 @click.option("--ascii", "plain", is_flag=True, help="Draw without Unicode (also chosen by the locale).")
 @click.option("--readonly", is_flag=True, help="Hide everything that changes the cluster.")
 @click.option("--theme", type=click.Choice(["auto", "dark", "light"]), default="auto", show_default=True)

@@ -8,7 +8,7 @@ from peer.client.model import parse_time
 from peer.errors import AtollError
 from tools.cli.candidates import objects
 from tools.cli.common_options import confirms, connects, lists
-from tools.cli.output import Column, count_text, emit, time_text
+from tools.cli.output import Column, Records, count_text, emit, time_text
 from tools.cli.parallel import Tally
 from tools.cli.session import confirm, connect, note, split_target
 
@@ -38,13 +38,15 @@ def uploads(target: str, abort: bool) -> int:
             return 0
         if found:
             confirm(f"Abort {count_text(len(found), 'unfinished upload')} to {target}?")
-        tally = Tally(1, note)
+        tally, records = Tally(1, note), Records()
         for one in found:
             try:
                 client.abort_upload(bucket, one.key, one.upload)
                 tally.count(one.key, None)
+                records.add(one.to_json(), one.key)
             except AtollError as problem:
                 if not tally.count(one.key, problem):
                     break
+    records.end()
     note(f"aborted {count_text(tally.done, 'upload')}")
     return tally.exit_code()

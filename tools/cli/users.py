@@ -12,8 +12,9 @@ from peer.client.model import parse_time
 from peer.client.people import UserInfo
 from tools.cli.candidates import tenants, users
 from tools.cli.common_options import confirms, connects, current, lists
-from tools.cli.limits import limits, limits_text
+from tools.cli.limits import LIMITS, limits, limits_text
 from tools.cli.output import Column, clean, emit, emit_one, time_text
+from tools.cli.rules import COMMAND, excludes, needs
 from tools.cli.session import confirm, connect, note, read_secret
 
 ROLE = click.Choice(["user", "viewer", "operator"])
@@ -30,6 +31,7 @@ def user() -> None:
 
 
 @user.command()
+@excludes("--no-password", "--password-file")
 @click.argument("name")
 @click.option("--email", metavar="ADDRESS", help="For codes, and for a forgotten password.")
 @click.option("--phone", metavar="NUMBER", help="For codes.")
@@ -56,8 +58,6 @@ def create(
 
     Without --tenant, an operator joins the operators' tenant, and any other user gets a new tenant.
     """
-    if no_password and password_file is not None:
-        raise click.UsageError("--no-password and --password-file exclude each other")
     password = None if no_password else _password(password_file, f"Password of {name}")
     with connect() as client:
         made = client.create_user(
@@ -68,14 +68,13 @@ def create(
 
 
 @user.command("list")
+@excludes("--tenant", "--search")
 @click.option("--tenant", metavar="NAME", shell_complete=tenants, help="Only the users of this tenant.")
 @click.option("--search", metavar="TEXT", help="Only users with this text in their name or e-mail address.")
 @lists
 @connects
 def list_users(tenant: str | None, search: str | None) -> None:
     """List the users."""
-    if tenant is not None and search is not None:
-        raise click.UsageError("--tenant and --search exclude each other")
     with connect() as client:
         found = client.users(tenant=tenant, search=search)
     columns = [
@@ -103,6 +102,7 @@ def show(name: str) -> None:
 
 
 @user.command("set")
+@needs(COMMAND, "--email", "--phone", "--role", "--tenant", *LIMITS, "--reset-factors", "--end-sessions")
 @click.argument("name", metavar="USER", shell_complete=users)
 @click.option("--email", metavar="ADDRESS", help='Another address; "" for none.')
 @click.option("--phone", metavar="NUMBER", help='Another number; "" for none.')
@@ -130,10 +130,6 @@ def set_(
     asked: dict[str, Any] = {
         "email": email, "phone": phone, "role": role, "tenant": tenant, "max_bytes": max_bytes, "max_objects": max_objects,
     }  # fmt: skip
-    if not reset_factors and not end_sessions and all(value is None for value in asked.values()):
-        raise click.UsageError(
-            "give what to change: --email, --phone, --role, --tenant, --quota, --quota-objects, ..."
-        )
     with connect() as client:
         _show(client.change_user(name, **asked, reset_factors=reset_factors, end_sessions=end_sessions))
 

@@ -19,6 +19,7 @@ from tools.cli.output import Records, clean, count_text, size_text, time_text, w
 from tools.cli.parallel import terminable
 from tools.cli.places import Below, below
 from tools.cli.progress import Steps
+from tools.cli.rules import excludes
 from tools.cli.session import confirm_or_warn, connect, need_key, note
 
 NULL = "null"
@@ -70,6 +71,7 @@ def _of_object(client: Client, bucket: str, key: str) -> list[VersionInfo]:
 
 
 @click.command()
+@excludes("--version", "--recursive")
 @click.argument("target", metavar="BUCKET/KEY", shell_complete=objects)
 @click.option(
     "-r", "--recursive", is_flag=True, help="All deleted objects below KEY/, or in the whole bucket."
@@ -92,8 +94,6 @@ def restore(target: str, recursive: bool, jobs: int, version: str | None) -> int
     """
     with terminable(), connect() as client:
         if recursive:
-            if version is not None:
-                raise click.UsageError("--version works only with a single object")
             return _restore_tree(client, target, jobs)
         bucket, key = need_key(target)
         if version is None:

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
-from click.core import ParameterSource
 
 from tools.cli.common_options import Folder
+from tools.cli.rules import Case, excludes
 
 if TYPE_CHECKING:
     from tools.dev.layout import Layout, Place
@@ -45,7 +45,11 @@ data_option = click.option(
 )
 
 
+_SUBCOMMAND = Case("a subcommand", lambda given: click.get_current_context().invoked_subcommand)
+
+
 @click.group(invoke_without_command=True)
+@excludes(_SUBCOMMAND, "--peers", "--port", "--replicas", "--tls", "--plain")
 @data_option
 @click.option("--peers", type=click.IntRange(1, 100), help="How many peers.  [default: 3, or as founded]")
 @click.option(
@@ -77,12 +81,6 @@ def dev(
     until `atoll dev start PEER`. Creates or replaces the profile "dev", the default while the cluster runs.
     The ATOLL_ variables of `atoll peer` apply to every peer, except those for names, addresses and the first user.
     """
-    if context.invoked_subcommand is not None:
-        for name in ("peers", "port", "replicas", "tls", "plain"):
-            if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-                context.fail(
-                    f"--{name} belongs to `atoll dev` itself; `dev {context.invoked_subcommand}` does not take it"
-                )
     if context.invoked_subcommand is None:
         from tools.dev.run import run
 

@@ -21,6 +21,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 from rich.table import Table
 
+from tools.cli.rules import Case, needs, overrides
 from tools.sim.batch import ENOUGH_SEEDS, Outcome, Totals, run_seeds
 from tools.sim.chunk_world import CONTROLS as DISK_CONTROLS
 from tools.sim.chunk_world import ChunkResult, run_chunk_seed
@@ -126,6 +127,7 @@ def tell(result: Outcome, stdout: Console, lines: int | None = STORY_LINES) -> N
         stdout.print(line, markup=False)
 
 
+_ONE_STORY = overrides("--story", Case("several --seeds", lambda given: given["seeds"] > 1, "--seeds"))
 OPTIONS: list[Callable[[Any], Any]] = [
     click.option(
         "--seeds", default=100, type=click.IntRange(min=1), show_default=True, help="How many seeds to run."
@@ -146,7 +148,7 @@ OPTIONS: list[Callable[[Any], Any]] = [
     click.option(
         "--unsafe",
         type=click.Choice(list(CONTROLS)),
-        help="Remove this safeguard; try seeds from --seed on until the judges notice. Ignores --peers and --operations.",
+        help="Remove this safeguard; try seeds from --seed on until the judges notice.",
     ),
     click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core."),
 ]
@@ -170,6 +172,9 @@ def sim(ctx: click.Context, /, **options: Any) -> None:
 
 
 @sim.command()
+@_ONE_STORY
+@needs("--messages", "--story")
+@overrides("--unsafe", "--peers", "--operations")
 @with_options
 @click.pass_context
 def registers(
@@ -258,6 +263,7 @@ def _control(name: str, first: int, seeds: int, stdout: Console) -> bool:
 
 
 @sim.command()
+@_ONE_STORY
 @click.option(
     "--seeds", default=20, type=click.IntRange(min=1), show_default=True, help="How many seeds to run."
 )
@@ -306,6 +312,8 @@ def _run_with_progress(seed: int, options: ObjectOptions, story: bool = False) -
 
 
 @sim.command()
+@_ONE_STORY
+@overrides("--unsafe", "--seeds")
 @click.option(
     "--seeds", default=5_000, type=click.IntRange(min=1), show_default=True, help="How many seeds to run."
 )
@@ -314,7 +322,7 @@ def _run_with_progress(seed: int, options: ObjectOptions, story: bool = False) -
 @click.option(
     "--unsafe",
     type=click.Choice(list(VERSION_CONTROLS)),
-    help="Leave this rule out, and try seeds from --seed on until the judge notices. Ignores --seeds.",
+    help="Leave this rule out, and try seeds from --seed on until the judge notices.",
 )
 @click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core.")
 @click.pass_context

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 import click
 
 from gossip.config import Config
+from tools.cli.rules import overrides
 from tools.sim.gossip_world import World
 
 
@@ -164,6 +165,7 @@ def _line(report: Report) -> str:
 
 
 @click.command("gossip")
+@overrides("--stall", "--loss", "--seconds", "--encrypt")
 @click.option(
     "--members", multiple=True, type=click.IntRange(2, 10_000), default=(100, 1000), show_default=True
 )
@@ -184,7 +186,7 @@ def _line(report: Report) -> str:
     "--stall",
     multiple=True,
     type=float,
-    help="Instead: stall a tenth of the members this many seconds. Ignores --loss, --seconds and --encrypt.",
+    help="Instead: stall a tenth of the members this many seconds.",
 )
 def gossip_sim(
     members: Sequence[int],

@@ -32,7 +32,7 @@ def test_a_limited_listing_says_how_to_go_on(atoll: Atoll, bucket: str) -> None:
         assert ran.lines == [f"docs/{name}"]
         after = shlex.split(ran.err.partition("go on with ")[2])
     assert not ran.err
-    assert "-r has no effect" in atoll("ls", "-r").err
+    assert "--recursive cannot be used without a bucket" in atoll("ls", "-r").err
 
 
 @pytest.mark.parametrize("command", ["get {}", "get {} -", "rm {}", "cp {0} {0}2", "mv {0} {0}2"])

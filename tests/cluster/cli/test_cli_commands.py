@@ -216,8 +216,8 @@ def test_keys_come_from_options_the_environment_or_a_matching_profile(
 def test_keys_on_the_command_line_override_a_credentials_file_from_elsewhere(
     atoll: Atoll, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Goal: --access-key overrides a credentials file that the environment or the settings file names, but not
-    --credentials-file."""
+    """Goal: --access-key overrides a credentials file that the environment or the settings file names. With
+    --credentials-file it is refused."""
     (atoll.home / "wrong.json").write_text('{"access_key": "A", "secret_key": "B"}')
     (atoll.home / "options.toml").write_text('credentials_file = "wrong.json"\n')
     monkeypatch.setenv("ATOLL_SECRET_KEY", SECRET_KEY)
@@ -225,7 +225,9 @@ def test_keys_on_the_command_line_override_a_credentials_file_from_elsewhere(
     assert atoll(*ls, "--config", "options.toml").code == 0
     monkeypatch.setenv("ATOLL_CREDENTIALS_FILE", "wrong.json")
     assert atoll(*ls).code == 0
-    assert atoll(*ls, "--credentials-file", "wrong.json").code == 4
+    assert atoll(*ls, "--credentials-file", "wrong.json").code == 2
+    monkeypatch.setenv("ATOLL_ACCESS_KEY", ACCESS_KEY)
+    assert atoll(*ls[:3], "--credentials-file", "wrong.json").code == atoll(*ls[:3]).code == 4
 
 
 def test_an_option_overrides_its_variable_which_overrides_the_settings_file(

@@ -350,7 +350,7 @@ def test_plain_dev_prints_addresses_and_changes_and_cleans_up_on_a_signal(
         assert elsewhere.exit_code == 1 and "is in use" in elsewhere.output
         assert not (tmp_path / "other").exists()
         misplaced = cli.invoke(dev, ["--port", "9000", "kill", "2", "--data", str(data)])
-        assert misplaced.exit_code == 2 and "--port belongs to `atoll dev` itself" in misplaced.output
+        assert misplaced.exit_code == 2 and "--port cannot be used with a subcommand" in misplaced.output
         killed = cli.invoke(dev, ["kill", "2", "--data", str(data)])
         assert killed.exit_code == 0 and "peer-2 killed" in killed.output
         assert "killed by SIGKILL" in line_with(process, "peer-2 dead")

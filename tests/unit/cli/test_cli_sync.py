@@ -486,5 +486,5 @@ def test_the_question_before_deleting_everything_names_the_target(atoll: Atoll) 
 
 
 def test_du_says_that_depth_needs_a_bucket(atoll: Atoll) -> None:
-    assert "--depth has no effect" in atoll("du", "--depth", "2").err
+    assert "--depth cannot be used without a bucket" in atoll("du", "--depth", "2").err
     assert "no effect" not in atoll("du").err + atoll("du", "box", "--depth", "2").err
