@@ -1,15 +1,19 @@
-"""The JSON API of a peer, on the port after the S3 port. `openapi.json` beside this file describes it.
+"""The JSON API of a peer, on the port after the S3 port.
 
-Start at `routes`: the table of all routes. A new route is an entry there and a handler in the module of its subject.
+Start at `declare`: a route is a handler with `@route`, in the module of its subject.
 Handlers, and the functions that read requests for them, raise the errors of `peer.errors`, which `server` renders.
 
 server        answers requests, and renders errors as JSON
 access        which requests a sender may send
-routes        path -> handler
+declare       how a route is declared
+routes        path -> route
+description   the OpenAPI document, from the routes
+undeclared    routes that are not declared yet
 context       what the handlers use of a peer
 errors        errors as JSON
 strayed       answers S3 clients that use this port
 arguments     JSON bodies and parameters
+paging        pages of records
 objects       /v1/buckets/{bucket}/objects
 forms         /v1/buckets/{bucket}/upload, for HTML forms
 bulk          /v1/buckets/{bucket}/delete: many objects in one request

@@ -12,27 +12,8 @@ from typing import Final
 from peer.accounts.principal import READ, WRITE
 from peer.api.context import Call
 
-EVERYBODY: Final = frozenset(
-    {
-        *("/v1/archives", "/v1/buckets", "/v1/keys", "/v1/shares", "/v1/sign", "/v1/uploads", "/v1/usage"),
-        "/v1/targets",
-        "/openapi.json",
-    }
-)
-"""Paths outside of buckets that every user may request."""
-OWN: Final = ("/v1/archives/", "/v1/auth/", "/v1/keys/", "/v1/shares/")
-"""The beginnings of further paths that every user may request: those about the sender, or what belongs to it."""
-VIEWS: Final = frozenset(
-    {
-        *("/v1/cluster", "/v1/cluster/epochs", "/v1/cluster/history", "/v1/cluster/log", "/v1/cluster/nodes"),
-        *("/v1/cluster/ring", "/v1/cluster/views", "/v1/cluster/workers", "/v1/events"),
-    }
-)
-"""Paths that show the state of the cluster, but nothing that users have stored. Viewers may read them as well."""
-NODE: Final = "/v1/cluster/nodes/"
-"""How further such paths begin."""
 VIEW: Final = "x-atoll-view"
-"""The header for a viewer's pass for VIEWS, which is sent besides the credentials (PASS-3)."""
+"""The header for a viewer's pass for the views, which is sent besides the credentials (PASS-3)."""
 IN_BODY: Final = frozenset({"copy", "move", "delete", "upload"})
 """Parts of a bucket whose requests name keys in their body."""
 LISTINGS: Final = frozenset({"objects", "versions", "uploads"})
@@ -58,19 +39,3 @@ def check_bucket(call: Call, bucket: str, part: str, key: bytes | None) -> None:
     if action == WRITE and key is None and (part or call.method != "PUT"):
         principal.need_whole(bucket)
     principal.need(action, bucket, key)
-
-
-def is_view(call: Call, path: str) -> bool:
-    """Whether a request is a GET of a path that viewers may read: one of VIEWS, or one below NODE."""
-    return call.method == "GET" and (path in VIEWS or path.startswith(NODE))
-
-
-def check_other_path(call: Call, path: str) -> None:
-    """Raise Denied unless the sender may request this path outside of buckets. All users may request the paths in EVERYBODY
-    and those below OWN. Viewers may also GET the views of the cluster (`is_view`). Operators may request all paths."""
-    if path in EVERYBODY or path.startswith(OWN):
-        return
-    if is_view(call, path):
-        call.principal.need_view()
-    else:
-        call.principal.need_operator()

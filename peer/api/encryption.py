@@ -22,31 +22,31 @@ async def view(call: Call) -> web.StreamResponse:
 
 async def change(call: Call) -> web.StreamResponse:
     """Set whether new buckets are encrypted from the beginning. Switching it on requires the newest master key on the
-    peers (`_need_masters`). Switching it off requires at least one master key on this peer."""
+    peers (`need_masters`). Switching it off requires at least one master key on this peer."""
     call.only()
     wanted = _truth(await read_json(call), "new_buckets")
     call.audit("encryption.set", "new buckets" if wanted else "no new buckets")
     if wanted:
-        await _need_masters(call)
+        await need_masters(call)
     await call.context.objects.keys.set_policy(wanted)
     return web.json_response(await _settings(call))
 
 
 async def rotate(call: Call) -> web.StreamResponse:
     """Reload this peer's master keys, and reseal the keys of all buckets with the newest one, which the peers must have
-    (`_need_masters`). Answer with the number of keys resealed."""
+    (`need_masters`). Answer with the number of keys resealed."""
     call.only()
     if await read_json(call):
         raise Invalid("rotate takes no body", code="InvalidArgument")
     call.audit("encryption.rotate")
     keys = call.context.objects.keys
     await keys.masters.renew()
-    return web.json_response({"sealed": await keys.rotate(await _need_masters(call))})
+    return web.json_response({"sealed": await keys.rotate(await need_masters(call))})
 
 
 async def encrypt_bucket(call: Call, name: str) -> web.StreamResponse:
     """Switch a bucket to encryption, which cannot be undone. Objects that it holds already are encrypted in the
-    background, after the answer. The peers must have the newest master key (`_need_masters`)."""
+    background, after the answer. The peers must have the newest master key (`need_masters`)."""
     call.only()
     if not _truth(await read_json(call), "encrypted"):
         raise Invalid(
@@ -56,7 +56,7 @@ async def encrypt_bucket(call: Call, name: str) -> web.StreamResponse:
     call.audit("bucket.encrypt", name)
     buckets = call.context.objects.buckets
     await buckets.find(name, fresh=True)  # first, so that others learn nothing about master keys
-    await _need_masters(call)
+    await need_masters(call)
     await call.context.objects.keys.set_up()
     bucket = await buckets.encrypt(name)
     try:
@@ -94,7 +94,7 @@ async def _settings(call: Call) -> dict[str, Any]:
     }
 
 
-async def _need_masters(call: Call) -> bytes:
+async def need_masters(call: Call) -> bytes:
     """Return the fingerprint of this peer's newest master key. Raises MissingMaster if this peer has none, and Conflict
     if another living peer lacks the newest one, because that peer could not serve what is encrypted next. The peers are
     asked anew; those that do not answer are not checked."""

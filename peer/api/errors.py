@@ -5,8 +5,28 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from msgspec import UNSET, Struct, UnsetType
+
 from peer.errors import AtollError, UnknownArgument
 from peer.replication.replica import Replica
+
+
+class Problem(Struct, kw_only=True):
+    code: str
+    """For programs."""
+    message: str
+    """For people: what is wrong, and the remedy."""
+    retry: bool
+    """Whether the same request may succeed later."""
+    unknown: str | UnsetType = UNSET
+    """The parameter or field of the request that this version does not know."""
+    request_id: str
+
+
+class Error(Struct):
+    """The body of every answer with an error."""
+
+    error: Problem
 
 
 def member_names(replica: Replica) -> dict[str, str]:

@@ -2,29 +2,18 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 
 from aiohttp import web
 
 from peer.accounts.principal import ROOT, Principal
-from peer.api.access import VIEW, is_view
+from peer.api.access import VIEW
 from peer.api.console import SIGNED, check_origin, is_page, page, signed
 from peer.api.context import ApiContext, Call
+from peer.api.declare import encode
 from peer.api.dev import TICKET, holder
-from peer.api.errors import error_fields, member_names
-from peer.api.routes import (
-    BUCKETS,
-    DEV,
-    LINKS,
-    METRICS,
-    OPEN,
-    ROUTES,
-    answer_other_path,
-    handler_of,
-    in_bucket,
-    of_link,
-)
+from peer.api.errors import Error, Problem, error_fields, member_names
+from peer.api.routes import BUCKETS, LINKS, OPEN_PATHS, elsewhere, in_bucket, is_view, of_link, route_of
 from peer.api.strayed import WrongPort, as_xml, is_of_s3, strayed
 from peer.errors import AtollError, Invalid, Unavailable
 from peer.http.errors import error_headers
@@ -45,7 +34,7 @@ class ApiServer(Server[ApiContext]):
     async def answer(self, call: Call) -> web.StreamResponse:
         """Authenticate one request, and pass it to its handler.
 
-        Paths in OPEN, the console's files, preflights of members' pages, share links and public metrics need no
+        OPEN_PATHS, the console's files, preflights of members' pages, share links and public metrics need no
         credentials. A signed URL stands in for credentials in a GET or HEAD, and a ticket does for /v1/dev. Requests of
         S3 clients raise WrongPort, at the console's files and wherever credentials are checked (`_sender`).
         """
@@ -57,28 +46,28 @@ class ApiServer(Server[ApiContext]):
             return await page(call, raw)
         if (answer := check_origin(call)) is not None:
             return answer
-        if raw in OPEN:
-            handler = handler_of(call, ROUTES[raw])
+        if raw in OPEN_PATHS:
+            route = route_of(call, OPEN_PATHS[raw])
             call.query = parse_query(query)
-            return await handler(call)
+            return await route.serve(call)
         if raw.startswith(LINKS):
             call.query = parse_query(query)
             return await of_link(call, raw)
-        if raw == METRICS and self.context.metrics_public:
+        if raw == "/metrics" and self.context.metrics_public:
             call.act_for(ROOT)
         elif f"&{SIGNED}=" in f"&{query}" and call.method in ("GET", "HEAD"):
             call.query = parse_query(query)
             return await signed(call, raw)
-        elif (ticket := headers.get(TICKET)) is not None and raw.startswith(DEV):
+        elif (ticket := headers.get(TICKET)) is not None and raw.startswith("/v1/dev"):
             call.act_for(await holder(call, ticket))
         else:
             call.act_for(await self._sender(call, raw))
         if headers.get("Expect", "100-continue").lower() != "100-continue":
             raise Invalid("Expect: only 100-continue is known here", code="ExpectationFailed", status=417)
         call.query = parse_query(query)
-        if raw.startswith(BUCKETS + "/"):
+        if raw.startswith(BUCKETS):
             return await in_bucket(call, raw)
-        return await answer_other_path(call, raw)
+        return await elsewhere(call, raw)
 
     async def _sender(self, call: Call, path: str) -> Principal:
         """Return the sender that the Authorization header proves. If accounts are unavailable, the pass in the header
@@ -114,5 +103,4 @@ class ApiServer(Server[ApiContext]):
 
 def error_body(error: AtollError, request_id: str, names: Mapping[str, str]) -> bytes:
     """The JSON body of an answer with an error. `names` maps member ids to the names that replace them in the message."""
-    shown = error_fields(error, names) | {"request_id": request_id}
-    return json.dumps({"error": shown}).encode()
+    return encode(Error(Problem(**error_fields(error, names), request_id=request_id)))

@@ -7,6 +7,7 @@ system               the names of `os` and `socket` that differ between builds o
 accepting, addresses     listening sockets; hosts and networks
 caches, durations    dicts with a limit; histograms
 etag, times, textfile    formats: ETags, times, the files that people write
+shapes               types that the API's requests and answers share
 remedies             what an operator can do about each health code
 moved                the released names of modules that have moved
 """

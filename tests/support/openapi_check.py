@@ -5,15 +5,15 @@ from __future__ import annotations
 import copy
 import json
 import re
-from importlib import resources
 from typing import Any
 
 from jsonschema import Draft202012Validator
 
+from peer.api import routes
 from peer.objects.metadata import HEADERS as KEPT
 from tests.support.cluster_world import Answer
 
-DOCUMENT: dict[str, Any] = json.loads(resources.files("peer.api").joinpath("openapi.json").read_text())
+DOCUMENT: dict[str, Any] = json.loads(json.dumps(routes.document()))
 
 
 def strict(node: Any) -> Any:
@@ -34,6 +34,8 @@ def _closed() -> dict[str, Any]:
     """The document with schemas that allow no unknown fields."""
     document = copy.deepcopy(DOCUMENT)
     schemas = document["components"]["schemas"]
+    if "allOf" not in schemas["NodeInFull"]:
+        return dict(strict(document))
     whole_node = copy.deepcopy(schemas["NodeInFull"])
     # A schema that allows no further fields cannot be extended, so the two halves of a node become one object here.
     merged = {"type": "object", "properties": {}, "required": []}

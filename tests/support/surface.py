@@ -23,6 +23,7 @@ from typing import Any
 import click
 from prometheus_client.parser import text_string_to_metric_families
 
+from peer.api import routes
 from tests import ROOT
 from tests.support.cluster_world import ClusterWorld
 from tests.support.waiting import wait_until
@@ -93,7 +94,7 @@ def read(page: str) -> Surface:
     if importlib.util.find_spec("atoll") is not None:
         names = importlib.import_module("atoll")
         found.has.update(f"python atoll.{name}" for name in names.__all__ if hasattr(names, name))
-    _http(found, json.loads((ROOT / "peer" / "api" / "openapi.json").read_text()))
+    _http(found, routes.document())
     _metrics(found, page)
     found.has.update(
         f"exit code {number}: {name}" for name, number in vars(exits).items() if type(number) is int
@@ -270,10 +271,14 @@ def _types(schema: dict[str, Any]) -> set[str]:
 def _request(found: Surface, name: str, body: dict[str, Any], fields: Callable[..., Any]) -> None:
     for kind, content in body.get("content", {}).items():
         found.has.add(f"route {name} takes {kind}")
-        for path, always, types in fields(content["schema"]):
-            found.has.update(f"route {name} takes {path or 'a body'} as {one}" for one in types)
-            if path and always and not path.endswith(".*"):  # a map may be empty
-                found.bound(f"route {name} needs", path)
+        needed = []
+        for form in content["schema"].get("anyOf", [content["schema"]]):
+            told = list(fields(form))
+            for path, _, types in told:
+                found.has.update(f"route {name} takes {path or 'a body'} as {one}" for one in types)
+            # A map may be empty.
+            needed.append({path for path, always, _ in told if path and always and not path.endswith(".*")})
+        found.bound(f"route {name} needs", *set.intersection(*needed))
 
 
 def _response(found: Surface, name: str, response: dict[str, Any], fields: Callable[..., Any]) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
-from peer.api.routes import OPEN, ROUTES
+from peer.api.routes import OPEN_PATHS, ROUTES
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.s3_world import boto
 
@@ -54,7 +54,9 @@ def test_protected_paths_refuse_missing_and_wrong_credentials(
     """Goal: every path that needs credentials refuses missing and wrong ones, and nothing changes."""
     access, secret = cluster.credentials
     headers = {} if header is None else {"Authorization": header.format(access=access, secret=secret)}
-    paths = [concrete(route, bucket) for route in ROUTES if route not in OPEN and not route.startswith("/s/")]
+    paths = [
+        concrete(route, bucket) for route in ROUTES if route not in OPEN_PATHS and not route.startswith("/s/")
+    ]
     for path in [*paths, "/v1", "/v1/nothing", "/v1/buckets/missing-one"]:
         for method in ("GET", "PUT", "DELETE"):
             body = b"x" if method == "PUT" else None

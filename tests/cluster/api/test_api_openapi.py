@@ -35,14 +35,15 @@ def test_the_document_has_unique_ids_valid_schemas_and_no_broken_references() ->
     present = {
         f"{kind}/{name}"
         for kind in ("schemas", "responses", "parameters", "headers")
-        for name in DOCUMENT["components"][kind]
+        for name in DOCUMENT["components"].get(kind, ())
     }
     assert references == present
     for schema in DOCUMENT["components"]["schemas"].values():
         Draft202012Validator.check_schema(schema)
     for route, item in DOCUMENT["paths"].items():
-        named = {p["name"] for p in map(resolved, item.get("parameters", [])) if p["in"] == "path"}
-        assert named == set(re.findall(r"{(\w+)}", route))
+        for described in item.values():
+            named = {p["name"] for p in map(resolved, described.get("parameters", [])) if p["in"] == "path"}
+            assert named == set(re.findall(r"{(\w+)}", route))
 
 
 def test_headers_that_are_kept_are_described() -> None:

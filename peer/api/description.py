@@ -1,0 +1,369 @@
+"""The OpenAPI document, generated from the declared routes.
+
+Handlers' docstrings describe operations, and the docstrings of types and of their fields describe schemas. The latter
+are read from the source, which takes a moment: call `document` in a thread.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import json
+import re
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+from http import HTTPStatus
+from itertools import pairwise
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Union, get_args, get_origin
+
+import msgspec
+from aiohttp import web
+from msgspec import inspect as types
+
+from peer.api.arguments import Parameter, bare
+from peer.api.declare import JSON, OPEN, OPERATOR, VIEWER, Answer, Header, Media, Reply, Route
+from peer.api.errors import Error
+from peer.base.shapes import about
+
+INTRODUCTION: Final = """\
+Any peer of a cluster answers any request, on its API port (--port + 1). Bodies are JSON unless said otherwise.
+
+**Writes** are durable on a majority of the owners' disks when they are answered. 503 with code OutcomeUnknown means that
+the write may or may not happen: read before repeating it. Any other 503 changed nothing.
+
+**Keys** are 1 to 1,024 bytes of UTF-8, percent-encoded in the path and decoded once: `..`, `//`, `%2F` and a leading `/`
+arrive as they were sent. `/` may be sent plain. Clients must not normalise the path. Browsers do: for the keys `.` and
+`..` end the path behind `objects/`, and give `?key=..` instead.
+
+**Bodies** are kept as sent, whatever their Content-Encoding. With an object are kept, and given back by GET and HEAD:
+Content-Type, Content-Encoding, Content-Disposition, Content-Language, Cache-Control and Expires (2,048 bytes together),
+and user metadata, x-atoll-meta-* (2,048 bytes together, names without the prefix; those that begin with atoll-http- are
+reserved). Their values are UTF-8 text, which comes back as it was sent; other bytes are refused. A body may come with
+Content-Length or in chunks; a client that sends Expect: 100-continue is answered before it sends the body when the
+request is refused. A body that makes no progress for 60 s ends its connection.
+
+**Errors** have one form, the schema Error; HEAD answers carry no body. Query parameters and request headers that are not
+understood are refused where ignoring them would be wrong.
+
+**x-request-id** of a request (up to 64 printable ASCII characters, no space) is its id in the answer, in errors and in
+the logs of all peers that work for it; without one, or with another, the peer makes one."""
+CREDENTIALS: Final = {
+    "rootKey": ("bearer", "Authorization: Bearer ACCESS:SECRET, the two fields of DIR/root.json of the founding peer."),
+    "rootKeyBasic": ("basic", "The same, access key as user and secret key as password: curl -u ACCESS:SECRET."),
+}  # fmt: skip
+TAGS: Final = {
+    "health": (r"/health|/ready", "For load balancers and monitoring."),
+    "objects": (
+        r"/v1/(buckets/{bucket}/(objects|tags/|versions|upload|copy|move|delete)|uploads|sign|archives)",
+        "Objects, their versions, and uploads in parts.",
+    ),
+    "buckets": (r"/v1/(buckets|usage)", "Buckets and their settings."),
+    "cluster": (r"/v1/(cluster|events|dev)", "The cluster as the answering peer sees it."),
+    "shares": (
+        r"/v1/shares|/s/",
+        "Links for people without an account. In lists that a link opens, keys are addresses below the folder that was"
+        " asked for.",
+    ),
+    "accounts": (r"/v1/", "Users, tenants, access keys and sessions."),
+    "meta": (r"/", "About the peer itself."),
+}
+"""Tag -> how its paths begin (the first match counts), and its description."""
+ERRORS: Final = {
+    400: "The request is wrong: InvalidArgument, InvalidBucketName, InvalidURI, KeyTooLongError, MetadataTooLarge,"
+    " MalformedJSON, MalformedForm, IncompleteBody, BadDigest, InvalidDigest, WeakPassword, NotAUser, BadRequest."
+    " Nothing changed.",
+    401: "Unauthorized: credentials are needed.",
+    403: "InvalidCredentials: these are not valid. AccessDenied: they do not allow this.",
+    404: "NoSuchBucket, NoSuchKey, NoSuchNode, NoSuchUser, NoSuchTenant, NoSuchAccessKey or NoSuchPath. With If-Match on"
+    " a write also: there is no object to match.",
+    405: "The version is a delete marker, which has no bytes.",
+    409: "ConditionalRequestConflict: others kept changing the object, so the condition could not be decided. Nothing"
+    " changed; try again.",
+    410: "The link has expired, was revoked, or is used up.",
+    412: "PreconditionFailed: the object does not meet the condition. Nothing changed.",
+    413: "EntityTooLarge.",
+    416: "InvalidRange: no byte of the object lies in the range.",
+    417: "ExpectationFailed: only 100-continue is known.",
+    429: "TooManyTries: the message says how long to wait.",
+    500: "Corrupt: no owner has an intact copy now. InternalError: the peer's log has more under the request's id.",
+    501: "NotImplemented: If-Unmodified-Since on a write without If-Match; or the cluster needs `atoll ring upgrade`"
+    " first.",
+    503: "ServiceUnavailable: no majority of the owners answered. DiskReadOnly: none of those that can write. SlowDown:"
+    " too much at once. OutcomeUnknown: a write may or may not happen. EncryptionKeyMissing: the peer was not given the"
+    " master key of encrypted buckets.",
+    507: "InsufficientStorage: too many owners have a full disk. Nothing changed.",
+}
+"""The text of an error's status, unless a route has its own."""
+ERROR_HEADERS: Final = {
+    416: [Header("Content-Range", "bytes */SIZE.", r"^bytes \*/[0-9]+$")],
+    **{status: [Header("Retry-After", "Seconds.")] for status in (409, 500, 503)},
+}
+REQUEST_ID: Final = Header(
+    "x-request-id",
+    "Names this request in the logs of all peers: the client's own id, if it sent one that can be shown, else one of the"
+    " peer's that is never repeated.",
+    "^[!-~]{1,64}$",
+)
+IN_PATH: Final = {
+    "bucket": about("S3's rules: 3 to 63 of a-z, 0-9, dot and hyphen.", minLength=3, maxLength=63),
+    "key": about("1 to 1,024 bytes of UTF-8, percent-encoded; may contain slashes."),
+}
+"""Parameters of paths that need no description of their own."""
+_FOR: Final = {OPERATOR: "For operators.", VIEWER: "For operators and viewers."}
+_SCHEMAS: Final = "#/components/schemas/"
+
+
+def document(routes: Iterable[Route]) -> dict[str, Any]:
+    """The OpenAPI document for these routes."""
+    writer = _Writer()
+    paths: dict[str, dict[str, Any]] = {}
+    for route in routes:
+        paths.setdefault(route.path.replace("+}", "}"), {})[route.method.lower()] = writer.operation(route)
+    schemes = {
+        name: {"type": "http", "scheme": kind, "description": text}
+        for name, (kind, text) in CREDENTIALS.items()
+    }
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "Atoll HTTP API", "version": "1", "description": _unwrapped(INTRODUCTION)},
+        "servers": [{"url": "http://127.0.0.1:7401", "description": "The first peer of `atoll dev`."}],
+        "security": [{name: []} for name in CREDENTIALS],
+        "tags": [{"name": name, "description": text} for name, (_, text) in TAGS.items()],
+        "paths": paths,
+        "components": {
+            "securitySchemes": schemes,
+            "headers": {"RequestId": _header(REQUEST_ID)},
+            "responses": writer.errors,
+            "schemas": writer.schemas(),
+        },
+    }
+
+
+class _Writer:
+    """Writes operations with empty schemas, and fills those in at the end, when the names of all types are known."""
+
+    def __init__(self) -> None:
+        self.errors: dict[str, Any] = {}
+        self._taken: list[tuple[Any, dict[str, Any]]] = []
+        self._given: list[tuple[Any, dict[str, Any]]] = []
+
+    def operation(self, route: Route) -> dict[str, Any]:
+        summary, _, more = _unwrapped(inspect.getdoc(route.handler) or "").partition("\n\n")
+        name = re.sub("_(.)", lambda found: found[1].upper(), route.handler.__name__)
+        told: dict[str, Any] = {
+            "operationId": route.id or name,
+            "tags": [
+                route.tag or next(tag for tag, (start, _) in TAGS.items() if re.match(start, route.path))
+            ],
+            "summary": route.summary or summary,
+            "description": f"{_FOR.get(route.who, '')} {more}".strip(),
+            "parameters": list(_parameters(route)),
+            "requestBody": self._body(route),
+            "responses": self._responses(route),
+        }
+        told = {name: part for name, part in told.items() if part}
+        if route.who is OPEN:
+            told["security"] = []
+        elif route.path == "/metrics":  # --metrics-public
+            told["security"] = [{}, *({name: []} for name in CREDENTIALS)]
+        return told
+
+    def _body(self, route: Route) -> dict[str, Any] | None:
+        if route.raw is not None:
+            content = self._content(route.raw.media, self._taken)
+            return {"required": route.raw.required, "description": route.raw.text, "content": content}
+        if (body := route.signature.body) is None:
+            return None
+        forms = types.multi_type_info([one for one in _alternatives(body) if one is not NoneType])
+        required = all(any(field.required for field in getattr(one, "fields", ())) for one in forms)
+        return {"required": required, "content": self._content({JSON: body}, self._taken)}
+
+    def _responses(self, route: Route) -> dict[str, Any]:
+        results = _alternatives(route.signature.result)
+        typed = [one for one in results if one is not NoneType]
+        answers = list(route.answers)
+        if not answers:
+            answers += [Answer(route.status or 200)] if typed else []
+            answers += [Answer(204)] if NoneType in results else []
+        told = {}
+        for answer in answers:
+            if answer.media is None and typed and answer.status not in (204, 304):
+                answer = answer._replace(media={JSON: typed})
+            text = typed[0].__doc__ if len(typed) == 1 and answer.media else ""
+            told[answer.status] = self._response(answer, _unwrapped(text or "").partition("\n")[0])
+        for status, text in _errors(route).items():
+            if status not in told:
+                told[status] = self._error(status, text)
+        return {str(status): told[status] for status in sorted(told)}
+
+    def _error(self, status: int, text: str) -> dict[str, Any]:
+        answer = Answer(status, text or ERRORS[status], ERROR_HEADERS.get(status, ()), {JSON: Error})
+        if text:
+            return self._response(answer)
+        if (name := f"Error{status}") not in self.errors:
+            self.errors[name] = self._response(answer)
+        return {"$ref": f"#/components/responses/{name}"}
+
+    def _response(self, answer: Answer, text: str = "") -> dict[str, Any]:
+        told: dict[str, Any] = {
+            "description": answer.text or text or f"{HTTPStatus(answer.status).phrase}.",
+            "headers": {REQUEST_ID.name: {"$ref": "#/components/headers/RequestId"}}
+            | {header.name: _header(header) for header in answer.headers},
+        }
+        if answer.media:
+            told["content"] = self._content(answer.media, self._given)
+        if answer.events:
+            events = {name: _schema(kind, self._given) for name, kind in answer.events.items()}
+            next(iter(told["content"].values()))["x-events"] = events
+        return told
+
+    @staticmethod
+    def _content(media: Media, wanted: list[tuple[Any, dict[str, Any]]]) -> dict[str, Any]:
+        return {name: {"schema": _schema(kind, wanted)} for name, kind in media.items()}
+
+    def schemas(self) -> dict[str, Any]:
+        """Fill in all schemas, and return the named ones. A type that is both given and taken has two."""
+        given = _fill(self._given, {}, taken=False)
+        return dict(sorted((given | _fill(self._taken, given, taken=True)).items()))
+
+
+def _schema(kind: Any, wanted: list[tuple[Any, dict[str, Any]]]) -> dict[str, Any]:
+    """The schema of a type, or of any one in a list; it stays empty until `_fill` gets `wanted`."""
+    if kind is None or isinstance(kind, dict):
+        return kind or {"description": "Any bytes."}
+    kinds = kind if isinstance(kind, list) else _alternatives(kind)
+    parts: list[dict[str, Any]] = [{} for _ in kinds]
+    wanted += zip(kinds, parts, strict=True)
+    return parts[0] if len(parts) == 1 else {"anyOf": parts}
+
+
+def _fill(
+    wanted: Sequence[tuple[Any, dict[str, Any]]], others: dict[str, Any], *, taken: bool
+) -> dict[str, Any]:
+    """Fill in the schemas of these types, and return the named ones, under names that `others` does not have."""
+    kinds = [kind for kind, _ in wanted]
+    records: dict[Any, Any] = {}
+    _find_records(types.multi_type_info(kinds), records)
+    schemas, named = msgspec.json.schema_components([*kinds, *records], ref_template=_SCHEMAS + "{name}")
+    for record, reference in zip(records.values(), schemas[len(kinds) :], strict=True):
+        _complete(named[reference["$ref"].removeprefix(_SCHEMAS)], record, taken=taken)
+    names = {name: f"{name}Request" if name in others else name for name in named}
+    text = re.sub(rf'(?<={_SCHEMAS})[^"]+', lambda found: names[found[0]], json.dumps([schemas, named]))
+    schemas, named = json.loads(text)
+    for (_, empty), schema in zip(wanted, schemas, strict=False):
+        empty.update(schema)
+    return {names[name]: schema for name, schema in named.items()}
+
+
+def _find_records(part: Any, found: dict[Any, Any]) -> None:
+    """Add the Structs, dataclasses and TypedDicts that occur in msgspec's account of a type."""
+    if isinstance(part, types.StructType | types.DataclassType | types.TypedDictType):
+        if part.cls not in found:
+            found[part.cls] = part
+            _find_records(tuple(field.type for field in part.fields), found)
+    elif isinstance(part, types.Type | tuple):
+        for one in part if isinstance(part, tuple) else msgspec.structs.astuple(part):
+            _find_records(one, found)
+
+
+def _complete(schema: dict[str, Any], record: Any, *, taken: bool) -> None:
+    """Add what msgspec does not know to a record's schema: its fields' docstrings, and which fields are always sent."""
+    kind = get_origin(record.cls) or record.cls
+    del schema["title"]
+    if "description" in schema:
+        schema["description"] = _unwrapped(schema["description"])
+    texts = _field_texts(kind)
+    omits = issubclass(kind, msgspec.Struct) and kind.__struct_config__.omit_defaults
+    if taken:
+        schema["additionalProperties"] = False
+    for field in record.fields:
+        told = schema["properties"][field.encode_name]
+        if field.name in texts:
+            told["description"] = texts[field.name]
+        if not taken or told.get("default", 0) is None:
+            told.pop("default", None)
+        has_default = field.default is not msgspec.NODEFAULT or field.default_factory is not msgspec.NODEFAULT
+        if has_default and field.default is not msgspec.UNSET and not (taken or omits):
+            schema.setdefault("required", []).append(field.encode_name)
+
+
+def _field_texts(kind: type) -> dict[str, str]:
+    """Field -> the docstring below it, also of inherited ones. A TypedDict's bases are known only from its source."""
+    found = _classes(kind.__module__).get(kind.__name__) if kind.__module__.startswith("peer.") else None
+    if found is None:
+        return {}
+    texts: dict[str, str] = {}
+    for base in found.bases:
+        if isinstance(base, ast.Name) and isinstance(
+            parent := vars(sys.modules[kind.__module__]).get(base.id), type
+        ):
+            texts |= _field_texts(parent)
+    for pair in pairwise(found.body):
+        match pair:
+            case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(str(text))):
+                texts[name] = _unwrapped(text)
+    return texts
+
+
+@cache
+def _classes(module: str) -> dict[str, ast.ClassDef]:
+    try:
+        tree = ast.parse(inspect.getsource(sys.modules[module]))
+    except (OSError, SyntaxError):  # installed without its source, or being replaced
+        return {}
+    return {node.name: node for node in tree.body if isinstance(node, ast.ClassDef)}
+
+
+def _alternatives(kind: Any) -> list[Any]:
+    """The types of the bodies that a handler's result may have; none for an answer that it makes itself."""
+    if get_origin(kind) in (Union, UnionType, Reply):
+        return list(dict.fromkeys(one for part in get_args(kind) for one in _alternatives(part)))
+    if isinstance(kind, type) and issubclass(kind, web.StreamResponse):
+        return []
+    return [NoneType if kind is None else kind]
+
+
+def _errors(route: Route) -> dict[int, str]:
+    """Status -> the route's own text, or "". Besides the declared errors, those that follow from the route's form."""
+    implied = [400, 503] if not route.any_query or route.who is not OPEN or "{" in route.path else []
+    implied += [] if route.who is OPEN else [401, 403]
+    implied += [404] if "{" in route.path else []
+    implied += [] if route.raw is None and route.signature.body is None else [413]
+    implied += [] if route.method in ("GET", "HEAD") else [501, 507]
+    return dict(one if isinstance(one, tuple) else (one, "") for one in (*implied, *route.errors))
+
+
+def _parameters(route: Route) -> Iterator[dict[str, Any]]:
+    for name, kind in zip(re.findall(r"{(\w+)", route.path), route.signature.path, strict=False):
+        inner, notes = bare(kind)
+        yield {"name": name, "in": "path", "required": True} | _simple(inner, notes or [IN_PATH[name]])
+    for one in route.signature.query.values():
+        yield _in_query(one)
+    for header in route.headers:
+        yield {"name": header.name, "in": "header"} | _header(header)
+
+
+def _in_query(one: Parameter) -> dict[str, Any]:
+    told = _simple(one.kind, one.notes)
+    if not one.required and one.default not in (None, "", b""):
+        told["schema"]["default"] = one.default
+    return {"name": one.name, "in": "query", "required": one.required} | told
+
+
+def _simple(kind: Any, notes: Sequence[Any]) -> dict[str, Any]:
+    """The description and schema of a parameter."""
+    schema = msgspec.json.schema(Annotated[str if kind is bytes else kind, msgspec.Meta(), *notes])
+    text = schema.pop("description", None)
+    return ({"description": text} if text else {}) | {"schema": schema}
+
+
+def _header(header: Header) -> dict[str, Any]:
+    pattern = {"pattern": header.pattern} if header.pattern else {}
+    return {"description": header.text, "schema": {"type": "string"} | pattern}
+
+
+def _unwrapped(text: str) -> str:
+    """A docstring with each paragraph on one line."""
+    return "\n\n".join(" ".join(part.split()) for part in re.split(r"\n\s*\n", text.strip()))

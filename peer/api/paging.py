@@ -1,0 +1,33 @@
+"""Pages of records: the parameters `after` and `limit`, and the field `next`."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, TypeAlias
+
+from msgspec import Meta
+
+from peer.base.shapes import about
+from peer.errors import Invalid
+
+PAGE_MOST: Final = 1000
+After: TypeAlias = Annotated[str, about("Go on there: `next` of the page before.")]
+Limit: TypeAlias = Annotated[
+    int, Meta(ge=1, le=PAGE_MOST), about("Most records that are looked at for a page.")
+]
+Next: TypeAlias = Annotated[
+    str | None,
+    about("Where the next page begins; null at the end. A page may be empty and yet have a next one."),
+]
+
+
+def start_of(after: str) -> bytes:
+    """The cursor in the parameter `after`; b"" for the first page."""
+    try:
+        return bytes.fromhex(after)
+    except ValueError:
+        raise Invalid("after is the value of next from the page before", code="InvalidArgument") from None
+
+
+def next_of(start: bytes | None) -> str | None:
+    """The field `next` for the cursor of the next page."""
+    return None if start is None else start.hex()

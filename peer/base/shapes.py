@@ -1,0 +1,18 @@
+"""Types that the API's requests and answers share, and notes on them for the OpenAPI document."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, TypeAlias
+
+from msgspec import Meta
+
+
+def about(text: str | None = None, **schema: Any) -> Meta:
+    """A description and keywords of JSON Schema, for `Annotated`. Unlike the bounds of `Meta`, they are not checked."""
+    return Meta(description=text, extra_json_schema=schema or None)
+
+
+_TIME = r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}\.[0-9]{6}Z$"
+Time: TypeAlias = Annotated[str, about(format="date-time", pattern=_TIME)]
+"""In answers: ISO 8601, in UTC, with microseconds."""
+Count: TypeAlias = Annotated[int, about(minimum=0)]
