@@ -2,39 +2,60 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated
 
-from aiohttp import web
+from msgspec import Struct
 
-from peer.accounts.records import Audited
-from peer.api.arguments import Fields
+from peer.access.actions import Action
+from peer.api.arguments import time_us
 from peer.api.context import Call
-from peer.api.users import next_of, page_of
+from peer.api.declare import route
+from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.base.shapes import Time, about
 from peer.base.times import DAY_US, iso_time
 
 
-async def search(call: Call) -> web.StreamResponse:
-    """List a page of the audit log from `since` to `until`, oldest first; by default of the last day. `user` and `kind`
-    filter the rows (`Audit.search`). A page may be short or empty although more follow."""
-    call.only("since", "until", "user", "kind", "after", "limit")
+class AuditEvent(Struct):
+    time: Time
+    kind: str
+    """Subject and verb, as in session.begin."""
+    who: str
+    """(nobody): a sign-in for a name that has no account."""
+    about: str
+    """Whom or what it was done to."""
+    network: str
+    """Where the request came from."""
+    result: str
+    """ok, or the code of the error."""
+
+
+class AuditEvents(Struct):
+    """A page of the audit log, the oldest first."""
+
+    events: list[AuditEvent]
+    next: Next
+
+
+@route("GET /v1/audit", "view_account", Action.Operate)
+async def search_audit(
+    call: Call,
+    *,
+    since: Annotated[str | None, about("A time like 2027-01-31T12:00:00Z; a day ago without it.")] = None,
+    until: Annotated[str | None, about("Rows before this time.")] = None,
+    user: Annotated[str, about("What this one did, or was done to it.")] = "",
+    kind: Annotated[str, about("What begins so.")] = "",
+    after: After = "",
+    limit: Limit = PAGE_MOST,
+) -> AuditEvents:
+    """Who did what to accounts and to the cluster: sign-ins, failures, changes. Kept for 400 days."""
     now_us = call.context.replica.env.wall_us()
-    start, limit = page_of(call)
-    asked = Fields(dict(call.query), "the query")
-    since_us = asked.time_us("since") or now_us - DAY_US
-    until_us = asked.time_us("until") or now_us + DAY_US
+    since_us = now_us - DAY_US if since is None else time_us(since, "the query: since")
+    until_us = now_us + DAY_US if until is None else time_us(until, "the query: until")
     page = await call.context.accounts.audit.search(
-        since_us, until_us, call.argument("user"), call.argument("kind"), start=start, limit=limit
+        since_us, until_us, user, kind, start=start_of(after), limit=limit
     )
-    return web.json_response({"events": [_entry(row) for row in page.records], "next": next_of(page.next)})
-
-
-def _entry(row: Audited) -> dict[str, Any]:
-    """A row of the audit log as answers describe it."""
-    return {
-        "time": iso_time(row.time_us),
-        "kind": row.kind,
-        "who": row.who,
-        "about": row.about,
-        "network": row.network,
-        "result": row.result,
-    }
+    events = [
+        AuditEvent(iso_time(row.time_us), row.kind, row.who, row.about, row.network, row.result)
+        for row in page.records
+    ]
+    return AuditEvents(events, next_of(page.next))

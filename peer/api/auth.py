@@ -2,287 +2,395 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Mapping
-from typing import Any
+from collections.abc import Awaitable
+from typing import Annotated, Final, TypeAlias
 
 import segno
 from aiohttp import web
+from msgspec import UNSET, Struct, UnsetType
 
-from peer.accounts.factors import SecondFactorRequired
+from peer.access.actions import Action
+from peer.accounts import records
+from peer.accounts.factors import EMAIL, HOOK, KINDS, SecondFactorRequired
 from peer.accounts.proofs import RECOVERY
-from peer.accounts.records import Session, User
+from peer.accounts.records import ACTIVE, DISABLED, NEW
 from peer.accounts.sessions import NewSession
-from peer.api.arguments import Fields, read_json, truth
 from peer.api.context import Call
-from peer.api.errors import error_fields
+from peer.api.declare import JSON, OPERATION, Answer, Reply, as_json, route
 from peer.api.objects import operation_of
+from peer.api.users import Factors, NewPassword
+from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.errors import NotFound
 
+Password: TypeAlias = Annotated[str, about(maxLength=1024)]
+Account: TypeAlias = Annotated[str, about("Name or e-mail address.", maxLength=254)]
+Kind: TypeAlias = Annotated[
+    str,
+    about(
+        "By mail, from an authenticator app, or by the operators' hook, such as SMS.",
+        enum=KINDS,
+    ),
+]
 
-async def register(call: Call) -> web.StreamResponse:
-    """Make an account for the sender, if this cluster allows it. The account may need its email address confirmed
-    before it can sign in. With `code`, confirm an email address with a code from a mail."""
-    call.only()
-    fields = await _fields(call)
+
+class Confirmation(Struct):
+    code: str
+    """From the mail. It confirms the e-mail address, which belongs to the account from then on."""
+
+
+class Registration(Struct, kw_only=True):
+    user: str
+    """A name."""
+    email: str = ""
+    password: NewPassword
+
+
+class Registered(Struct):
+    user: str
+    state: Annotated[str, about(enum=[NEW, ACTIVE, DISABLED])]
+
+
+class Login(Struct):
+    user: Account
+    password: Password
+
+
+class LinkToUse(Struct):
+    link: str
+    """What follows `#/~in/` in the address."""
+
+
+class Token(Struct):
+    """A session."""
+
+    token: str
+    """Sent as Authorization: Bearer TOKEN. Told once."""
+    expires: Time
+
+
+class Challenge(Struct):
+    code: Annotated[str, about(const=SecondFactorRequired.code)]
+    message: str
+    retry: bool
+    request_id: str
+    challenge: str
+    """Names the sign-in that waits."""
+    factors: list[str]
+    """Kinds of codes that it accepts. A code was sent already, unless an app can tell it (totp)."""
+
+
+class CodeNeeded(Struct):
+    error: Challenge
+
+
+class CodeToSend(Struct):
+    send: Annotated[str, about(enum=[EMAIL, HOOK])]
+    challenge: str
+
+
+class CodeEntered(Struct):
+    challenge: str
+    code: str
+    """A code of a second factor, or a recovery code."""
+
+
+class Reset(Struct):
+    code: str
+    password: NewPassword
+
+
+class ResetWanted(Struct):
+    user: Account
+
+
+class PasswordChange(Struct):
+    old: Password
+    new: NewPassword
+
+
+class EmailChange(Struct):
+    email: str
+    password: Password
+    """The present one."""
+
+
+class FactorToBegin(Struct):
+    kind: Annotated[str, about(enum=[*KINDS, RECOVERY])]
+    """`recovery`: new recovery codes in the place of the former ones, at once."""
+    password: Password
+
+
+class FactorBegun(Struct):
+    """What to show to the user, once."""
+
+    secret: str | UnsetType = UNSET
+    uri: str | UnsetType = UNSET
+    """For a QR code."""
+    qr: list[Annotated[str, about(pattern="^[01]+$")]] | UnsetType = UNSET
+    """That code, a text for each row: 1 is black."""
+    recovery_codes: list[str] | UnsetType = UNSET
+
+
+class FactorToConfirm(Struct):
+    kind: Kind
+    code: str
+
+
+class FactorConfirmed(Struct):
+    """It is on."""
+
+    recovery_codes: list[str]
+    """With the first factor: codes that are good once each, for when it is lost. Told once."""
+
+
+class FactorToRemove(Struct):
+    kind: Kind
+    password: Password
+
+
+class Me(Struct):
+    """The root key, an access key, or a user who has signed in."""
+
+    name: str
+    operator: bool
+    looks: bool
+    """Whether the state of the cluster is shown, as to operators and viewers. Absent of peers of earlier versions."""
+    tenant: str
+    access_key: str | None
+    """The key that was used."""
+    session: str | None
+    """The id of the session that was used."""
+    email: str | None
+    phone: str | None
+    factors: Factors
+
+
+class Session(Struct):
+    id: str
+    current: bool
+    """Whether this request came with it."""
+    client: str
+    """The program and the network that it was begun from."""
+    created: Time
+    used: Time
+    expires: Time
+
+
+class Sessions(Struct):
+    """None for the root key."""
+
+    sessions: list[Session]
+
+
+_SIGNED_IN: Final = [
+    Answer(200),
+    Answer(401, "That is right, and a code is needed as well.", media={JSON: CodeNeeded}),
+]
+_RACED: Final = (409, "The password was changed by another request at the same time.")
+
+
+@route(
+    "POST /v1/auth/register", "sign_in", Action.Anybody, headers=[OPERATION],
+    answers=[
+        Answer(200, "It is confirmed."),
+        Answer(201, "It was made. `new`: it waits for the mailed code. Whether somebody has the address is not told."),
+    ],
+    errors=[
+        (403, "RegistrationClosed: only operators make accounts here. CodeExpired."),
+        (409, "NameTaken. With a code EmailTaken: the address has got another account meanwhile."),
+        429,
+    ],
+)  # fmt: skip
+async def register(call: Call, body: Confirmation | Registration) -> Reply[Registered]:
+    """Make an account for oneself, with a tenant of its own, if `--registration` allows it; or confirm its address."""
     registration = call.context.accounts.registration
-    if (code := fields.text("code")) is not None:
-        fields.end()
-        return web.json_response(_registered(await registration.confirm(code, call.origin)))
-    name, email, password = fields.need("user"), fields.text("email") or "", fields.need("password")
-    fields.end()
-    user = await registration.register(name, email, password, call.origin, operation_of(call.request.headers))
-    return web.json_response(_registered(user), status=201)
+    if isinstance(body, Confirmation):
+        user = await registration.confirm(body.code, call.origin)
+        return Reply(Registered(user.name, user.state))
+    operation = operation_of(call.request.headers)
+    user = await registration.register(body.user, body.email, body.password, call.origin, operation)
+    return Reply(Registered(user.name, user.state), 201)
 
 
-async def login(call: Call) -> web.StreamResponse:
-    """Check name and password, and begin a session. If a code is needed as well, answer with an error that has a
-    challenge instead. After many wrong passwords, even a user without a second factor may need a code (THROTTLE-3)."""
-    call.only()
-    fields = await _fields(call)
-    name, password = fields.need("user"), fields.need("password")
-    fields.end()
-    return await _begin(call, call.context.accounts.signin.login(name, password, call.origin))
+@route(
+    "POST /v1/auth/login", "sign_in", Action.Anybody, answers=_SIGNED_IN, secret=True,
+    errors=[
+        (403, "InvalidCredentials: name or password is wrong. NotConfirmed, AccountDisabled: the account cannot be used."),
+        429,
+    ],
+)  # fmt: skip
+async def login(call: Call, body: Login) -> Token | web.Response:
+    """Sign in. For a wrong password and for a missing account the answer is the same."""
+    # After many wrong passwords, even a user without a second factor may need a code (THROTTLE-3).
+    return await _begin(call, call.context.accounts.signin.login(body.user, body.password, call.origin))
 
 
-async def link(call: Call) -> web.StreamResponse:
-    """Begin a session with a link that an operator made (`peer.api.users.make_link`), or ask for a second factor
-    first."""
-    call.only()
-    fields = await _fields(call)
-    ticket = fields.need("link")
-    fields.end()
-    return await _begin(call, call.context.accounts.signin.by_link(ticket, call.origin))
+@route(
+    "POST /v1/auth/link", "sign_in", Action.Anybody, answers=_SIGNED_IN, secret=True,
+    errors=[(403, "CodeExpired: the link was used already, or is too old. AccountDisabled."), 429],
+)  # fmt: skip
+async def use_link(call: Call, body: LinkToUse) -> Token | web.Response:
+    """Sign in with a link that an operator made (makeLink). It works once, at whichever peer."""
+    return await _begin(call, call.context.accounts.signin.by_link(body.link, call.origin))
 
 
-async def _begin(call: Call, signing_in: Awaitable[NewSession]) -> web.StreamResponse:
-    """Await a sign-in, and answer with the session's token. If a second factor is needed, answer with an error that has
-    the `challenge` for the handler `code`, and the `factors` whose codes are accepted."""
+async def _begin(call: Call, signing_in: Awaitable[NewSession]) -> Token | web.Response:
     try:
-        return _begun(await signing_in)
+        return _token(await signing_in)
     except SecondFactorRequired as error:
-        shown = error_fields(error, {}) | {
-            "request_id": call.id,
-            "challenge": error.challenge,
-            "factors": error.factors,
-        }
-        return web.json_response(
-            {"error": shown}, status=error.status, headers={"WWW-Authenticate": 'Bearer realm="atoll"'}
+        waiting = Challenge(
+            error.code, str(error), error.retry, call.id, error.challenge, list(error.factors)
         )
+        return as_json(CodeNeeded(waiting), error.status, {"WWW-Authenticate": 'Bearer realm="atoll"'})
 
 
-async def code(call: Call) -> web.StreamResponse:
-    """Check the second factor's code for a `challenge` from a sign-in, and begin the session. If the body names a
-    factor in `send` (email or hook), send a new code by it instead."""
-    call.only()
-    fields, accounts = await _fields(call), call.context.accounts
-    challenge, send = fields.need("challenge"), fields.text("send")
-    if send is not None:
-        fields.end()
-        await accounts.factors.send(challenge, send, call.origin)
-        return web.Response(status=204)
-    shown = fields.need("code")
-    fields.end()
-    return _begun(await accounts.signin.code(challenge, shown, call.origin))
+def _token(begun: NewSession) -> Token:
+    return Token(begun.token, iso_time(begun.session.until_us))
 
 
-async def reset(call: Call) -> web.StreamResponse:
-    """Mail a code for a new password. Nothing is sent unless the account is active and has an address, nor without a
-    mail server or above the hourly limit of such mails. The answer reveals none of this.
+@route(
+    "POST /v1/auth/code", "sign_in", Action.Anybody, secret=True,
+    answers=[Answer(200), Answer(204, "A code is on its way; earlier ones are void.")],
+    errors=[(403, "InvalidCode. CodeExpired: the sign-in waits no more."), 429],
+)  # fmt: skip
+async def enter_code(call: Call, body: CodeToSend | CodeEntered) -> Token | None:
+    """End a sign-in that waits for a code, or have a code sent."""
+    accounts = call.context.accounts
+    if isinstance(body, CodeToSend):
+        await accounts.factors.send(body.challenge, body.send, call.origin)
+        return None
+    return _token(await accounts.signin.code(body.challenge, body.code, call.origin))
 
-    If the body has `code`, set the new password instead, which ends all sessions of the user.
+
+@route("POST /v1/auth/reset", "sign_in", Action.Anybody, errors=[(403, "CodeExpired."), _RACED, 429])
+async def reset_password(call: Call, body: Reset | ResetWanted) -> None:
+    """With `user`, mail a code for a new password. With `code` and `password`, set it, and end all sessions.
+
+    The answer does not tell whether there is such an account, nor whether a mail was sent.
     """
-    call.only()
-    fields, signin = await _fields(call), call.context.accounts.signin
-    if (shown := fields.text("code")) is not None:
-        password = fields.need("password")
-        fields.end()
-        await signin.reset(shown, password, call.origin)
+    if isinstance(body, Reset):
+        await call.context.accounts.signin.reset(body.code, body.password, call.origin)
     else:
-        name = fields.need("user")
-        fields.end()
-        await signin.ask_reset(name, call.origin)
-    return web.Response(status=204)
+        await call.context.accounts.signin.ask_reset(body.user, call.origin)
 
 
-async def logout(call: Call) -> web.StreamResponse:
-    """End the session of this request, or with `everywhere` all sessions of the user. With an access key and without
-    `everywhere`, nothing ends. Raises Denied for the root key, and for an access key with grants."""
-    call.only("everywhere")
-    await call.context.accounts.signin.logout(
-        call.principal, call.origin, everywhere=truth(call, "everywhere")
-    )
-    return web.Response(status=204)
+@route("POST /v1/auth/logout", "change_account", Action.Authenticated, errors=[404])
+async def logout(
+    call: Call, *, everywhere: Annotated[bool, about("Whether to end all sessions of the user.")] = False
+) -> None:
+    """End the session that the request came with. After 5 seconds at most, no peer accepts its token."""
+    await call.context.accounts.signin.logout(call.principal, call.origin, everywhere=everywhere)
 
 
-async def set_password(call: Call) -> web.StreamResponse:
-    """Check the sender's old password, and set the new one. All its other sessions end; its access keys stay valid."""
-    call.only()
-    fields = await _fields(call)
-    old, new = fields.need("old"), fields.need("new")
-    fields.end()
-    await call.context.accounts.signin.set_password(call.principal, old, new, call.origin)
-    return web.Response(status=204)
+@route("POST /v1/auth/password", "change_account", Action.Authenticated, errors=[404, _RACED, 429])
+async def set_password(call: Call, body: PasswordChange) -> None:
+    """Change the own password. All other sessions end; access keys stay valid."""
+    await call.context.accounts.signin.set_password(call.principal, body.old, body.new, call.origin)
 
 
-async def set_email(call: Call) -> web.StreamResponse:
-    """Check the sender's password, and mail a code to a new address. The address takes effect when `register` receives
-    the code. If it has an account already, a note is mailed instead. Above the hourly limits of mails, nothing is sent.
-    The answer is the same in all three cases."""
-    call.only()
-    fields, accounts = await _fields(call), call.context.accounts
-    email, password = fields.need("email"), fields.need("password")
-    fields.end()
-    call.audit("user.email", call.principal.name)
-    user = await accounts.signin.prove_again(call.principal, password, call.origin)
-    await accounts.registration.ask_email(user, email, call.origin)
-    return web.Response(status=204)
+@route("POST /v1/auth/email", "change_account", Action.Authenticated, errors=[404, 429])
+async def set_email(call: Call, body: EmailChange) -> None:
+    """Mail a code to another e-mail address. It is one's own once `/v1/auth/register` got that code.
 
-
-async def begin_factor(call: Call) -> web.StreamResponse:
-    """Check the sender's password, and begin to switch a second factor on; `confirm_factor` completes that.
-
-    For an authenticator app, answer with its secret and a QR code. For other factors, send a code and answer with {}.
-    The kind RECOVERY instead replaces the recovery codes at once, and answers with them.
+    The answer does not tell whether somebody has the address already, nor whether a mail was sent.
     """
-    user, kind = await _sender_and_kind(call, "begin")
-    factors = call.context.accounts.factors
-    if kind == RECOVERY:
-        return _secret_answer({"recovery_codes": await factors.new_recovery_codes(user)})
-    shared = await factors.begin(user, kind, call.origin)
-    if shared is None:
-        return _secret_answer({})
-    drawn = segno.make(shared.uri, error="m", micro=False)
-    return _secret_answer(
-        {**shared._asdict(), "qr": ["".join(map(str, row)) for row in drawn.matrix_iter(border=2)]}
+    user = await _proven(call, body.password, "user.email", call.principal.name)
+    await call.context.accounts.registration.ask_email(user, body.email, call.origin)
+
+
+@route("POST /v1/auth/factors/begin", "change_account", Action.Authenticated, errors=[404, 429], secret=True)
+async def begin_factor(call: Call, body: FactorToBegin) -> FactorBegun:
+    """Begin to switch a second factor on: a code is sent, or an app gets a secret."""
+    user, factors = (
+        await _proven(call, body.password, "factor.begin", body.kind),
+        call.context.accounts.factors,
     )
+    if body.kind == RECOVERY:
+        return FactorBegun(recovery_codes=await factors.new_recovery_codes(user))
+    shared = await factors.begin(user, body.kind, call.origin)
+    if shared is None:
+        return FactorBegun()
+    rows = segno.make(shared.uri, error="m", micro=False).matrix_iter(border=2)
+    return FactorBegun(shared.secret, shared.uri, ["".join(map(str, row)) for row in rows])
 
 
-async def confirm_factor(call: Call) -> web.StreamResponse:
-    """Switch a second factor on, with a code that proves that it works. A new authenticator app replaces the former
-    one. The answer has recovery codes if it is the user's first factor."""
-    call.only()
-    fields = await _fields(call)
-    kind, shown = fields.need("kind"), fields.need("code")
-    fields.end()
-    call.audit("factor.confirm", kind)
+@route("POST /v1/auth/factors/confirm", "change_account", Action.Authenticated, errors=[404], secret=True)
+async def confirm_factor(call: Call, body: FactorToConfirm) -> FactorConfirmed:
+    """Switch a second factor on, with a code that shows that it works. A new app replaces the former one."""
+    call.audit("factor.confirm", body.kind)
     call.principal.need_user()
     user = await call.context.accounts.users.get(call.principal.caller.user)
-    codes = await call.context.accounts.factors.confirm(user, kind, shown)
-    return _secret_answer({"recovery_codes": codes})
+    return FactorConfirmed(await call.context.accounts.factors.confirm(user, body.kind, body.code))
 
 
-async def remove_factor(call: Call) -> web.StreamResponse:
-    """Check the sender's password, and switch a second factor off. The recovery codes are deleted with the last one."""
-    user, kind = await _sender_and_kind(call, "remove")
-    await call.context.accounts.factors.remove(user, kind)
-    return web.Response(status=204)
+@route("POST /v1/auth/factors/remove", "change_account", Action.Authenticated, errors=[404, 429])
+async def remove_factor(call: Call, body: FactorToRemove) -> None:
+    """Switch a second factor off. The recovery codes are deleted with the last one."""
+    user = await _proven(call, body.password, "factor.remove", body.kind)
+    await call.context.accounts.factors.remove(user, body.kind)
 
 
-async def _sender_and_kind(call: Call, verb: str) -> tuple[User, str]:
-    """Read the body, check the password in it, and return the sender and the kind of factor. The request is audited as
-    factor.VERB. Raises Invalid, Denied."""
-    call.only()
-    fields = await _fields(call)
-    kind, password = fields.need("kind"), fields.need("password")
-    fields.end()
-    call.audit(f"factor.{verb}", kind)
-    return await call.context.accounts.signin.prove_again(call.principal, password, call.origin), kind
+async def _proven(call: Call, password: str, kind: str, subject: str) -> records.User:
+    """Mark the request for the audit log, check the sender's password, and return the sender."""
+    call.audit(kind, subject)
+    return await call.context.accounts.signin.prove_again(call.principal, password, call.origin)
 
 
-async def me(call: Call) -> web.StreamResponse:
-    """Answer who sends this request, and whether it is an operator or may see the cluster."""
-    call.only()
-    return web.json_response(await sender_fields(call))
-
-
-async def sender_fields(call: Call) -> dict[str, Any]:
-    """The sender as answers describe it. Email, phone and factors are empty for the root key and for access keys with
-    grants."""
+@route("GET /v1/auth/me", "view_account", Action.Authenticated, errors=[404])
+async def me(call: Call) -> Me:
+    """Who sends this request. An access key with grants is not told the user's address, phone and factors."""
     principal, accounts = call.principal, call.context.accounts
     tenant = await accounts.tenants.get(principal.caller.tenant)
-    shown: dict[str, Any] = {
-        "name": principal.name,
-        "operator": principal.operator,
-        "looks": principal.sees_cluster,
-        "tenant": "" if tenant is None else tenant.name,
-        "access_key": principal.access_key or None,
-        "session": principal.session.hex() or None,
-        "email": None,
-        "phone": None,
-        "factors": [],
-    }
+    user = None
     if principal.caller.user and principal.grants is None:
         user = await accounts.users.get(principal.caller.user)
-        shown |= {"email": user.email or None, "phone": user.phone or None, "factors": list(user.factors)}
-    return shown
+    return Me(
+        name=principal.name,
+        operator=principal.operator,
+        looks=principal.sees_cluster,
+        tenant="" if tenant is None else tenant.name,
+        access_key=principal.access_key or None,
+        session=principal.session.hex() or None,
+        email=(user.email or None) if user else None,
+        phone=(user.phone or None) if user else None,
+        factors=list(user.factors) if user else [],
+    )
 
 
-async def sessions(call: Call) -> web.StreamResponse:
-    """List the sender's valid sessions, the last used one first; none for the root key. Raises Denied for an access key
-    with grants."""
-    call.only()
+@route("GET /v1/auth/sessions", "view_account", Action.Authenticated, errors=[404])
+async def list_sessions(call: Call) -> Sessions:
+    """The own sessions, the last used first."""
     accounts, principal = call.context.accounts, call.principal
-    found: list[Session] = []
+    found: list[records.Session] = []
     if principal.caller.user:
         principal.need_user()
         user = await accounts.users.get(principal.caller.user)
         known = await accounts.sessions.of(user.id)
         found = [one for one in known if not accounts.sessions.is_void(one, user)]
     found.sort(key=lambda one: one.used_us, reverse=True)
-    return web.json_response({"sessions": [_session(one, principal.session) for one in found]})
+    return Sessions([_session(one, principal.session) for one in found])
 
 
-async def end_others(call: Call) -> web.StreamResponse:
-    """End all sessions of the sender except the one of this request; with an access key, all of them. Raises Denied for
-    the root key, and for an access key with grants."""
-    call.only()
+@route("DELETE /v1/auth/sessions", "change_account", Action.Authenticated)
+async def end_other_sessions(call: Call) -> None:
+    """End all own sessions but the one that this request came with."""
     call.audit("session.end", "all others")
     call.principal.need_user()
     await call.context.accounts.sessions.end_others(call.principal.caller.user, call.principal.session)
-    return web.Response(status=204)
 
 
-async def end_session(call: Call, session: str) -> web.StreamResponse:
-    """End one session of the sender; `session` is its id in hex."""
-    call.only()
-    call.audit("session.end", session)
+@route("DELETE /v1/auth/sessions/{session}", "change_account", Action.Authenticated, audit="session.end")
+async def end_session(call: Call, session: Annotated[str, about("Its id.")]) -> None:
+    """End one of the own sessions."""
     call.principal.need_user()
     try:
         id = bytes.fromhex(session)
     except ValueError:
         raise NotFound(f"there is no session {session[:80]!r}", code="NoSuchSession") from None
     await call.context.accounts.sessions.end(call.principal.caller.user, id)
-    return web.Response(status=204)
 
 
-def _begun(begun: NewSession) -> web.Response:
-    """The answer with the token of a new session, and its expiry."""
-    return _secret_answer({"token": begun.token, "expires": iso_time(begun.session.until_us)})
-
-
-def _secret_answer(content: Mapping[str, Any]) -> web.Response:
-    """An answer with secrets, which no cache may keep."""
-    return web.json_response(content, headers={"Cache-Control": "no-store"})
-
-
-def _registered(user: User) -> dict[str, Any]:
-    """The JSON answer to a registration: the user's name and state."""
-    return {"user": user.name, "state": user.state}
-
-
-def _session(session: Session, current: bytes) -> dict[str, Any]:
-    """A session as answers describe it. `current`: the id of the request's own session."""
-    return {
-        "id": session.id.hex(),
-        "current": session.id == current,
-        "client": session.client,
-        "created": iso_time(session.created_us),
-        "used": iso_time(session.used_us),
-        "expires": iso_time(session.until_us),
-    }
-
-
-async def _fields(call: Call) -> Fields:
-    """Read the JSON body."""
-    return Fields(await read_json(call), "the body")
+def _session(one: records.Session, current: bytes) -> Session:
+    created, used, expires = map(iso_time, (one.created_us, one.used_us, one.until_us))
+    return Session(one.id.hex(), one.id == current, one.client, created, used, expires)

@@ -7,23 +7,26 @@ accepts the cookie, so pages of other sites cannot use it.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Annotated, Final
 from urllib.parse import quote
 
 from aiohttp import web
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from peer import __version__
+from peer.access.actions import Action
 from peer.accounts.passes import PASS_S, PREFIX, SIGNED_S, VIEWS
 from peer.accounts.principal import Principal
 from peer.api.archives import ARCHIVES, get_signed_archive
-from peer.api.arguments import Fields, read_json
-from peer.api.auth import sender_fields
+from peer.api.auth import Me, me
 from peer.api.context import Call
+from peer.api.declare import Later, as_json, route
 from peer.api.objects import get_object
+from peer.base.shapes import about
 from peer.console.headers import STORED, by_https, for_other_page, page_headers, preflight
 from peer.console.linkpage import TEXT, kind_of
 from peer.console.pages import ASSETS, File, pages
-from peer.errors import Denied, Invalid, NotFound
+from peer.errors import Denied, NotFound
 from peer.http.dispositions import disposition_of
 from peer.http.urls import decode_name, decode_segment
 from peer.objects.names import check_key
@@ -92,27 +95,54 @@ def _cookie(call: Call) -> str:
     return f"atoll-{call.context.replica.epoch.cluster_id[:8]}"
 
 
-async def console(call: Call) -> web.StreamResponse:
-    """POST /v1/console: answer with the cluster's members and settings, the user of the page, and a new pass, which the
-    page sends as its credentials. Operators and viewers also get a pass for the views (PASS-3). `user` and `pass` are
-    null without a valid session, or if the body has `leave`.
+class ConsoleMember(Struct):
+    id: Annotated[str, about(pattern="^[0-9a-f]{16}$")]
+    name: str
+    url: str
+    s3_url: str
+    alive: bool
 
-    The user comes from the Authorization header, and an invalid one raises Denied. A pass there is accepted until
-    `passes.RENEWED_S` after its end. Without that header the cookie counts, if a page of this cluster sends it.
 
-    A session token in the header is stored in the cookie. A cookie that is checked and invalid is deleted. `leave`
-    always deletes the cookie, but does not end the session.
+class Console(Struct):
+    """The state of the page."""
+
+    version: str
+    cluster: str
+    members: list[ConsoleMember]
+    chunk_bytes: int
+    registration: str
+    domains: list[str]
+    """Domains that the e-mail address of a new account may have; none: all."""
+    mails: bool
+    """Whether this peer can send mails."""
+    user: Me | None = None
+    pass_: str | None = field(default=None, name="pass")
+    """What the page sends as its credentials; null without a valid session."""
+    pass_for_s: int = PASS_S
+    view: str | UnsetType = UNSET
+    """For operators and viewers: sent as x-atoll-view beside their credentials it shows /v1/cluster and /v1/events also
+    while no majority of the peers can be asked about a session. As long-lived as the pass."""
+
+
+class Visit(Struct):
+    leave: str | None = None
+    """Forget the cookie. The session does not end."""
+
+
+@route("POST /v1/console", "console", Action.Anybody, returns=Console, errors=[401, 403])
+async def enter_console(call: Call, body: Visit) -> web.StreamResponse:
+    """What the console's page needs: who has signed in, a pass for a few minutes, and where the peers are.
+
+    Takes a session's token or a pass in the Authorization header; a token is then stored in a cookie. Without that header
+    the cookie counts, if a page of this cluster sends it. An invalid header is refused, an invalid cookie deleted.
     """
-    call.only()
     request, accounts = call.request, call.context.accounts
     given = request.headers.get("Authorization")
     words = (given or "").partition(" ")[2]
     token = request.cookies.get(_cookie(call), "")
     if given is None and not _is_own(call):
         token = ""
-    asked = Fields(await read_json(call), "the body")
-    ends = asked.text("leave") is not None
-    asked.end()
+    ends = body.leave is not None
     principal: Principal | None = None
     try:
         if given is not None:
@@ -125,24 +155,21 @@ async def console(call: Call) -> web.StreamResponse:
     except Denied:
         if given is not None:
             raise
-    answer: dict[str, Any] = {
-        "version": __version__,
-        "cluster": call.context.replica.epoch.cluster_id,
-        "members": [endpoint._asdict() for endpoint in call.context.endpoints.all],
-        "chunk_bytes": call.context.replica.epoch.chunk_bytes,
-        "registration": accounts.registration.mode,
-        "domains": sorted(accounts.registration.domains),
-        "mails": accounts.outbox.mails,
-        "user": None,
-        "pass": None,
-        "pass_for_s": PASS_S,
-    }
+    answer = Console(
+        version=__version__,
+        cluster=call.context.replica.epoch.cluster_id,
+        members=[ConsoleMember(*endpoint) for endpoint in call.context.endpoints.all],
+        chunk_bytes=call.context.replica.epoch.chunk_bytes,
+        registration=accounts.registration.mode,
+        domains=sorted(accounts.registration.domains),
+        mails=accounts.outbox.mails,
+    )
     if principal is not None and principal.session and not ends:
         call.act_for(principal)
-        answer |= {"user": await sender_fields(call), "pass": accounts.passes.issue(principal)}
+        answer.user, answer.pass_ = await me(call), accounts.passes.issue(principal)
         if principal.sees_cluster:
-            answer["view"] = accounts.passes.issue(principal, VIEWS)
-    response = web.json_response(answer, headers={"Cache-Control": "no-store"})
+            answer.view = accounts.passes.issue(principal, VIEWS)
+    response = as_json(answer, headers={"Cache-Control": "no-store"})
     if ends or (token and principal is None):
         response.del_cookie(_cookie(call), path="/v1/console")
     elif given is not None and principal is not None and principal.session and not words.startswith(PREFIX):
@@ -200,26 +227,36 @@ async def signed(call: Call, path: str) -> web.StreamResponse:
     return await get_object(call, bucket, key)
 
 
-async def sign(call: Call) -> web.StreamResponse:
-    """Answer with signed URL paths under which a browser can read objects, in the order of the body. They work while
-    the session lasts, for at most SIGNED_S seconds. The objects are not looked up. Raises Denied if the sender has no
-    session."""
-    call.only()
+class ObjectToSign(Struct):
+    key: str
+    version: str | None = None
+
+
+class ObjectsToSign(Struct):
+    bucket: str
+    objects: Annotated[list[ObjectToSign], Meta(min_length=1, max_length=SIGNED_MOST)]
+
+
+class SignedAddresses(Struct):
+    """A path for each object, in their order. The objects were not looked up."""
+
+    paths: list[str]
+    for_s: int
+
+
+@route("POST /v1/sign", "console", Action.Authenticated, most=4 << 20, secret=True)
+async def sign_addresses(call: Call, body: Later[ObjectsToSign]) -> SignedAddresses:
+    """Addresses that open objects without credentials, for downloads and players. They end with the session."""
     if not call.principal.session:
         raise Denied("signed addresses end with the session that made them; sign in, or make a share link")
-    asked = Fields(await read_json(call, 4 << 20), "the body")
-    bucket, entries = asked.need("bucket"), asked.objects("objects", SIGNED_MOST)
-    asked.end()
-    if entries is None:
-        raise Invalid('name the objects, as in {"objects": [{"key": "a"}]}', code="InvalidArgument")
+    asked = await body()
     signed = []
-    for entry in entries:
-        key, version = check_key(entry.need("key").encode()), entry.text("version")
-        entry.end()
-        address = _address(f"/v1/buckets/{bucket}/objects/{_in_path(key)}", version)
+    for entry in asked.objects:
+        key = check_key(entry.key.encode())
+        address = _address(f"/v1/buckets/{asked.bucket}/objects/{_in_path(key)}", entry.version)
         seal = call.context.accounts.passes.issue(call.principal, address)
         signed.append(f"{address}{'&' if '?' in address else '?'}{SIGNED}={seal}")
-    return web.json_response({"paths": signed, "for_s": SIGNED_S}, headers={"Cache-Control": "no-store"})
+    return SignedAddresses(signed, SIGNED_S)
 
 
 def _address(path: str, version: str | None) -> str:

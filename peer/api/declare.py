@@ -11,13 +11,13 @@ import inspect
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from enum import Enum
 from functools import cached_property, partial
 from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar, get_args, get_origin, get_type_hints
 
 import msgspec
 from aiohttp import web
 
+from peer.access.actions import Action
 from peer.api.arguments import Parameter, decode, read_json
 from peer.api.context import Call
 
@@ -27,19 +27,12 @@ HandlerT = TypeVar("HandlerT", bound=Handler)
 Media: TypeAlias = Mapping[str, Any]
 """Media type -> the type of the content, its JSON Schema as a dict, or None for any bytes."""
 JSON: Final = "application/json"
+LINKS: Final = "/s/"
+"""How the paths of share links begin. Their token stands for credentials."""
 _AS_JSON: Final = {"Content-Type": f"{JSON}; charset=utf-8"}
 
 
-class Who(Enum):
-    """Who may send a request that names no bucket."""
-
-    OPEN = "no credentials are needed"
-    USER = "every sender with credentials"
-    VIEWER = "viewers and operators; a pass for the views is enough (PASS-3)"
-    OPERATOR = "operators"
-
-
-OPEN, USER, VIEWER, OPERATOR = Who.OPEN, Who.USER, Who.VIEWER, Who.OPERATOR
+OPEN, USER, VIEWER, OPERATOR = Action.Anybody, Action.Authenticated, Action.ViewCluster, Action.Operate
 
 
 class Header(NamedTuple):
@@ -108,7 +101,7 @@ class Route:
     method: str
     path: str
     operation: str
-    who: Who
+    action: Action
     handler: Handler
     id: str = ""
     summary: str = ""
@@ -141,13 +134,27 @@ class Route:
         result = hints["return"] if self.returns is ... else self.returns
         return Signature(path, {one.name: one for one in query}, self.body or body, later, result)
 
+    @property
+    def is_open(self) -> bool:
+        """Whether the route needs no credentials."""
+        return self.action is Action.Anybody or self.path.startswith(LINKS)
+
     @cached_property
-    def _needs(self) -> bool:
+    def _asks(self) -> bool:
+        return not (self.by_handler or self.is_open)
+
+    @cached_property
+    def _needs_query(self) -> bool:
         return any(one.required for one in self.signature.query.values())
 
     async def serve(self, call: Call, *parts: Any) -> web.StreamResponse:
-        """Decode the request, run the handler, and encode its result. `parts` are the parameters of the path."""
-        given = self._query(call) if call.query or self._needs else {}
+        """Ask the gate, decode the request, run the handler, and encode its result. `parts`: the path's parameters."""
+        if self._asks:
+            bucket, key = (*parts, b"")[:2] if self.action.on_bucket else ("", b"")
+            call.permit = await call.need(
+                self.action, bucket, key, call.query.get("version") if key else None
+            )
+        given = self._query(call) if call.query or self._needs_query else {}
         if self.audit:
             call.audit(self.audit, *parts[:1])
         signature = self.signature
@@ -189,7 +196,7 @@ DECLARED: Final[list[Route]] = []
 def route(
     request: str,
     operation: str,
-    who: Who,
+    action: Action,
     *,
     id: str = "",
     summary: str = "",
@@ -210,6 +217,9 @@ def route(
 ) -> Callable[[HandlerT], HandlerT]:
     """Declare a handler for `request`, as in "GET /v1/users/{user}". It is counted as `operation` (`context.OPERATIONS`).
 
+    The gate must permit `action` on the path's bucket and key before the handler runs, which finds the permit in the call.
+    With `by_handler`, the handler asks the gate itself, because it knows more of the request.
+
     A {key}, and a last parameter written as {name+}, may contain slashes. `id`, `summary` and `tag` replace what the
     document derives from the handler and the path; `body` and `returns` replace the handler's types. The first of
     `answers` is the usual one. `errors` are statuses beyond those that `description` infers, with or without a text.
@@ -221,7 +231,7 @@ def route(
     def declare(handler: HandlerT) -> HandlerT:
         DECLARED.append(
             Route(
-                method, path, operation, who, handler, id, summary, tag, status, answers, errors, headers,
+                method, path, operation, action, handler, id, summary, tag, status, answers, errors, headers,
                 raw, body, returns, what, most, audit, secret, any_query, by_handler,
             )
         )  # fmt: skip

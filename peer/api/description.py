@@ -22,8 +22,9 @@ import msgspec
 from aiohttp import web
 from msgspec import inspect as types
 
+from peer.access.actions import Action
 from peer.api.arguments import Parameter, bare
-from peer.api.declare import JSON, OPEN, OPERATOR, VIEWER, Answer, Header, Media, Reply, Route
+from peer.api.declare import JSON, Answer, Header, Media, Reply, Route
 from peer.api.errors import Error
 from peer.base.shapes import about
 
@@ -111,7 +112,7 @@ IN_PATH: Final = {
     "key": about("1 to 1,024 bytes of UTF-8, percent-encoded; may contain slashes."),
 }
 """Parameters of paths that need no description of their own."""
-_FOR: Final = {OPERATOR: "For operators.", VIEWER: "For operators and viewers."}
+_FOR: Final = {Action.Operate: "For operators.", Action.ViewCluster: "For operators and viewers."}
 _SCHEMAS: Final = "#/components/schemas/"
 
 
@@ -158,13 +159,13 @@ class _Writer:
                 route.tag or next(tag for tag, (start, _) in TAGS.items() if re.match(start, route.path))
             ],
             "summary": route.summary or summary,
-            "description": f"{_FOR.get(route.who, '')} {more}".strip(),
+            "description": f"{_FOR.get(route.action, '')} {more}".strip(),
             "parameters": list(_parameters(route)),
             "requestBody": self._body(route),
             "responses": self._responses(route),
         }
         told = {name: part for name, part in told.items() if part}
-        if route.who is OPEN:
+        if route.is_open:
             told["security"] = []
         elif route.path == "/metrics":  # --metrics-public
             told["security"] = [{}, *({name: []} for name in CREDENTIALS)]
@@ -327,8 +328,8 @@ def _alternatives(kind: Any) -> list[Any]:
 
 def _errors(route: Route) -> dict[int, str]:
     """Status -> the route's own text, or "". Besides the declared errors, those that follow from the route's form."""
-    implied = [400, 503] if not route.any_query or route.who is not OPEN or "{" in route.path else []
-    implied += [] if route.who is OPEN else [401, 403]
+    implied = [400, 503] if not route.any_query or not route.is_open or "{" in route.path else []
+    implied += [] if route.is_open else [401, 403]
     implied += [404] if "{" in route.path else []
     implied += [] if route.raw is None and route.signature.body is None else [413]
     implied += [] if route.method in ("GET", "HEAD") else [501, 507]

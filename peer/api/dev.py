@@ -6,21 +6,53 @@ DEV-1  Operators can bring peers back after they have stopped a majority, althou
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Any, Final
 
-from aiohttp import web
+from msgspec import Struct
 
+from peer.access.actions import Action
 from peer.accounts.principal import Principal
-from peer.api.arguments import Fields, read_json
 from peer.api.context import Call
+from peer.api.declare import Header, Later, route
+from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.console.lab import VERBS
-from peer.errors import Conflict, Denied, NotFound
+from peer.errors import Conflict, Denied, Invalid, NotFound, UnknownArgument
 from peer.objects.callers import NOBODY
 from peer.status.journal import ADMIN, WARNING
 
 TICKET: Final = "x-atoll-dev"
 """The header for the ticket, which is sent instead of credentials. It is valid only for these routes."""
+_TICKET: Final = [Header(TICKET, "The ticket that GET /v1/dev told, instead of credentials.")]
+
+
+class DevPeer(Struct):
+    name: str
+    state: Annotated[str, about(enum=["runs", "dead", "frozen", "cut", "full"])]
+    """cut: off from the network. full: its disk tells no free space."""
+    since: Time
+
+
+class Dev(Struct):
+    """Outside of `atoll dev`, `dev` is false, and there are no peers."""
+
+    dev: bool
+    time: Time
+    peers: list[DevPeer]
+    ticket: str
+    """Sent as x-atoll-dev it stands for credentials at these routes, until `atoll dev` ends: no majority of the peers is
+    needed to check it."""
+
+
+class Victim(Struct):
+    peer: str | None = None
+    """Its name. Not for add and reset."""
+
+
+class Said(Struct):
+    """It is done; what that does to the cluster shows in its events."""
+
+    said: str
 
 
 async def holder(call: Call, ticket: str) -> Principal:
@@ -33,27 +65,36 @@ async def holder(call: Call, ticket: str) -> Principal:
     return Principal(NOBODY, "an operator", operator=True)
 
 
-async def show(call: Call) -> web.StreamResponse:
-    """Answer with the faults injected into each peer, and the ticket (DEV-1). Outside of `atoll dev`, both are
-    empty."""
-    call.only()
+@route("GET /v1/dev", "view_cluster", Action.Operate, headers=_TICKET, secret=True)
+async def show_dev(call: Call) -> Dev:
+    """What was done to each peer on purpose, in clusters that `atoll dev` runs."""
     lab = call.context.lab
-    told = await lab.ask({"verb": "show"}) if lab.exists else {"peers": [], "ticket": ""}
-    time = iso_time(call.context.replica.env.wall_us())
-    return web.json_response({"dev": lab.exists, "time": time, **told}, headers={"Cache-Control": "no-store"})
+    told: dict[str, Any] = await lab.ask({"verb": "show"}) if lab.exists else {"peers": [], "ticket": ""}
+    peers = [DevPeer(one["name"], one["state"], one["since"]) for one in told["peers"]]
+    return Dev(lab.exists, iso_time(call.context.replica.env.wall_us()), peers, told["ticket"])
 
 
-async def act(call: Call, verb: str) -> web.StreamResponse:
-    """Have `atoll dev` inject a fault, undo faults or add a peer (VERBS), and note that in the journal. A retry with
-    the same `x-atoll-operation` does not repeat the action."""
-    call.only()
+@route(
+    "POST /v1/dev/{verb}", "change_cluster", Action.Operate, headers=_TICKET,
+    errors=[(409, "NotPossible: that peer does not run, or is in that state already.")],
+)  # fmt: skip
+async def break_peer(
+    call: Call, verb: Annotated[str, about("What to do.", enum=VERBS)], body: Later[Victim]
+) -> Said:
+    """Break a peer on purpose, in clusters that `atoll dev` runs.
+
+    start undoes what the other verbs did to a peer, reset what they did to all; corrupt flips bits of what a peer has
+    stored, add starts one more. A retry with the same `x-atoll-operation` does not repeat the action.
+    """
     if verb not in VERBS:
         raise NotFound(f"there is no {verb[:20]!r}; use one of {', '.join(VERBS)}", code="NoSuchPath")
-    asked = Fields(await read_json(call), "the body")
-    peer = "" if verb in ("add", "reset") else asked.need("peer")
-    asked.end()
+    peer = (await body()).peer
+    if verb in ("add", "reset") and peer is not None:
+        raise UnknownArgument(f"the body: {verb} takes no peer", argument="peer")
+    if verb not in ("add", "reset") and peer is None:
+        raise Invalid("the body: peer is missing", code="InvalidArgument")
     operation = call.request.headers.get("x-atoll-operation", "")[:64]
-    told = await call.context.lab.ask({"verb": verb, "peer": peer, "operation": operation})
+    told = await call.context.lab.ask({"verb": verb, "peer": peer or "", "operation": operation})
     message = f"{told['said']}, at the request of {call.principal.name}"
     call.context.journal.note(WARNING, ADMIN, f"dev_{verb}", message)
-    return web.json_response({"said": told["said"]})
+    return Said(told["said"])

@@ -2,46 +2,83 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from aiohttp import web
+from msgspec import Struct
 
-from peer.api.arguments import read_json
+from peer.access.actions import Action
+from peer.api.arguments import Nothing, read_json
 from peer.api.buckets import entry_of
 from peer.api.context import Call
+from peer.api.declare import route
+from peer.base.shapes import Count
 from peer.errors import AtollError, Conflict, Invalid
 from peer.objects.masters import missing_master
 from peer.objects.upkeep import Upkeep
 
+MASTER_MISSING: Final = (
+    409,
+    "EncryptionKeyMissing: another peer lacks the newest master key, and could not serve what is encrypted next. Nothing"
+    " changed.",
+)
 
-async def view(call: Call) -> web.StreamResponse:
-    """Answer with the settings of encryption, and which peers have which master keys."""
-    call.only()
-    return web.json_response(await _settings(call))
+
+class NodeEncryption(Struct):
+    """A peer that does not answer is shown with no keys and counts of 0."""
+
+    name: str
+    masters: list[str]
+    """Fingerprints of the master keys that this peer has, the newest first."""
+    answered: bool
+    problem: str
+    """Why its master keys cannot be read; empty if they can."""
+    rewritten: Count
+    """Objects and versions from before their bucket was encrypted that this peer has encrypted since its start."""
+    left: Count
+    """Those that are waiting, or failed when last tried."""
 
 
-async def change(call: Call) -> web.StreamResponse:
-    """Set whether new buckets are encrypted from the beginning. Switching it on requires the newest master key on the
-    peers (`need_masters`). Switching it off requires at least one master key on this peer."""
-    call.only()
-    wanted = _truth(await read_json(call), "new_buckets")
-    call.audit("encryption.set", "new buckets" if wanted else "no new buckets")
-    if wanted:
+class Encryption(Struct):
+    """What the peers agreed on."""
+
+    new_buckets: bool
+    """Whether buckets are encrypted from their creation on."""
+    master: str | None
+    """The fingerprint of the master key that seals the buckets' keys; null as long as nothing was encrypted."""
+    nodes: list[NodeEncryption]
+
+
+class EncryptionChange(Struct):
+    new_buckets: bool
+
+
+class Rotated(Struct):
+    """How many keys another master key had sealed."""
+
+    sealed: Count
+
+
+@route("POST /v1/cluster/encryption", "change_cluster", Action.Operate, errors=[MASTER_MISSING])
+async def set_encryption(call: Call, body: EncryptionChange) -> Encryption:
+    """Encrypt buckets from their creation on, or do so no longer. Either needs a master key on this peer."""
+    call.audit("encryption.set", "new buckets" if body.new_buckets else "no new buckets")
+    if body.new_buckets:
         await need_masters(call)
-    await call.context.objects.keys.set_policy(wanted)
-    return web.json_response(await _settings(call))
+    await call.objects.keys.set_policy(body.new_buckets)
+    return await encryption(call)
 
 
-async def rotate(call: Call) -> web.StreamResponse:
-    """Reload this peer's master keys, and reseal the keys of all buckets with the newest one, which the peers must have
-    (`need_masters`). Answer with the number of keys resealed."""
-    call.only()
-    if await read_json(call):
-        raise Invalid("rotate takes no body", code="InvalidArgument")
+@route("POST /v1/cluster/encryption/rotate", "change_cluster", Action.Operate, errors=[MASTER_MISSING])
+async def rotate_master(call: Call, body: Nothing) -> Rotated:
+    """Seal the keys of all buckets with the newest master key, which this peer reads anew.
+
+    No data is rewritten; after the answer the older master keys are not needed.
+    """
     call.audit("encryption.rotate")
-    keys = call.context.objects.keys
+    keys = call.objects.keys
     await keys.masters.renew()
-    return web.json_response({"sealed": await keys.rotate(await need_masters(call))})
+    return Rotated(await keys.rotate(await need_masters(call)))
 
 
 async def encrypt_bucket(call: Call, name: str) -> web.StreamResponse:
@@ -66,10 +103,10 @@ async def encrypt_bucket(call: Call, name: str) -> web.StreamResponse:
     return web.json_response(entry_of(bucket))
 
 
-async def _settings(call: Call) -> dict[str, Any]:
-    """The settings of encryption, and for each peer its master keys and how far it has encrypted older objects. A peer
-    that does not answer is shown with no keys and counts of 0."""
-    policy = await call.context.objects.keys.policy()
+@route("GET /v1/cluster/encryption", "view_cluster", Action.Operate)
+async def encryption(call: Call) -> Encryption:
+    """Whether new buckets are encrypted, and which peers have the master key."""
+    policy = await call.objects.keys.policy()
     infos = await call.context.cluster.infos()
     nodes = []
     for member in call.context.replica.epoch.members:
@@ -78,20 +115,20 @@ async def _settings(call: Call) -> dict[str, Any]:
         workers = info.get("healing", {}).get("workers", ())
         done: dict[str, int] = next((one["detail"] for one in workers if one["name"] == Upkeep.name), {})
         nodes.append(
-            {
-                "name": member.name,
-                "masters": list(told.get("masters", ())),
-                "answered": member.id in infos,
-                "problem": str(told.get("problem", "")),
-                "rewritten": int(done.get("encrypted", 0)),
-                "left": int(done.get("plain", 0)),
-            }
+            NodeEncryption(
+                name=member.name,
+                masters=list(told.get("masters", ())),
+                answered=member.id in infos,
+                problem=str(told.get("problem", "")),
+                rewritten=int(done.get("encrypted", 0)),
+                left=int(done.get("plain", 0)),
+            )
         )
-    return {
-        "new_buckets": policy is not None and policy.new_buckets,
-        "master": None if policy is None else policy.master.hex(),
-        "nodes": sorted(nodes, key=lambda node: str(node["name"])),
-    }
+    return Encryption(
+        new_buckets=policy is not None and policy.new_buckets,
+        master=None if policy is None else policy.master.hex(),
+        nodes=sorted(nodes, key=lambda node: node.name),
+    )
 
 
 async def need_masters(call: Call) -> bytes:

@@ -2,41 +2,97 @@
 
 from __future__ import annotations
 
-from aiohttp import web
+from typing import Annotated, Final, Literal
 
+from aiohttp import web
+from msgspec import UNSET, Struct, UnsetType
+
+from peer.access.actions import Action
 from peer.api.context import Call
+from peer.api.declare import JSON, Answer, Reply, route
+from peer.base.shapes import about
 from peer.errors import NotFound
 
 
-async def alive(call: Call) -> web.StreamResponse:
-    """GET /health: 200 while the peer answers at all."""
-    return web.json_response({"status": "ok"})
+class Alive(Struct):
+    """It does."""
+
+    status: Literal["ok"] = "ok"
 
 
-async def ready(call: Call) -> web.StreamResponse:
-    """GET /ready: 503 with the reasons while this peer is not ready to serve clients (`ClusterView.ready`)."""
+class Ready(Struct):
+    ready: bool
+    reasons: list[str]
+    disk_full: bool
+    """Whether the disk has no room for new data. If that is the only reason, the peer serves reads and deletions."""
+
+
+class Majority(Struct):
+    verdict: Literal["healthy", "degraded", "unavailable"]
+    safe: bool | UnsetType = UNSET
+    """With maintenance: whether taking that peer down leaves every partition a majority."""
+
+
+class NotSafe(Struct):
+    verdict: Literal["healthy", "degraded", "unavailable"]
+    safe: Annotated[bool, about(const=False)] = False
+
+
+_READY: Final = [Answer(200, "It is."), Answer(503, "Not now; the reasons say why.")]
+_MAJORITY: Final = [
+    Answer(200, "It has, as far as this peer sees.", media={JSON: Majority}),
+    Answer(412, "Taking that peer down would cost some partition its majority.", media={JSON: NotSafe}),
+    Answer(503, "Some partition has lost its majority.", media={JSON: Majority}),
+]
+_PEM: Final = [Answer(200, "It, as PEM.", media={"application/x-pem-file": str})]
+_TEXTS: Final = {"text/plain": str, "application/openmetrics-text": str}
+
+
+@route("HEAD /health", "health", Action.Anybody, id="healthHead", any_query=True)
+@route("GET /health", "health", Action.Anybody, any_query=True)
+async def health(call: Call) -> Alive:
+    """Whether the process answers."""
+    return Alive()
+
+
+@route("HEAD /ready", "health", Action.Anybody, id="readyHead", answers=_READY, any_query=True)
+@route("GET /ready", "health", Action.Anybody, answers=_READY, any_query=True)
+async def ready(call: Call) -> Reply[Ready]:
+    """Whether this peer is a confirmed member that takes writes."""
     cluster = call.context.cluster
     is_ready, reasons = cluster.ready()
-    answer = {"ready": is_ready, "reasons": reasons, "disk_full": cluster.disk_full}
-    return web.json_response(answer, status=200 if is_ready else 503)
+    return Reply(Ready(is_ready, reasons, cluster.disk_full), 200 if is_ready else 503)
 
 
-async def cluster(call: Call) -> web.StreamResponse:
-    """GET /health/cluster: 503 while a partition has no majority. With `maintenance=NODE` instead: 412 if a partition
-    would have no majority without that node."""
-    call.only("maintenance")
+@route(
+    "HEAD /health/cluster", "health", Action.Anybody, id="clusterHealthHead", answers=_MAJORITY, errors=[404]
+)
+@route("GET /health/cluster", "health", Action.Anybody, answers=_MAJORITY, errors=[404])
+async def cluster_health(
+    call: Call,
+    *,
+    maintenance: Annotated[
+        str | None, about("A peer's id or name, or self: may it be taken down now?")
+    ] = None,
+) -> Reply[Majority | NotSafe]:
+    """Whether every partition has a majority of its owners."""
     await call.context.cluster.refresh()
-    verdict = call.context.cluster.verdict()
-    if "maintenance" in call.query:
-        safe = call.context.cluster.safe_without(call.query["maintenance"])
-        return web.json_response({"verdict": verdict["verdict"], "safe": safe}, status=200 if safe else 412)
-    status = 503 if verdict["verdict"] == "unavailable" else 200
-    return web.json_response({"verdict": verdict["verdict"]}, status=status)
+    verdict = call.context.cluster.verdict()["verdict"]
+    if maintenance is not None:
+        safe = call.context.cluster.safe_without(maintenance)
+        return Reply(Majority(verdict, safe=True)) if safe else Reply(NotSafe(verdict), 412)
+    return Reply(Majority(verdict), 503 if verdict == "unavailable" else 200)
 
 
+@route(
+    "HEAD /ca.pem", "health", Action.Anybody, id="authorityHead", answers=_PEM, errors=[404], any_query=True
+)
+@route("GET /ca.pem", "health", Action.Anybody, answers=_PEM, errors=[404], any_query=True)
 async def authority(call: Call) -> web.StreamResponse:
-    """GET /ca.pem: the certificate of the cluster's own authority. Clients that get it here have to compare its
-    fingerprint with one that they got in another way. Raises NotFound if this peer has no such certificate."""
+    """The certificate of the cluster's own authority (`--tls auto`).
+
+    Whoever takes it from here compares its fingerprint with one that came another way: DIR/ca.pem of any peer is the same.
+    """
     certificates = call.context.certificates
     pem = certificates.authority if certificates is not None else None
     if pem is None:
@@ -44,9 +100,11 @@ async def authority(call: Call) -> web.StreamResponse:
     return web.Response(body=pem, content_type="application/x-pem-file")
 
 
+@route("GET /metrics", "metrics", Action.Operate, answers=[Answer(200, "Every metric.", media=_TEXTS)])
 async def metrics(call: Call) -> web.StreamResponse:
-    """GET /metrics, for Prometheus. It asks the other peers for their state first, but answers within about a second even
-    if they do not."""
-    call.only()
+    """What this peer has counted, in Prometheus' text format 0.0.4, or in OpenMetrics for who accepts that.
+
+    Needs no credentials if the peer runs with --metrics-public. It answers in about a second, even if others do not.
+    """
     body, content_type = await call.context.metrics(call.request.headers.get("Accept", ""))
     return web.Response(body=body, headers={"Content-Type": content_type, "Cache-Control": "no-store"})

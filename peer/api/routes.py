@@ -1,4 +1,4 @@
-"""The way from a request's path to its route, and the check of its sender. Routes are declared in MODULES (`declare`).
+"""The way from a request's path to its route. Routes are declared in MODULES (`declare`).
 
 Paths are taken as they were sent and decoded once, so keys like `..`, `a//b`, `%2F` or `/x` arrive byte for byte.
 """
@@ -15,9 +15,10 @@ from typing import Any, Final, TypeAlias
 
 from aiohttp import web
 
+from peer.access.actions import Action
 from peer.api.access import check_bucket
 from peer.api.context import Call
-from peer.api.declare import DECLARED, JSON, OPEN, OPERATOR, USER, VIEWER, Answer, Route, route
+from peer.api.declare import DECLARED, JSON, LINKS, Answer, Route, route
 from peer.api.undeclared import undeclared, with_undeclared
 from peer.errors import NotFound
 from peer.http.errors import MethodNotAllowed
@@ -38,14 +39,14 @@ for _name in MODULES:
 Methods: TypeAlias = Mapping[str, Route]
 """The routes of one path."""
 
+_NOT_FOR_ALL: Final = (Action.Operate, Action.ViewCluster)
 BUCKETS: Final = "/v1/buckets/"
-LINKS: Final = "/s/"
 KEY: Final = "key"
 """The parameter for a key that cannot be in the path: browsers treat `.` and `..` there as relative segments."""
 
 
 @route(
-    "GET /openapi.json", "openapi", USER, any_query=True,
+    "GET /openapi.json", "openapi", Action.Authenticated, any_query=True,
     answers=[Answer(200, "The document.", media={JSON: {"type": "object"}})],
 )  # fmt: skip
 async def openapi(call: Call) -> web.StreamResponse:
@@ -75,7 +76,7 @@ for _route in _ALL:
 OPEN_PATHS: Final = {
     path: methods
     for path, methods in ROUTES.items()
-    if "{" not in path and all(one.who is OPEN for one in methods.values())
+    if "{" not in path and all(one.is_open for one in methods.values())
 }
 """The paths that need no credentials, apart from LINKS."""
 _IN_BUCKET: Final = {
@@ -128,12 +129,18 @@ def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     methods = _IN_BUCKET.get(part + slash)
     if slash and methods is not None:
         key = decode_segment(raw_key) or call.query.pop(KEY, "").encode()
-        check_bucket(call, name, part, key)
+        if _ungated(call, methods):
+            check_bucket(call, name, part, key)
         return route_of(call, methods).serve(call, name, key)
-    check_bucket(call, name, tail, None)
+    if _ungated(call, methods or {}):
+        check_bucket(call, name, tail, None)
     if methods is None:
         raise NotFound(f"a bucket has no {part[:80]!r}; see /openapi.json", code="NoSuchPath")
     return route_of(call, methods).serve(call, name)
+
+
+def _ungated(call: Call, methods: Methods) -> bool:
+    return call.method not in methods or not methods[call.method].action.on_bucket
 
 
 def elsewhere(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
@@ -142,21 +149,15 @@ def elsewhere(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     methods, parts = _find(raw)
     if not methods:
         raise NotFound(f"there is nothing at {raw[:200]!r}; see /openapi.json", code="NoSuchPath")
-    if (found := methods.get(call.method)) is not None:
-        who = found.who
-    else:
-        who = USER if any(one.who is USER for one in methods.values()) else OPERATOR
-    if who is VIEWER:
-        call.principal.need_view()
-    elif who is OPERATOR:
-        call.principal.need_operator()
+    if call.method not in methods and all(one.action in _NOT_FOR_ALL for one in methods.values()):
+        call.context.gate.check(call.principal, Action.Operate)
     return route_of(call, methods).serve(call, *map(decode_name, parts))
 
 
 def is_view(call: Call, raw: str) -> bool:
     """Whether a request's route is one that viewers may call."""
     found = _find(raw)[0].get(call.method)
-    return found is not None and found.who is VIEWER
+    return found is not None and found.action is Action.ViewCluster
 
 
 def _find(raw: str) -> tuple[Methods, tuple[str, ...]]:

@@ -10,10 +10,10 @@ from peer.accounts.principal import ROOT, Principal
 from peer.api.access import VIEW
 from peer.api.console import SIGNED, check_origin, is_page, page, signed
 from peer.api.context import ApiContext, Call
-from peer.api.declare import encode
+from peer.api.declare import LINKS, encode
 from peer.api.dev import TICKET, holder
 from peer.api.errors import Error, Problem, error_fields, member_names
-from peer.api.routes import BUCKETS, LINKS, OPEN_PATHS, elsewhere, in_bucket, is_view, of_link, route_of
+from peer.api.routes import BUCKETS, OPEN_PATHS, elsewhere, in_bucket, is_view, of_link, route_of
 from peer.api.strayed import WrongPort, as_xml, is_of_s3, strayed
 from peer.errors import AtollError, Invalid, Unavailable
 from peer.http.errors import error_headers

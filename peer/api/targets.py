@@ -5,38 +5,92 @@ from __future__ import annotations
 
 import json
 import secrets
-from typing import Any
+from typing import Annotated, TypeAlias
 
-from aiohttp import web
+from msgspec import UNSET, Struct, UnsetType
 
+from peer.access.actions import Action
 from peer.accounts.records import FOUNDERS
 from peer.accounts.tables import Page
-from peer.api.arguments import Fields, read_json
 from peer.api.context import Call
-from peer.api.users import next_of, page_of
+from peer.api.declare import route
+from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.base.shapes import Time, about
 from peer.base.times import iso_time
-from peer.notifications.targets import Target
+from peer.notifications import targets as stored
 from peer.objects.callers import OPERATORS
 
+Named: TypeAlias = Annotated[str, about("A target's name.")]
+Local: TypeAlias = Annotated[
+    bool, about("Whether it may have an address of the peers' own machines or a link-local one.")
+]
+Owner: TypeAlias = Annotated[str | None, about("Whose buckets may use it; null for those of all.")]
 
-async def list_targets(call: Call) -> web.StreamResponse:
-    """List a page of targets, in no particular order. Users other than operators get only the names, of the targets
-    that serve their tenant."""
-    call.only("after", "limit")
-    start, limit = page_of(call)
+
+class Target(Struct):
+    """A webhook. Others than operators see the name alone."""
+
+    name: str
+    url: str | UnsetType = UNSET
+    local: Local | UnsetType = UNSET
+    tenant: Owner | UnsetType = UNSET
+    created: Time | UnsetType = UNSET
+
+
+class Targets(Struct):
+    """A page of targets, in no particular order."""
+
+    targets: list[Target]
+    next: Next
+
+
+class TargetToCreate(Struct):
+    name: Annotated[str, about(pattern="^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$")]
+    url: Annotated[str, about(maxLength=2048)]
+    """http:// or https://, without a user or a fragment. Its host must have an address now."""
+    local: Local = False
+    tenant: Owner = None
+
+
+class NewTarget(Struct):
+    """The new target."""
+
+    name: str
+    url: str
+    local: Local
+    tenant: Owner
+    created: Time
+    secret: str
+    """Signs what the target gets, as Standard Webhooks say. It is not shown again."""
+
+
+class Delivery(Struct):
+    """What became of the event."""
+
+    delivered: bool
+    problem: str
+    """Why the target did not take it; empty if it did."""
+
+
+@route("GET /v1/targets", "view_account", Action.Authenticated)
+async def list_targets(call: Call, *, after: After = "", limit: Limit = PAGE_MOST) -> Targets:
+    """The targets that rules of the own buckets may name; for operators all of them, with their addresses."""
     if call.principal.operator:
-        page = await call.context.targets.page(start, limit)
-        found = [await _entry(call, target) for target in page.records]
+        page = await call.context.targets.page(start_of(after), limit)
+        found = [
+            Target(one.name, one.url, one.local, await _owner(call, one), iso_time(one.created_us))
+            for one in page.records
+        ]
     else:
-        page = await _serving(call, start, limit)
-        found = [{"name": target.name} for target in page.records]
-    return web.json_response({"targets": found, "next": next_of(page.next)})
+        page = await _serving(call, start_of(after), limit)
+        found = [Target(one.name) for one in page.records]
+    return Targets(found, next_of(page.next))
 
 
-async def _serving(call: Call, start: bytes, limit: int) -> Page[Target]:
+async def _serving(call: Call, start: bytes, limit: int) -> Page[stored.Target]:
     """Return a page of the targets that serve the sender's tenant. Its `next` is such a target, too, so the sender
     learns no names of others."""
-    found: list[Target] = []
+    found: list[stored.Target] = []
     rest: bytes | None = start
     while rest is not None and len(found) <= limit:
         targets, rest = await call.context.targets.page(rest)
@@ -44,51 +98,38 @@ async def _serving(call: Call, start: bytes, limit: int) -> Page[Target]:
     return Page(found[:limit], found[limit].name.encode() if len(found) > limit else None)
 
 
-async def create_target(call: Call) -> web.StreamResponse:
-    """Create a webhook target, for one tenant or for all. Only this answer has the secret with which its events are
-    signed."""
-    call.only()
-    call.principal.need_operator()
-    asked = Fields(await read_json(call), "the target")
-    name, url = asked.need("name"), asked.need("url")
-    local, owner = asked.truth("local") or False, asked.text("tenant")
-    asked.end()
-    call.audit("target.create", name)
-    tenant = None if owner is None else (await call.context.accounts.tenants.find(owner)).id
-    target, secret = await call.context.targets.create(name, url, local=local, tenant=tenant)
-    return web.json_response(await _entry(call, target) | {"secret": secret}, status=201)
+@route(
+    "POST /v1/targets", "change_account", Action.Operate, status=201, what="the target",
+    errors=[404, (409, "TargetExists: there is such a target.")],
+)  # fmt: skip
+async def create_target(call: Call, body: TargetToCreate) -> NewTarget:
+    """Allow a webhook as a target of notifications. Only this answer has the secret that signs them."""
+    call.audit("target.create", body.name)
+    tenant = None if body.tenant is None else (await call.context.accounts.tenants.find(body.tenant)).id
+    one, secret = await call.context.targets.create(body.name, body.url, local=body.local, tenant=tenant)
+    return NewTarget(one.name, one.url, one.local, await _owner(call, one), iso_time(one.created_us), secret)
 
 
-async def delete_target(call: Call, name: str) -> web.StreamResponse:
+@route("DELETE /v1/targets/{target}", "change_account", Action.Operate, audit="target.delete")
+async def delete_target(call: Call, name: Named) -> None:
     """Delete a target. Events that wait for it are dropped a moment later, unless it is created again by then."""
-    call.only()
-    call.audit("target.delete", name)
     await call.context.targets.delete(name)
-    return web.Response(status=204)
 
 
-async def test_target(call: Call, name: str) -> web.StreamResponse:
-    """Send an `s3:TestEvent` from this peer, and answer whether the target accepted it."""
-    call.only()
+@route("POST /v1/targets/{target}/test", "change_account", Action.Operate)
+async def test_target(call: Call, name: Named) -> Delivery:
+    """Send an `s3:TestEvent` to a target, from the answering peer."""
     targets = call.context.targets
     target = await targets.find(name)
     time = iso_time(call.context.replica.env.wall_us())
     event = {"Service": "Atoll", "Event": "s3:TestEvent", "Time": time, "RequestId": call.id}
     problem = await targets.send(target, f"test_{secrets.token_hex(16)}", json.dumps(event).encode())
-    return web.json_response({"delivered": not problem, "problem": problem})
+    return Delivery(not problem, problem)
 
 
-async def _entry(call: Call, target: Target) -> dict[str, Any]:
-    """A target as answers to operators describe it. `tenant` is None if it serves all tenants, and the id in hex if its
-    tenant is gone."""
-    tenant = None
-    if target.tenant is not None:
-        found = await call.context.accounts.tenants.get(target.tenant)
-        tenant = FOUNDERS.name if target.tenant == OPERATORS else found.name if found else target.tenant.hex()
-    return {
-        "name": target.name,
-        "url": target.url,
-        "local": target.local,
-        "tenant": tenant,
-        "created": iso_time(target.created_us),
-    }
+async def _owner(call: Call, target: stored.Target) -> str | None:
+    """The name of a target's tenant; its id in hex if it is gone, and None if the target serves all."""
+    if target.tenant is None:
+        return None
+    found = await call.context.accounts.tenants.get(target.tenant)
+    return FOUNDERS.name if target.tenant == OPERATORS else found.name if found else target.tenant.hex()

@@ -2,61 +2,97 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any, TypeAlias
 
-from aiohttp import web
+from msgspec import Struct
 
-from peer.accounts.records import ACTIVE, DISABLED, FOUNDERS, Tenant
+from peer.access.actions import Action
+from peer.accounts import records
+from peer.accounts.records import ACTIVE, DELETING, DISABLED, FOUNDERS
 from peer.accounts.removal import delete_tenant as remove
-from peer.api.arguments import Fields, read_json
 from peer.api.context import Call
-from peer.api.limits import limits_in, limits_out
-from peer.api.users import next_of, page_of
+from peer.api.declare import route
+from peer.api.limits import Limits
+from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.api.users import NewName
+from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.errors import Conflict, Invalid
 from peer.objects.callers import OPERATORS
 
+Named: TypeAlias = Annotated[str, about("A tenant's name.")]
 
-async def list_tenants(call: Call) -> web.StreamResponse:
-    """List a page of tenants, in no particular order. With `search`, list those whose name contains that text, sorted
-    by name. If the operators' tenant is listed, it leads the first page, and does not count towards `limit`."""
-    call.only("after", "limit", "search")
-    tenants, text = call.context.accounts.tenants, call.query.get("search")
-    start, limit = page_of(call)
-    page = await (tenants.page(start, limit) if text is None else tenants.search(text, start, limit))
+
+class Tenant(Struct):
+    """A tenant."""
+
+    name: str
+    state: Annotated[str, about(enum=[ACTIVE, DISABLED, DELETING])]
+    created: Time
+    limits: Limits
+
+
+class Tenants(Struct):
+    """A page of tenants; without `search` in no particular order."""
+
+    tenants: list[Tenant]
+    next: Next
+
+
+class TenantToCreate(Struct):
+    name: NewName
+    limits: Limits = Limits()
+
+
+class TenantChange(Struct):
+    state: Annotated[str, about(enum=[ACTIVE, DISABLED])] | None = None
+    limits: Limits = Limits()
+
+
+@route("GET /v1/tenants", "view_account", Action.Operate)
+async def list_tenants(
+    call: Call,
+    *,
+    after: After = "",
+    limit: Limit = PAGE_MOST,
+    search: Annotated[
+        str | None, about("Only tenants whose name contains this, in the order of names.")
+    ] = None,
+) -> Tenants:
+    """The tenants, a page at a time. That of the operators leads the first page, and does not count towards `limit`."""
+    tenants, start = call.context.accounts.tenants, start_of(after)
+    page = await (tenants.page(start, limit) if search is None else tenants.search(search, start, limit))
     found = [tenant for tenant in page.records if tenant.id != OPERATORS]
-    if not start and (text or "").strip().casefold() in FOUNDERS.name:
+    if not start and (search or "").strip().casefold() in FOUNDERS.name:
         found.insert(0, await tenants.get(OPERATORS) or FOUNDERS)
-    return web.json_response({"tenants": [_entry(one) for one in found], "next": next_of(page.next)})
+    return Tenants([_entry(one) for one in found], next_of(page.next))
 
 
-async def create_tenant(call: Call) -> web.StreamResponse:
-    """Create a tenant with the body's name and limits. Raises Conflict if the name is taken."""
-    call.only()
-    asked = Fields(await read_json(call), "the tenant")
-    name, limits = asked.need("name"), limits_in(asked)
-    asked.end()
-    call.audit("tenant.create", name)
-    tenant = await call.context.accounts.tenants.create(name, limits)
-    return web.json_response(_entry(tenant), status=201)
+@route(
+    "POST /v1/tenants", "change_account", Action.Operate, status=201, what="the tenant",
+    errors=[(409, "NameTaken: there is such a tenant.")],
+)  # fmt: skip
+async def create_tenant(call: Call, body: TenantToCreate) -> Tenant:
+    """Create a tenant."""
+    call.audit("tenant.create", body.name)
+    return _entry(await call.context.accounts.tenants.create(body.name, body.limits.over()))
 
 
-async def get_tenant(call: Call, name: str) -> web.StreamResponse:
-    """Answer with a tenant's state and limits. Raises NotFound."""
-    call.only()
-    return web.json_response(_entry(await call.context.accounts.tenants.find(name)))
+@route("GET /v1/tenants/{tenant}", "view_account", Action.Operate)
+async def get_tenant(call: Call, name: Named) -> Tenant:
+    """One tenant."""
+    return _entry(await call.context.accounts.tenants.find(name))
 
 
-async def change_tenant(call: Call, name: str) -> web.StreamResponse:
-    """Change a tenant's limits or state. The users of a disabled tenant are refused, and its buckets stay. Raises
-    Conflict if the sender would disable its own tenant."""
-    call.only()
-    call.audit("tenant.change", name)
+@route(
+    "PATCH /v1/tenants/{tenant}", "change_account", Action.Operate, what="the tenant", audit="tenant.change",
+    errors=[(409, "OwnAccount: operators cannot disable their own tenant.")],
+)  # fmt: skip
+async def change_tenant(call: Call, name: Named, body: TenantChange) -> Tenant:
+    """Change what the body names. Users of a disabled tenant are refused within 5 s; its buckets stay."""
     tenants = call.context.accounts.tenants
     tenant = await tenants.find(name)
-    asked = Fields(await read_json(call), "the tenant")
-    state, limits = asked.text("state") or tenant.state, limits_in(asked, tenant.limits)
-    asked.end()
+    state, limits = body.state or tenant.state, body.limits.over(tenant.limits)
     if state != tenant.state and state not in (ACTIVE, DISABLED):
         raise Invalid(f"the state is {ACTIVE} or {DISABLED}, not {state[:80]!r}", code="InvalidArgument")
     if state != ACTIVE and tenant.id == call.principal.caller.tenant:
@@ -65,24 +101,18 @@ async def change_tenant(call: Call, name: str) -> web.StreamResponse:
     changes = {name: value for name, value in wanted.items() if value != getattr(tenant, name)}
     # Change only these fields: since the record was read, a deletion may have marked the tenant (TENANT-1).
     tenant = await tenants.change(tenant.id, lambda now: now._replace(**changes))
-    return web.json_response(_entry(tenant))
+    return _entry(tenant)
 
 
-async def delete_tenant(call: Call, name: str) -> web.StreamResponse:
-    """Delete a tenant that has no users and buckets. Raises Conflict if it has any, and Denied for the operators'
-    tenant."""
-    call.only()
-    call.audit("tenant.delete", name)
+@route(
+    "DELETE /v1/tenants/{tenant}", "change_account", Action.Operate, audit="tenant.delete",
+    errors=[(409, "TenantNotEmpty: it stays.")],
+)  # fmt: skip
+async def delete_tenant(call: Call, name: Named) -> None:
+    """Delete a tenant that has neither users nor buckets. That of the operators cannot be deleted."""
     accounts = call.context.accounts
-    await remove(accounts, call.context.objects.buckets, await accounts.tenants.find(name))
-    return web.Response(status=204)
+    await remove(accounts, call.objects.buckets, await accounts.tenants.find(name))
 
 
-def _entry(tenant: Tenant) -> dict[str, Any]:
-    """A tenant as answers describe it."""
-    return {
-        "name": tenant.name,
-        "state": tenant.state,
-        "created": iso_time(tenant.created_us),
-        "limits": limits_out(tenant.limits),
-    }
+def _entry(tenant: records.Tenant) -> Tenant:
+    return Tenant(tenant.name, tenant.state, iso_time(tenant.created_us), Limits(*tenant.limits))

@@ -137,6 +137,8 @@ class Undeclared(Route):
     """A route whose handler reads the request and makes the answer itself."""
 
     async def serve(self, call: Call, *parts: Any) -> web.StreamResponse:
+        if not self.is_open:
+            call.permit = await call.need(self.action)
         if self.handler.__name__ == "change_node":
             parts += (self.path.rpartition("/")[2],)
         elif self.handler.__name__ == "command_workers":

@@ -2,47 +2,87 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated
 
-from aiohttp import web
+from msgspec import Meta, Struct
 
+from peer.access.actions import Action
 from peer.accounts.reports import UsageLine
-from peer.api.arguments import truth
 from peer.api.context import Call
-from peer.http.urls import parse_int
+from peer.api.declare import route
+from peer.api.paging import After
+from peer.base.shapes import about
 from peer.objects.buckets import LIST_MOST
 
 
-async def get_usage(call: Call) -> web.StreamResponse:
-    """Answer with the usage of a page of the tenant's buckets; on the first page also with that of the sender and its
-    tenant. An access key with grants gets only the buckets that they cover. With `all`, operators get the buckets of
-    all tenants, and the `reports.TENANTS_MOST` largest tenants, but no users."""
-    call.only("all", "after", "limit")
+class Used(Struct):
+    """What a tenant or user holds, and may hold."""
+
+    name: str
+    bytes: int
+    """Of all versions of objects, and of the parts of unfinished uploads."""
+    objects: int
+    """Versions count as objects, delete markers do not."""
+    max_bytes: int | None
+    """The limit; null for none."""
+    max_objects: int | None
+    """The limit; null for none."""
+
+
+class UsedBucket(Used):
+    """What a bucket holds, and may hold."""
+
+    tenant: str
+    """Whose it is."""
+
+
+class Usage(Struct):
+    """The usage."""
+
+    tenants: list[Used]
+    """The own tenant; with all=true the 1,000 that hold most. Empty behind the first page."""
+    users: list[Used]
+    """Who asks, with all that this user has stored; empty for the root key, with all=true, and behind the first page."""
+    buckets: list[UsedBucket]
+    next: str | None
+    """The name to go on behind; null at the end."""
+    complete: bool
+    """Whether everything was counted. Just after a start some peers are still counting."""
+
+
+@route("GET /v1/usage", "view_usage", Action.ListAllMyBuckets, errors=[501])
+async def get_usage(
+    call: Call,
+    *,
+    all_: Annotated[bool, about("Of all tenants; for operators.")] = False,
+    after: After = "",
+    limit: Annotated[int, Meta(ge=1, le=LIST_MOST), about("Most buckets of a page.")] = LIST_MOST,
+) -> Usage:
+    """What the own tenant, user and buckets hold, and their limits.
+
+    A key that may only do some things is told of the buckets that it may know, and of no totals.
+    """
     reports = call.context.accounts.reports
-    after = call.argument("after")
-    limit = parse_int(call.argument("limit", str(LIST_MOST)), "limit", 1, LIST_MOST)
-    if truth(call, "all"):
-        call.principal.need_operator()
+    if all_:
+        call.context.gate.check(call.principal, Action.Operate)
         report = await reports.for_operators(after, limit)
     else:
         report = await reports.for_sender(call.principal, after, limit)
     names = {tenant: (await reports.tenant(tenant)).name for tenant in {one for one, _ in report.buckets}}
-    answer = {
-        "tenants": [_entry(line) for line in report.tenants],
-        "users": [_entry(line) for line in report.users],
-        "buckets": [_entry(line) | {"tenant": names[tenant]} for tenant, line in report.buckets],
-        "next": report.next,
-        "complete": report.complete,
-    }
-    return web.json_response(answer)
+    return Usage(
+        tenants=[Used(*_figures(line)) for line in report.tenants],
+        users=[Used(*_figures(line)) for line in report.users],
+        buckets=[UsedBucket(*_figures(line), names[tenant]) for tenant, line in report.buckets],
+        next=report.next,
+        complete=report.complete,
+    )
 
 
-def _entry(line: UsageLine) -> dict[str, Any]:
-    """The usage of a tenant, user or bucket as answers describe it. A limit that is not set is None."""
-    return {
-        "name": line.name,
-        "bytes": line.held.bytes,
-        "objects": line.held.objects,
-        "max_bytes": line.limits.bytes or None,
-        "max_objects": line.limits.objects or None,
-    }
+def _figures(line: UsageLine) -> tuple[str, int, int, int | None, int | None]:
+    return (
+        line.name,
+        line.held.bytes,
+        line.held.objects,
+        line.limits.bytes or None,
+        line.limits.objects or None,
+    )

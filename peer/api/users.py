@@ -3,108 +3,179 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Annotated, Any, Literal, TypeAlias
 
-from aiohttp import web
+from msgspec import Struct
 
+from peer.access.actions import Action
+from peer.accounts import records
 from peer.accounts.names import check_email, check_phone
-from peer.accounts.records import ACTIVE, DISABLED, NEW, OPERATOR, USER, User
+from peer.accounts.records import ACTIVE, DISABLED, NEW, OPERATOR, ROLES, USER
 from peer.accounts.removal import delete_user as remove
 from peer.accounts.removal import leave
 from peer.accounts.signin import LINK_S
 from peer.accounts.tables import read_records
 from peer.accounts.throttles import signed_in_us
 from peer.accounts.users import NewUser, check_role
-from peer.api.arguments import Fields, read_json
+from peer.api.arguments import Nothing
 from peer.api.context import Call, links_url
-from peer.api.limits import limits_in, limits_out
+from peer.api.declare import OPERATION, route
+from peer.api.limits import Limits
 from peer.api.objects import operation_of
+from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
+from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.errors import Conflict, Invalid
-from peer.http.urls import parse_int
 from peer.objects.callers import OPERATORS
 
-PAGE_MOST: Final = 1000
+Named: TypeAlias = Annotated[str, about("A name, or an e-mail address.")]
+Role: TypeAlias = Annotated[str, about(enum=ROLES)]
+NewName: TypeAlias = Annotated[
+    str,
+    about(
+        "Letters, digits, and . - _ or blanks between them. Capitals do not count.", minLength=1, maxLength=64
+    ),
+]
+NewPassword: TypeAlias = Annotated[str, about(minLength=8, maxLength=1024)]
+Factors: TypeAlias = Annotated[
+    list[str], about("Kinds of second factors, of which one is needed to sign in.")
+]
 
 
-async def list_users(call: Call) -> web.StreamResponse:
-    """List a page of all users, or of those of a tenant, in no particular order. A page may be short or empty although
-    more follow. Users who were not activated in time are left out (`Users.is_stale`).
+class User(Struct):
+    """A user."""
 
-    With `search` instead of `tenant`, list those whose name contains that text, sorted by name, then those whose email
-    address does.
+    name: str
+    email: str
+    phone: str
+    role: Role
+    tenant: str
+    """Whose buckets the user shares."""
+    state: Annotated[str, about(enum=[NEW, ACTIVE, DISABLED])]
+    """new: the e-mail address is not confirmed yet."""
+    created: Time
+    signed_in: Time | None
+    """The last time, to a minute; null: never."""
+    limits: Limits
+    password: bool
+    """Whether there is one."""
+    factors: Factors
+
+
+class Users(Struct):
+    """A page of users; without `search` in no particular order."""
+
+    users: list[User]
+    next: Next
+
+
+class UserToCreate(Struct):
+    name: NewName
+    tenant: str | None = None
+    """Without it a user gets a new tenant, and an operator belongs to the operators'."""
+    email: str = ""
+    phone: str = ""
+    password: NewPassword | None = None
+    """Without one the user cannot sign in, but access keys work."""
+    role: Role = USER
+    limits: Limits = Limits()
+
+
+class UserChange(Struct):
+    email: str | None = None
+    phone: str | None = None
+    role: Role | None = None
+    state: Literal["active", "disabled"] | None = None
+    tenant: str | None = None
+    """The buckets stay in the former tenant, which is deleted if it was made for this user and is empty."""
+    limits: Limits = Limits()
+    reset_factors: bool = False
+    """Remove the second factors of a user who has lost them."""
+    end_sessions: bool = False
+    """Sign the user out everywhere. Access keys go on."""
+
+
+class Password(Struct):
+    password: NewPassword
+
+
+class SignInLink(Struct):
+    """The link. Its secret part stands behind the `#`, which browsers send to no server."""
+
+    url: str
+    expires: Time
+
+
+@route("GET /v1/users", "view_account", Action.Operate, errors=[404])
+async def list_users(
+    call: Call,
+    *,
+    tenant: Annotated[str | None, about("Only the users of this tenant.")] = None,
+    after: After = "",
+    limit: Limit = PAGE_MOST,
+    search: Annotated[str | None, about("Only users whose name or e-mail address contains this.")] = None,
+) -> Users:
+    """The users, a page at a time. Those who were not activated in time are left out.
+
+    `search` cannot be given with `tenant`. It sorts by name, and an empty text finds all users.
     """
-    call.only("tenant", "after", "limit", "search")
-    accounts = call.context.accounts
-    start, limit = page_of(call)
-    if "search" in call.query:
-        if "tenant" in call.query:
+    accounts, start = call.context.accounts, start_of(after)
+    if search is not None:
+        if tenant is not None:
             raise Invalid("give search or tenant, not both", code="InvalidArgument")
-        hits = await accounts.users.search(call.argument("search"), start, limit)
-        return web.json_response({"users": await _entries(call, hits.records), "next": next_of(hits.next)})
-    tenant = await accounts.tenants.find(call.argument("tenant")) if "tenant" in call.query else None
+        hits = await accounts.users.search(search, start, limit)
+        return Users(await _entries(call, hits.records), next_of(hits.next))
+    only = None if tenant is None else (await accounts.tenants.find(tenant)).id
     page = await accounts.users.page(start, limit)
     found = [
-        user
-        for user in page.records
-        if (tenant is None or user.tenant == tenant.id) and not accounts.users.is_stale(user)
+        user for user in page.records if only in (None, user.tenant) and not accounts.users.is_stale(user)
     ]
-    return web.json_response({"users": await _entries(call, found), "next": next_of(page.next)})
+    return Users(await _entries(call, found), next_of(page.next))
 
 
-async def create_user(call: Call) -> web.StreamResponse:
-    """Create a user, who can sign in at once if there is a password. Unless the body names a tenant, the user gets a
-    new one of its own; an operator joins the operators' tenant. Raises Conflict if the name or the email address is
-    taken."""
-    call.only()
+@route(
+    "POST /v1/users", "change_account", Action.Operate, status=201, what="the user", headers=[OPERATION],
+    errors=[404, (409, "NameTaken or EmailTaken: somebody has the name or the address. Nothing changed.")],
+)  # fmt: skip
+async def create_user(call: Call, body: UserToCreate) -> User:
+    """Create a user, who can sign in at once if there is a password."""
     accounts = call.context.accounts
-    asked = Fields(await read_json(call), "the user")
-    name, tenant = asked.need("name"), asked.text("tenant")
     new = NewUser(
-        name, asked.text("email") or "", asked.text("phone") or "", asked.text("password") or "",
-        asked.text("role") or USER, limits=limits_in(asked), operation=operation_of(call.request.headers),
+        body.name, body.email, body.phone, body.password or "", body.role or USER,
+        limits=body.limits.over(), operation=operation_of(call.request.headers),
     )  # fmt: skip
-    asked.end()
-    call.audit("user.create", name)
-    if tenant is not None:
-        new = new._replace(tenant=(await accounts.tenants.find(tenant)).id)
-    user = await accounts.users.create(new)
-    return web.json_response((await _entries(call, [user]))[0], status=201)
+    call.audit("user.create", body.name)
+    if body.tenant is not None:
+        new = new._replace(tenant=(await accounts.tenants.find(body.tenant)).id)
+    return await _answer(call, await accounts.users.create(new))
 
 
-async def get_user(call: Call, name: str) -> web.StreamResponse:
-    """Answer with the user of this name. Raises NotFound."""
-    call.only()
+@route("GET /v1/users/{user}", "view_account", Action.Operate)
+async def get_user(call: Call, name: Named) -> User:
+    """One user."""
     return await _answer(call, await call.context.accounts.users.find(name))
 
 
-async def change_user(call: Call, name: str) -> web.StreamResponse:
-    """Change the fields that the body names. `reset_factors` switches all second factors off, and `end_sessions` signs
-    the user out everywhere. This takes several writes, so after an error some changes may have been made.
+@route(
+    "PATCH /v1/users/{user}", "change_account", Action.Operate, what="the user", audit="user.change",
+    errors=[(409, "EmailTaken: somebody has the address. OwnAccount: operators cannot take their own rights.")],
+)  # fmt: skip
+async def change_user(call: Call, name: Named, body: UserChange) -> User:
+    """Change what the body names. Disabling a user ends all sessions within 5 s.
 
-    An operator who loses that role moves from the operators' tenant to a new one, unless the body names a tenant. A
-    tenant that was made for the user is deleted if the user leaves it empty. Raises Conflict if the sender would demote
-    or disable itself.
+    This takes several writes, so after an error some changes may have been made. An operator who loses that role moves
+    from the operators' tenant to a new one, unless the body names a tenant.
     """
-    call.only()
-    call.audit("user.change", name)
     accounts = call.context.accounts
     user = await accounts.users.find(name)
-    asked = Fields(await read_json(call), "the user")
-    email, phone, role = asked.text("email"), asked.text("phone"), asked.text("role")
-    state, tenant, limits = asked.text("state"), asked.text("tenant"), limits_in(asked, user.limits)
-    factors = () if asked.truth("reset_factors") else user.factors
-    ends = asked.truth("end_sessions")
-    asked.end()
     # Check everything before anything changes.
-    email = None if email is None else check_email(email)
-    phone = user.phone if phone is None else check_phone(phone)
-    role = check_role(role or user.role)
-    if state not in (None, ACTIVE, DISABLED):
-        raise Invalid(f"the state is {ACTIVE} or {DISABLED}, not {state[:80]!r}", code="InvalidArgument")
+    email = None if body.email is None else check_email(body.email)
+    phone = user.phone if body.phone is None else check_phone(body.phone)
+    role, state, limits = check_role(body.role or user.role), body.state, body.limits.over(user.limits)
+    factors = () if body.reset_factors else user.factors
     if role != OPERATOR or state == DISABLED:
         _check_other(call, user)
-    target = None if tenant is None else (await accounts.tenants.find(tenant)).id
+    target = None if body.tenant is None else (await accounts.tenants.find(body.tenant)).id
     if email is not None:
         user = await accounts.users.set_email(user, email)
     if role != OPERATOR and (user.role, user.tenant, target) == (OPERATOR, OPERATORS, None):
@@ -117,107 +188,77 @@ async def change_user(call: Call, name: str) -> web.StreamResponse:
         user = await accounts.users.activate(user.id)
     elif state is not None and state != user.state:
         user = await accounts.users.set_state(user.id, state)
-    if ends:
+    if body.end_sessions:
         user = await accounts.users.sign_out_everywhere(user.id)
     if target is not None and target != user.tenant:
         before, user = user, await accounts.users.set_tenant(user, target)
-        await leave(accounts, call.context.objects.buckets, before)
+        await leave(accounts, call.objects.buckets, before)
     return await _answer(call, user)
 
 
-async def set_password(call: Call, name: str) -> web.StreamResponse:
-    """Set a user's password, which ends all its sessions."""
-    call.only()
-    call.audit("user.password", name)
-    asked = Fields(await read_json(call), "the body")
-    password = asked.need("password")
-    asked.end()
+@route(
+    "PUT /v1/users/{user}/password", "change_account", Action.Operate, audit="user.password",
+    errors=[(409, "The password was changed meanwhile.")],
+)  # fmt: skip
+async def set_user_password(call: Call, name: Named, body: Password) -> None:
+    """Give a user another password, which ends all sessions within 5 s."""
     users = call.context.accounts.users
-    await users.set_password(await users.find(name), password)
-    return web.Response(status=204)
+    await users.set_password(await users.find(name), body.password)
 
 
-async def make_link(call: Call, name: str) -> web.StreamResponse:
-    """Answer with a URL that signs a user in once, within LINK_S seconds, without the password. A second factor is
-    still asked for. The secret follows the `#`, because browsers do not send that part to a server. Raises Denied if
-    the account cannot be used."""
-    call.only()
-    call.audit("user.link", name)
-    Fields(await read_json(call), "the body").end()
+@route(
+    "POST /v1/users/{user}/link", "change_account", Action.Operate, status=201, audit="user.link", secret=True
+)
+async def make_link(call: Call, name: Named, body: Nothing) -> SignInLink:
+    """An address that signs a user in once, without the password. A second factor is asked for all the same."""
     accounts = call.context.accounts
     ticket = await accounts.signin.make_link(await accounts.users.find(name))
     until_us = call.context.replica.env.wall_us() + LINK_S * SECOND_US
-    return web.json_response(
-        {"url": f"{links_url(call)}/#/~in/{ticket}", "expires": iso_time(until_us)},
-        status=201,
-        headers={"Cache-Control": "no-store"},
-    )
+    return SignInLink(f"{links_url(call)}/#/~in/{ticket}", iso_time(until_us))
 
 
-async def delete_user(call: Call, name: str) -> web.StreamResponse:
-    """Delete a user with all its access keys, sessions and share links. A tenant that was made for the user is deleted
-    too, if it is empty then. Buckets belong to the tenant and stay. Raises Conflict if the user is the sender."""
-    call.only()
-    call.audit("user.delete", name)
+@route(
+    "DELETE /v1/users/{user}", "change_account", Action.Operate, audit="user.delete",
+    errors=[(409, "OwnAccount: operators cannot delete themselves.")],
+)  # fmt: skip
+async def delete_user(call: Call, name: Named) -> None:
+    """Delete a user with all access keys, sessions and share links. Buckets belong to the tenant and stay.
+
+    A tenant that was made for the user is deleted too, if it is empty then.
+    """
     accounts = call.context.accounts
     user = await accounts.users.find(name)
     _check_other(call, user)
-    await remove(accounts, call.context.objects.buckets, user)
-    return web.Response(status=204)
+    await remove(accounts, call.objects.buckets, user)
 
 
-def page_of(call: Call) -> tuple[bytes, int]:
-    """The cursor (b"" for the first page) and the page size, from the query's `after` and `limit`. Raises Invalid."""
-    limit = parse_int(call.argument("limit", str(PAGE_MOST)), "limit", 1, PAGE_MOST)
-    try:
-        return bytes.fromhex(call.argument("after")), limit
-    except ValueError:
-        raise Invalid("after is the value of next from the page before", code="InvalidArgument") from None
+async def _entries(call: Call, users: Sequence[records.User]) -> list[User]:
+    ids = sorted({user.tenant for user in users})
+    tenants = await read_records(call.context.accounts.tenants.fresh.get, ids)
+    names = {one.id: one.name for one in tenants if one is not None}
+    return [
+        User(
+            name=user.name,
+            email=user.email,
+            phone=user.phone,
+            role=user.role,
+            tenant=names.get(user.tenant, ""),
+            state=user.state,
+            created=iso_time(user.created_us),
+            signed_in=iso_time(at_us) if (at_us := signed_in_us(user)) else None,
+            limits=Limits(*user.limits),
+            password=bool(user.password),
+            factors=list(user.factors),
+        )
+        for user in users
+    ]
 
 
-def next_of(start: bytes | None) -> str | None:
-    """The field `next` of a page: the next page's cursor `start` in hex; None at the end."""
-    return None if start is None else start.hex()
+async def _answer(call: Call, user: records.User) -> User:
+    return (await _entries(call, [user]))[0]
 
 
-async def tenants_of(call: Call, users: Sequence[User]) -> dict[bytes, str]:
-    """Tenant id -> name, for the tenants of these users that still exist."""
-    tenants = await read_records(
-        call.context.accounts.tenants.fresh.get, sorted({user.tenant for user in users})
-    )
-    return {one.id: one.name for one in tenants if one is not None}
-
-
-async def _entries(call: Call, users: Sequence[User]) -> list[dict[str, Any]]:
-    """The users as answers describe them, after looking up the names of their tenants."""
-    names = await tenants_of(call, users)
-    return [_entry(user, names.get(user.tenant, "")) for user in users]
-
-
-async def _answer(call: Call, user: User) -> web.Response:
-    """Answer with the user as JSON, after looking up the name of its tenant."""
-    return web.json_response((await _entries(call, [user]))[0])
-
-
-def _entry(user: User, tenant: str) -> dict[str, Any]:
-    """A user as answers describe it. `tenant` is the name of its tenant. The field `password` says only whether it has
-    one."""
-    return {
-        "name": user.name,
-        "email": user.email,
-        "phone": user.phone,
-        "role": user.role,
-        "tenant": tenant,
-        "state": user.state,
-        "created": iso_time(user.created_us),
-        "signed_in": iso_time(at_us) if (at_us := signed_in_us(user)) else None,
-        "limits": limits_out(user.limits),
-        "password": bool(user.password),
-        "factors": list(user.factors),
-    }
-
-
-def _check_other(call: Call, user: User) -> None:
+def _check_other(call: Call, user: records.User) -> None:
     """Raise Conflict if `user` is the sender: operators must not lock themselves out."""
     if user.id == call.principal.caller.user:
         raise Conflict(
