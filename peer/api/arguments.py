@@ -72,8 +72,11 @@ def decode(value: Any, kind: Any, what: str, name: str = "") -> Any:
         return _struct(_convert(value, dict, what, name), inner, name or what)
     origin, parts = get_origin(inner), get_args(inner)
     if origin is UnionType and not name and all(map(_has_struct, parts)):
-        chosen = (one for one in parts if value.get(next(iter(_fields(one)))) is not None)
-        return decode(value, next(chosen, parts[-1]), what)
+        for one in parts[:-1]:
+            if value.get(first := next(iter(_fields(one)))) is not None:
+                return decode(value, one, what)
+            value = {key: given for key, given in value.items() if key != first}
+        return decode(value, parts[-1], what)
     if origin is list and _has_struct(parts[0]):
         items = _convert(value, Annotated[list[dict[str, Any]], Meta(), *notes], what, name)
         return [decode(one, parts[0], f"{name}[{at}]") for at, one in enumerate(items)]
