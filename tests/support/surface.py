@@ -291,7 +291,9 @@ def _response(found: Surface, name: str, response: dict[str, Any], fields: Calla
         events = {f" event {event}": schema for event, schema in content.get("x-events", {}).items()}
         for event, schema in {"": content.get("schema", {}), **events}.items():
             for path, always, types in fields(schema):
-                found.has.add(f"route {name}{event} {path}{' always' if always else ''}")
+                found.has.add(f"route {name}{event} {path}")
+                if always:
+                    found.has.add(f"route {name}{event} {path} always")
                 found.bound(f"route {name}{event} {path} is", *types)
 
 
