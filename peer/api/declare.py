@@ -10,7 +10,7 @@ from __future__ import annotations
 import inspect
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from functools import cached_property, partial
 from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar, get_args, get_origin, get_type_hints
 
@@ -94,31 +94,52 @@ class Signature(NamedTuple):
     result: Any
 
 
-@dataclass(frozen=True)
+@dataclass(eq=False)
 class Route:
-    """One method of one path. See `route`."""
+    """One method of one path. As the decorator `route`, it registers its handler and returns it unchanged."""
 
-    method: str
-    path: str
+    request: str
+    """As in "GET /v1/users/{user}". A bucket's {key}, and a last parameter written as {name+}, may contain slashes."""
     operation: str
+    """What its requests are counted as (`context.OPERATIONS`)."""
     action: Action
-    handler: Handler
+    """What the gate must permit, on the path's bucket and key. The handler finds the permit in the call."""
+    _: KW_ONLY
+    by_handler: bool = False
+    """The handler asks the gate itself, because it knows more of the request."""
     id: str = ""
+    """With `summary` and `tag`: replaces what the document derives from the handler and the path."""
     summary: str = ""
     tag: str = ""
     status: int = 0
     answers: Sequence[Answer] = ()
+    """The usual one first."""
     errors: Sequence[int | tuple[int, str]] = ()
+    """Statuses beyond those that `description` infers, with a text unless the standard one fits."""
     headers: Sequence[Header] = ()
     raw: Raw | None = None
     body: Any = None
+    """With `returns`: replaces the type in the handler's signature."""
     returns: Any = ...
     what: str = "the body"
+    """Names the body in errors."""
     most: int = 0
+    """Raises the limit of the body, in bytes."""
     audit: str = ""
+    """Marks the request for the audit log, about the path's first parameter, before the body is read."""
     secret: bool = False
+    """No cache may keep the answer."""
     any_query: bool = False
-    by_handler: bool = False
+    """Unknown parameters in the query are ignored."""
+    handler: Handler = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.method, self.path = self.request.split()
+
+    def __call__(self, handler: HandlerT) -> HandlerT:
+        self.handler = handler
+        DECLARED.append(self)
+        return handler
 
     @cached_property
     def signature(self) -> Signature:
@@ -191,53 +212,7 @@ class Route:
 
 DECLARED: Final[list[Route]] = []
 """The routes of the modules that have been imported."""
-
-
-def route(
-    request: str,
-    operation: str,
-    action: Action,
-    *,
-    id: str = "",
-    summary: str = "",
-    tag: str = "",
-    status: int = 0,
-    answers: Sequence[Answer] = (),
-    errors: Sequence[int | tuple[int, str]] = (),
-    headers: Sequence[Header] = (),
-    raw: Raw | None = None,
-    body: Any = None,
-    returns: Any = ...,
-    what: str = "the body",
-    most: int = 0,
-    audit: str = "",
-    secret: bool = False,
-    any_query: bool = False,
-    by_handler: bool = False,
-) -> Callable[[HandlerT], HandlerT]:
-    """Declare a handler for `request`, as in "GET /v1/users/{user}". It is counted as `operation` (`context.OPERATIONS`).
-
-    The gate must permit `action` on the path's bucket and key before the handler runs, which finds the permit in the call.
-    With `by_handler`, the handler asks the gate itself, because it knows more of the request.
-
-    A {key}, and a last parameter written as {name+}, may contain slashes. `id`, `summary` and `tag` replace what the
-    document derives from the handler and the path; `body` and `returns` replace the handler's types. The first of
-    `answers` is the usual one. `errors` are statuses beyond those that `description` infers, with or without a text.
-    `what` names the body in errors, and `most` raises its limit in bytes. `audit` marks the request before its body is
-    read. No cache may keep a `secret` answer. Unknown parameters in the query are refused, unless `any_query`.
-    """
-    method, path = request.split()
-
-    def declare(handler: HandlerT) -> HandlerT:
-        DECLARED.append(
-            Route(
-                method, path, operation, action, handler, id, summary, tag, status, answers, errors, headers,
-                raw, body, returns, what, most, audit, secret, any_query, by_handler,
-            )
-        )  # fmt: skip
-        return handler
-
-    return declare
+route: Final = Route
 
 
 def as_json(body: Any, status: int = 200, headers: Mapping[str, str] | None = None) -> web.Response:

@@ -153,8 +153,9 @@ def undeclared(declared: Iterable[Route]) -> Iterator[Route]:
     for method, path, operation, who, name in map(str.split, TABLE.splitlines()):
         if (method, path.replace("+}", "}")) not in known:
             module, function = name.split(".")
-            handler = getattr(import_module(f"peer.api.{module}"), function)
-            yield Undeclared(method, path, operation, getattr(declare, who), handler)
+            found = Undeclared(f"{method} {path}", operation, getattr(declare, who))
+            found.handler = getattr(import_module(f"peer.api.{module}"), function)
+            yield found
 
 
 def with_undeclared(document: dict[str, Any]) -> dict[str, Any]:

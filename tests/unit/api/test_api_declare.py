@@ -108,7 +108,9 @@ def test_a_type_that_is_taken_and_given_is_described_for_each() -> None:
     async def set_part(call: Call, body: Part) -> Reply[Part] | None:
         """Set it."""
 
-    told = description.document([Route("PUT", "/v1/part", "other", Action.Operate, set_part)])
+    route = Route("PUT /v1/part", "other", Action.Operate)
+    route.handler = set_part
+    told = description.document([route])
     schemas, operation = told["components"]["schemas"], told["paths"]["/v1/part"]["put"]
     assert schemas["Part"]["required"] == ["number", "done"]
     assert schemas["PartRequest"]["required"] == ["number"]
