@@ -282,7 +282,9 @@ class Permit(Judged):
             return
         bucket, rights = await self._gate.look(self.ask.bucket, fresh=False)
         if self.rights_id != rights_id(bucket) and not await self.judged_by(bucket, rights, alone=False):
-            raise forbidden(self.ask.action, self.ask.bucket, self.ask.key)
+            raise Forbidden(
+                f"the policy of bucket {bucket.name!r} denies this; see `atoll bucket policy {bucket.name}`"
+            )
 
     def _judge(self) -> Judge:
         assert self.bucket is not None, "the action is about a bucket"

@@ -24,7 +24,7 @@ from peer.http.accounting import GONE, OTHER
 from peer.http.context import Call, Context
 from peer.http.protocol import HttpServer, encoded
 from peer.http.urls import without_secrets
-from peer.objects.callers import ADDRESS, CALLER, NOBODY
+from peer.objects.callers import ADDRESS
 from peer.tls.certificates import Certificates
 from peer.tls.listener import TlsListener
 
@@ -142,9 +142,8 @@ class Server(ABC, Generic[ContextT]):
         requests.begun += 1
         given = request.headers.get(REQUEST_ID)
         request_id = given if given is not None and is_sane(given) else self._next_id()
-        # These hold for this request, and for every task that it starts.
+        # It holds for this request, and for every task that it starts.
         CURRENT.set(request_id)
-        CALLER.set(NOBODY)
         call = self.call_type(request, self.context, request_id, request.method, {})
         if hdrs.X_FORWARDED_FOR in request.headers or hdrs.X_FORWARDED_PROTO in request.headers:
             call.request = self.context.proxies.seen_through(request)

@@ -30,7 +30,7 @@ NOBODY: Final = Caller(b"nobody")
 """A caller that finds no bucket."""
 SYSTEM: Final = Caller()
 """This peer itself, which finds all buckets and has no quotas. It equals ROOT, so compare with `is`."""
-CALLER: Final[ContextVar[Caller]] = ContextVar("caller", default=SYSTEM)
+CALLER: Final[ContextVar[Caller]] = ContextVar("caller", default=NOBODY)
 ADDRESS: Final[ContextVar[str]] = ContextVar("address", default="")
 """The IP address of the client whose request is handled; "" for this peer itself."""
 

@@ -39,6 +39,7 @@ _WHAT = {
     b"scrub": "how far everything was checked",
     b"garbage/walk": "how far garbage was looked for",
     b"upkeep/walk": "how far its buckets were looked after",
+    b"access/widened": "which policies to point out after an upgrade",
 }
 
 

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 from peer import __version__
+from peer.access.notice import Widened
 from peer.accounts.passwords import Argon2
 from peer.accounts.sealing import Sealer
 from peer.accounts.service import AccountOptions, Accounts
@@ -246,6 +247,7 @@ class Assembly:
         self.upkeep = Upkeep(
             self.replica, self.rows, objects, pass_every_s=config.upkeep_every_s, day_s=config.lifecycle_day_s
         )  # fmt: skip
+        self.widened = Widened(self.replica, self.rows, objects)
         self.hasher = Argon2()
         options = AccountOptions(
             **{name: getattr(config, name) for name in ACCOUNTS},

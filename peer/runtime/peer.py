@@ -15,6 +15,7 @@ from peer.accounts.first import make_first
 from peer.base.addresses import address_text
 from peer.errors import AtollError, StartupError
 from peer.membership.service import Membership, Transport
+from peer.objects.callers import as_system
 from peer.replication import meta
 from peer.replication.agreement.epochs import store
 from peer.replication.agreement.identity import Amnesia
@@ -191,9 +192,10 @@ class Peer:
             await self._replica.confirm()
             log.info("identity confirmed: start %d", self._replica.identity.boot)
             self._parts.healing.begin(self._adopting)
-            self._parts.healing.workers.add(self._parts.upkeep)
-            self._parts.healing.workers.add(self._parts.sweep)
-            self._parts.healing.workers.add(self._parts.sender)
+            with as_system():  # their tasks inherit it
+                for worker in (self._parts.upkeep, self._parts.sweep, self._parts.sender):
+                    self._parts.healing.workers.add(worker)
+            self._parts.env.spawn(self._parts.widened.look(), "widened denies")
             self._parts.healing.workers.add(self._parts.accounts.counting)
             if name := self._config.first_user:
                 first = make_first(

@@ -16,6 +16,7 @@ from functools import lru_cache, partial
 from typing import Any
 
 from peer.errors import AtollError, Conflict, Corrupt, Unavailable
+from peer.objects.callers import as_system
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import renumbered
@@ -337,7 +338,8 @@ def simulate(scenario: Scenario, peers: int = 3, *, founded: bool = True) -> Wor
             await world.found()
         await scenario(world, *world.peers)
 
-    world.loop.run(main())
+    with as_system():
+        world.loop.run(main())
     assert world.failures == []
     return world
 

@@ -20,6 +20,7 @@ from urllib.parse import quote, unquote
 from peer.http.accounting import Requests
 from peer.http.protocol import HttpServer
 from peer.notifications.targets import Target, Targets
+from peer.objects.callers import as_system
 from peer.objects.store import Objects
 from peer.replication.value import payload_of
 from peer.s3.context import S3Context
@@ -131,7 +132,8 @@ class Inside:
         assert self.world.failures == []
 
     def run(self, work: Any) -> Any:
-        return self.loop.run_until_complete(work)
+        with as_system():
+            return self.loop.run_until_complete(work)
 
     def rows(self) -> dict[bytes, bytes | None]:
         """The metadata and small objects on the peer's disk."""
@@ -161,7 +163,7 @@ class Inside:
 
     def send(self, sent: bytes, *, ends: bool = True) -> Answer:
         """Send these bytes on a new connection; return the answer. `ends`: the client then closes its sending side."""
-        return self.run(self._send(sent, ends))
+        return self.loop.run_until_complete(self._send(sent, ends))
 
     async def _send(self, sent: bytes, ends: bool) -> Answer:
         connection = self._http()

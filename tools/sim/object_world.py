@@ -18,6 +18,7 @@ from functools import partial
 from typing import TypeVar
 
 from peer.errors import AtollError, Conflict, Corrupt, NotFound, UnknownOutcome
+from peer.objects.callers import as_system
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Found
 from peer.objects.lifecycle import SETTING, Lifecycle
@@ -149,7 +150,8 @@ class ObjectWorld:
         """Run the simulation and check its history. Crashed, Deadlock, Stuck and failed assertions are returned in
         `problems`; any other error is raised."""
         try:
-            self.loop.run(self._main())
+            with as_system():
+                self.loop.run(self._main())
         except (Crashed, Deadlock, Stuck, AssertionError) as error:
             self.problems.append(f"the run broke: {type(error).__name__}: {error}; {error.__cause__!r}")
         for peer in self.cluster.peers:

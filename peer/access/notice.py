@@ -1,0 +1,87 @@
+"""Tells operators, for a week after the upgrade to the gate, whose Deny binds more than the S3 port now.
+
+A peer looks through the buckets once, at its first start with the gate on an older disk, and keeps the result in `meta`.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import msgpack
+
+from peer.access.policy import DENY, Policy
+from peer.access.rules import owner_of, policy_in
+from peer.base.times import SECOND_US
+from peer.errors import AtollError, NotFound
+from peer.objects.buckets import rights_id
+from peer.objects.callers import as_system
+from peer.objects.store import Objects
+from peer.replication import meta
+from peer.replication.env import RowStore, durable
+from peer.replication.replica import Replica
+
+log = logging.getLogger(__name__)
+
+ROW: Final = b"access/widened"
+SHOWN_US: Final = 7 * 86_400 * SECOND_US
+NAMES_MOST: Final = 100
+PAGE: Final = 100
+AGAIN_S: Final = 10.0
+
+
+class Widened:
+    """The buckets whose policy denied their own tenant something when this peer was upgraded."""
+
+    def __init__(self, replica: Replica, rows: RowStore, objects: Objects) -> None:
+        self._replica = replica
+        self._rows = rows
+        self._objects = objects
+        self._until_us = replica.env.wall_us() + SHOWN_US
+        self._names: list[str] = []
+
+    def names(self) -> list[str]:
+        """The first NAMES_MOST of these buckets; none after SHOWN_US."""
+        return self._names if self._replica.env.wall_us() < self._until_us else []
+
+    async def look(self) -> None:
+        """Find the buckets, unless an earlier start has. Tries again while the cluster is out of reach."""
+        env, stored = self._replica.env, meta.load(self._rows, ROW)
+        if stored is not None:
+            self._until_us, self._names = msgpack.unpackb(stored)
+            return
+        after: str | None = "" if self._replica.identity.boot > 1 else None
+        while after is not None and len(self._names) < NAMES_MOST and env.wall_us() < self._until_us:
+            try:
+                found, after = await self._page(after)
+                self._names = [*self._names, *found][:NAMES_MOST]
+            except AtollError as error:
+                log.debug("cannot look for policies with a Deny yet: %s", error)
+                await env.sleep(AGAIN_S)
+        write = meta.write(ROW, bytes(msgpack.packb([self._until_us, self._names])))
+        with suppress(AtollError):  # then the next start looks again
+            await durable(env, partial(self._rows.commit, [write]))
+
+    async def _page(self, after: str) -> tuple[list[str], str | None]:
+        buckets, rest = await self._objects.buckets.page(after, PAGE)
+        found = []
+        for name in [bucket.name for bucket in buckets if rights_id(bucket)]:
+            with as_system(), suppress(NotFound):
+                bucket, rights = await self._objects.rights.judging(name, fresh=True)
+                policy = policy_in(rights, name)
+                if policy and _denies(policy, owner_of(self._replica.epoch.cluster_id, bucket.tenant)):
+                    found.append(name)
+        return found, rest
+
+
+def _denies(policy: Policy, tenant: str) -> bool:
+    """Whether a Deny can apply to a user of this tenant. Others never had access through the API."""
+    return any(
+        one.who.isdisjoint(("*", tenant))
+        if one.others
+        else any(id.startswith(("*", tenant)) for id in one.who)
+        for one in policy.statements
+        if one.effect == DENY
+    )

@@ -1,0 +1,595 @@
+"""The gate, on one simulated peer. tests/cluster/access/test_gate.py asks it through both ports."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field, replace
+from functools import wraps
+from typing import Any, ClassVar
+
+import pytest
+
+from peer.access import notice
+from peer.access.actions import Action
+from peer.access.facts import PLAIN, Does
+from peer.access.gate import Gate, Permit
+from peer.access.rules import BLOCK, ENFORCED, IGNORE_ACLS, OWNERSHIP, POLICY, PRINCIPALS, RESTRICT, owner_of
+from peer.accounts.principal import ROOT, STRANGER, Principal
+from peer.accounts.records import Grant
+from peer.errors import AtollError, Denied, Unavailable
+from peer.objects.callers import CALLER, NOBODY, Caller, acting_for, as_system
+from peer.objects.conditions import Conditions
+from peer.objects.heads import ACL
+from tests.support.objects_world import Body, objects_of
+from tests.support.replication_chunks import Store, simulate_stores
+from tests.support.replication_world import World
+
+TEAM, RIVALS = b"the team", b"a rival."
+ANN = Principal(Caller(TEAM, b"ann"), "ann", operator=False)
+BOB = Principal(Caller(TEAM, b"bob"), "bob", operator=False)
+EVE = Principal(Caller(RIVALS, b"eve"), "eve", operator=False)
+OPERATOR = Principal(Caller(user=b"olga"), "olga", operator=True)
+RED = {"colour": "red"}
+OK, NO, MISSING = "ok", "403 AccessDenied", "404 NoSuchBucket"
+
+
+def key_with(prefix: str = "d/", read: bool = False, write: bool = False, **more: Any) -> Principal:
+    return replace(ANN, grants=(Grant("box", prefix, read, write),), **more)
+
+
+@dataclass
+class Api:
+    is_s3: ClassVar[bool] = False
+    told: dict[str, str] = field(default_factory=dict)
+    audited: tuple[str, str] | None = None
+
+    def fact(self, key: str) -> str | None:
+        return self.told.get(key)
+
+    def audit(self, kind: str, about: str = "") -> None:
+        self.audited = kind, about
+
+
+class S3(Api):
+    is_s3 = True
+
+
+def rule(
+    effect: str, action: str = "*", who: str = "*", on: str = "box*", **conditions: Any
+) -> dict[str, Any]:
+    principal = {"NotPrincipal" if who[0] == "!" else "Principal": {"AWS": who.removeprefix("!")}}
+    named = {"Effect": effect, "Action": f"s3:{action}", "Resource": f"arn:aws:s3:::{on}"}
+    return named | principal | {"Condition": conditions}
+
+
+class Scene:
+    """The bucket `box` of ann's and bob's tenant. Rules are set through another cache than the gate's."""
+
+    def __init__(self, store: Store) -> None:
+        self.peer = store.peer
+        self.objects, self.elsewhere = objects_of(store), objects_of(store)
+        self.gate = Gate(self.objects, self.peer.replica)
+
+    async def govern(
+        self, *rules: dict[str, Any], heard: bool = True, name: str = "box", **more: str
+    ) -> None:
+        team, rivals = (owner_of(self.peer.replica.epoch.cluster_id, one) for one in (TEAM, RIVALS))
+        ids = {"team": team, "rivals": rivals, "ann": f"{team}/{b'ann'.hex()}"}
+        policy = {POLICY: json.dumps({"Statement": rules}), PRINCIPALS: json.dumps(ids)} if rules else {}
+        with as_system():
+            await self.elsewhere.rights.change(
+                name, dict.fromkeys((POLICY, PRINCIPALS, ACL, BLOCK, OWNERSHIP)) | policy | more
+            )
+        if heard:
+            await self.gate.look(name, fresh=True)
+
+    async def put(self, key: bytes, **more: Any) -> None:
+        with as_system():
+            await self.elsewhere.put("box", key, Body(b"x"), size=1, content_type="", **more)
+
+    def permit(
+        self, who: Principal, action: Action, key: bytes = b"", version: str | None = None, *,
+        by: Api | None = None, bucket: str = "box", **does: Any,
+    ) -> Awaitable[Permit]:  # fmt: skip
+        return self.gate.permit(who, action, bucket, key, version, by or Api(), Does(**does))
+
+    async def answer(self, *arguments: Any, **options: Any) -> str:
+        return await request(self.permit(*arguments, **options))
+
+    async def s3(self, *arguments: Any, told: dict[str, str] | None = None, **options: Any) -> str:
+        return await self.answer(*arguments, by=S3(told or {}), **options)
+
+
+async def outcome(work: Awaitable[Any]) -> str:
+    try:
+        await work
+    except AtollError as error:
+        return f"{error.status} {error.code}"
+    return OK
+
+
+def request(work: Awaitable[Any]) -> Awaitable[str]:
+    """The outcome of work in a task of its own, as each request has one."""
+    return asyncio.ensure_future(outcome(work))
+
+
+def in_scene(test: Callable[[Scene], Awaitable[None]]) -> Callable[[], None]:
+    async def scenario(_: World, store: Store) -> None:
+        scene = Scene(store)
+        with acting_for(TEAM):
+            for name in ("box", "second"):
+                await scene.elsewhere.buckets.create(name, 1)
+        await scene.put(b"red", tags=RED)
+        await scene.put(b"plain")
+        CALLER.set(NOBODY)
+        await test(scene)
+
+    def run() -> None:
+        simulate_stores(scenario, 1)
+
+    del wraps(test)(run).__wrapped__  # so that pytest looks for no fixture `scene`
+    return run
+
+
+# --- roles and grants
+
+SENDERS = {
+    "user": ANN,
+    "viewer": replace(ANN, viewer=True),
+    "operator": replace(ANN, operator=True),
+    "reader": key_with(read=True),
+    "writer": key_with(write=True),
+    "both": key_with(read=True, write=True),
+    "unlocker": key_with(write=True, unlock=True),
+    "reads-all": key_with("", read=True),
+    "writes-all": key_with("", write=True),
+    "elsewhere": replace(ANN, grants=(Grant("second", "", True, True),), unlock=True),
+}
+WHOLE = "user viewer operator"
+READS, WRITES = f"{WHOLE} reader both reads-all", f"{WHOLE} writer both unlocker writes-all"
+KNOWS = f"{READS} {WRITES}"
+MAY = {
+    "Anybody Authenticated ListAllMyBuckets": " ".join(SENDERS),
+    "ViewCluster": "viewer operator",
+    "Operate ManageBucket": "operator",
+    "GetObject GetObjectAttributes GetObjectTagging GetObjectAcl GetObjectRetention GetObjectLegalHold": READS,
+    "ListMultipartUploadParts ListBucket ListBucketVersions ListBucketMultipartUploads": READS,
+    "PutObject DeleteObject AbortMultipartUpload PutObjectTagging DeleteObjectTagging": WRITES,
+    "PutObjectRetention PutObjectLegalHold": WRITES,
+    "PutObjectAcl": f"{WHOLE} both",
+    "LiftLegalHold BypassGovernanceRetention": f"{WHOLE} unlocker",
+    "ListOwnUploads DescribeBucket HeadBucket GetBucketLocation GetBucketVersioning": KNOWS,
+    "CreateBucket": f"{WHOLE} writes-all",
+}
+
+
+@in_scene
+async def test_roles_and_grants_allow_what_the_table_says(scene: Scene) -> None:
+    """Actions that it leaves out are about settings: to read one needs the whole bucket, to change one no grants."""
+    listed = {name: who for names, who in MAY.items() for name in names.split()}
+    for action in Action:
+        wanted = listed.get(action.name, f"{WHOLE} reads-all" if action.name.startswith("Get") else WHOLE)
+        asked = {"prefix": b"d/"} if action.name.startswith("ListBucket") else {"key": b"d/a"}
+        answers = {name: await scene.answer(who, action, **asked) for name, who in SENDERS.items()}
+        assert answers == {name: OK if name in wanted.split() else NO for name in SENDERS}, action
+        assert (await scene.s3(STRANGER, action) == OK) == (action is Action.Anybody), action
+    assert len(Action) == len(Action.__members__), "an action is another's alias"
+
+
+@in_scene
+async def test_a_grant_covers_only_its_prefix(scene: Scene) -> None:
+    key = key_with(read=True, write=True, unlock=True)
+    for action in (Action.GetObject, Action.PutObject, Action.PutObjectAcl, Action.LiftLegalHold):
+        assert await scene.answer(key, action, b"other") == NO
+    assert await scene.answer(key, Action.ListBucket) == NO
+    assert await scene.answer(SENDERS["reads-all"], Action.ListBucket) == OK
+    assert await request(scene.gate.offer(key, Action.DeleteObject, "box", b"other", None, Api())) == NO
+    permit = await scene.permit(key, Action.GetObject, b"d/a")
+    assert await permit.allows(Action.PutObject) and not await permit.allows(Action.GetObject, b"other")
+    assert permit.shows("box") and permit.shows("box", b"d/a")
+    assert not permit.shows("second") and not permit.shows("box", b"other")
+
+
+# --- what a permit opens
+
+
+@in_scene
+async def test_a_request_finds_only_the_buckets_that_it_has_permits_for(scene: Scene) -> None:
+    """GATE-1."""
+    find = scene.objects.buckets.find
+    await scene.gate.look("box", fresh=False)
+    await scene.gate.find(ANN, "box")
+    assert await outcome(scene.gate.find(EVE, "box")) == await outcome(find("box")) == MISSING
+    permit = await scene.permit(ANN, Action.GetObject, b"red")
+    assert permit.objects is scene.objects and permit.bucket == scene.gate.cached("box") == await find("box")
+    assert CALLER.get() == ANN.caller and await outcome(find("second")) == MISSING
+    await scene.permit(ANN, Action.GetObject, b"red", bucket="second")
+    assert await outcome(find("box")) == await outcome(find("second")) == OK
+
+
+@in_scene
+async def test_operators_find_the_buckets_of_others_but_not_their_objects(scene: Scene) -> None:
+    async def finds(who: Principal, action: Action) -> None:
+        await (await scene.permit(who, action)).objects.buckets.find("box")
+
+    for action in (Action.DescribeBucket, Action.ManageBucket):
+        assert await request(finds(OPERATOR, action)) == OK
+    for who, action in (
+        (EVE, Action.DescribeBucket),
+        (OPERATOR, Action.CreateBucket),
+        (ROOT, Action.GetObject),
+    ):
+        assert await request(finds(who, action)) == MISSING
+    assert await request(finds(ANN, Action.DescribeBucket)) == OK
+    permit = await scene.permit(OPERATOR, Action.Operate)
+    for block, found in (
+        (permit.everywhere(), OK),
+        (permit.of_tenant(TEAM), OK),
+        (permit.of_tenant(RIVALS), MISSING),
+    ):
+        with block:
+            assert await outcome(permit.objects.buckets.find("box")) == found
+    permit = await scene.permit(ANN, Action.Authenticated)
+    for widen in (permit.everywhere, lambda: permit.of_tenant(RIVALS)):
+        with pytest.raises(Denied):
+            widen()
+
+
+# --- policies
+
+
+@in_scene
+async def test_a_deny_binds_its_principals_on_both_ports(scene: Scene) -> None:
+    for who, denied in (("ann", [ANN]), ("team", [ANN, BOB]), ("!ann", [BOB]), ("rivals", [])):
+        await scene.govern(rule("Deny", "GetObject", who, "box/red"), rule("Allow"))
+        for one in (ANN, BOB):
+            wanted = NO if one in denied else OK
+            assert await scene.answer(one, Action.GetObject, b"red") == wanted
+            assert await scene.s3(one, Action.GetObject, b"red") == wanted
+            assert await scene.answer(one, Action.GetObject, b"plain") == OK
+    await scene.govern(rule("Deny"))
+    with pytest.raises(
+        Denied, match=r"^the policy of bucket 'box' denies s3:GetObject for 'red' in it; see `atoll"
+    ):
+        await scene.permit(ANN, Action.GetObject, b"red")
+    with pytest.raises(Denied, match="denies s3:ListBucket for it; "):
+        await scene.permit(ANN, Action.HeadBucket)
+
+
+@in_scene
+async def test_policies_know_actions_by_the_names_of_s3(scene: Scene) -> None:
+    named = [
+        (action, "null", action.name.replace("Object", "ObjectVersion"))
+        for action in Action
+        if action.name.partition("Object")[1:]
+        in (("Object", rest) for rest in ("Attributes", "Tagging", "Acl"))
+        or action in (Action.GetObject, Action.DeleteObject)
+    ]
+    for action, version, name in (
+        *named,
+        (Action.GetObject, None, "GetObject"),
+        (Action.GetObjectRetention, "null", "GetObjectRetention"),
+        (Action.LiftLegalHold, None, "PutObjectLegalHold"),
+        (Action.HeadBucket, None, "ListBucket"),
+        (Action.ListOwnUploads, None, "ListBucketMultipartUploads"),
+    ):
+        assert action.in_policies(version) == f"s3:{name}"
+    await scene.govern(rule("Deny", "GetObjectVersion*"))
+    assert await scene.answer(ANN, Action.GetObject, b"red", "null") == NO
+    permit = await scene.permit(ANN, Action.DeleteObject, b"red", "null")
+    assert not permit.allows_all and not await permit.allows(Action.GetObjectTagging)
+    assert await permit.allows(Action.GetObjectTagging, b"plain")
+
+
+@in_scene
+async def test_nobody_is_locked_out_and_nobody_else_gets_the_policy(scene: Scene) -> None:
+    """GATE-3."""
+    changes = (Action.PutBucketPolicy, Action.DeleteBucketPolicy)
+    await scene.govern(rule("Deny"))
+    assert await scene.answer(ANN, Action.PutBucketCORS) == NO
+    for action in (*changes, Action.GetBucketPolicy, Action.DescribeBucket):
+        assert await scene.answer(ANN, action, by=(port := Api())) == OK and port.audited is None
+    for action in changes:
+        for port in (Api(), S3()):
+            assert await scene.answer(ROOT, action, by=port) == OK
+            assert port.audited == ("bucket.change", "box")
+        assert await scene.answer(OPERATOR, action) == MISSING
+    assert await scene.s3(ROOT, Action.GetBucketPolicy) == await scene.s3(ROOT, Action.PutBucketCORS) == NO
+    await scene.govern(rule("Allow"))
+    assert await scene.s3(EVE, Action.PutBucketPolicy) == "405 MethodNotAllowed"
+    with acting_for(ROOT.caller.tenant):
+        await scene.elsewhere.buckets.create("roots", 1)
+    assert (
+        await scene.answer(ROOT, changes[0], bucket="roots", by=(port := Api())) == OK
+        and port.audited is None
+    )
+
+
+@in_scene
+async def test_an_allow_admits_others_only_at_the_s3_port(scene: Scene) -> None:
+    await scene.govern(rule("Allow", "GetObject", "rivals"), rule("Allow", "ListBucket", on="box"))
+    assert await scene.s3(EVE, Action.GetObject, b"red") == await scene.s3(STRANGER, Action.ListBucket) == OK
+    assert (
+        await scene.s3(STRANGER, Action.GetObject, b"red")
+        == await scene.s3(EVE, Action.PutObject, b"red")
+        == NO
+    )
+    assert await scene.answer(EVE, Action.GetObject, b"red") == MISSING
+    assert await scene.s3(EVE, Action.GetObject, b"red", also=(Action.GetObjectAttributes,)) == NO
+    await scene.govern(rule("Allow"), **{BLOCK: f"{IGNORE_ACLS} {RESTRICT}"})
+    assert (await scene.s3(EVE, Action.GetObject, b"red"), await scene.s3(ANN, Action.GetObject, b"red")) == (
+        NO,
+        OK,
+    )
+    await scene.govern(rule("Allow", who="rivals"), **{BLOCK: RESTRICT})
+    assert await scene.s3(EVE, Action.GetObject, b"red") == OK
+
+
+@in_scene
+async def test_conditions_see_what_a_request_does(scene: Scene) -> None:
+    """ACCESS-3. Each case: a condition key, the value that it must have, and the request."""
+    get, put, listing = Action.GetObject, Action.PutObject, Action.ListBucket
+    cases: list[tuple[str, str | None, Action, dict[str, Any]]] = [
+        ("s3:ExistingObjectTag/colour", "red", get, {"key": b"red"}),
+        ("s3:ExistingObjectTag/colour", None, get, {"key": b"plain"}),
+        ("s3:ExistingObjectTag/colour", None, get, {"key": b"red", "version": "0" * 32}),
+        ("s3:ExistingObjectTag/colour", None, listing, {}),
+        ("s3:RequestObjectTag/colour", "red", put, {"key": b"a", "tags": RED}),
+        ("s3:RequestObjectTag/colour", None, put, {"key": b"red", "tags": {}}),
+        ("s3:prefix", "\ufffd/", listing, {"prefix": b"\xff/"}),
+        ("s3:prefix", None, listing, {}),
+        ("s3:delimiter", "\ufffd", listing, {"delimiter": b"\xff"}),
+        ("s3:max-keys", "0", listing, {"limit": 0}),
+        ("s3:VersionId", "null", get, {"key": b"red", "version": "null"}),
+        ("s3:x-amz-acl", "public-read", Action.PutObjectAcl, {"key": b"red", "acl": "public-read"}),
+        ("s3:x-amz-copy-source", "box/a%20b/c=", put, {"key": b"a", "source": ("box", b"a b/c=")}),
+        ("s3:x-amz-metadata-directive", "REPLACE", put, {"source": ("box", b"a"), "replaces_metadata": True}),
+    ]
+    for key, value, action, asked in cases:
+        condition = {"Null": {key: True}} if value is None else {"StringEquals": {key: value}}
+        await scene.govern(rule("Deny", **condition))
+        assert await scene.answer(ANN, action, **asked) == NO, (key, value)
+    for key in ("aws:CurrentTime", "aws:EpochTime"):
+        now_s = scene.peer.env.wall_us() // 10**6
+        await scene.govern(rule("Deny", DateGreaterThan={key: now_s - 1}, DateLessThan={key: now_s + 9}))
+        assert await scene.answer(ANN, get, b"red") == NO
+
+
+@in_scene
+async def test_a_header_counts_only_for_the_actions_that_obey_it(scene: Scene) -> None:
+    """ACCESS-3."""
+    every = {Action.GetObject, Action.PutObject, Action.PutObjectAcl, Action.PutBucketAcl}
+    for key, obeyed in {
+        "s3:x-amz-acl": every - {Action.GetObject},
+        "s3:x-amz-storage-class": {Action.PutObject},
+        "s3:requestobjecttag/colour": {Action.PutObject},
+        **dict.fromkeys(("s3:x-amz-copy-source", "s3:x-amz-content-sha256", "aws:referer"), every),
+        **dict.fromkeys(("s3:delimiter", "s3:max-keys"), every),
+    }.items():
+        await scene.govern(rule("Deny", StringEquals={key: "so"}))
+        assert {one for one in every if await scene.s3(ANN, one, b"a", told={key: "so"}) == NO} == obeyed, key
+
+
+@in_scene
+async def test_the_api_is_denied_only_what_every_equal_s3_request_would_be(scene: Scene) -> None:
+    """ACCESS-4."""
+    encryption = "s3:x-amz-server-side-encryption"
+    for key, value, wanted in (
+        ("s3:x-amz-acl", "private", OK),
+        ("s3:x-amz-acl", "bucket-owner-full-control", OK),
+        ("s3:x-amz-acl", "public-read", NO),
+        ("s3:x-amz-storage-class", "STANDARD", OK),
+        ("s3:x-amz-metadata-directive", "COPY", OK),
+        ("s3:x-amz-metadata-directive", "REPLACE", NO),
+        (encryption, "AES256", NO),
+    ):
+        await scene.govern(rule("Deny", StringNotEquals={key: value}))
+        assert await scene.answer(ANN, Action.PutObject, b"a", source=("box", b"red")) == wanted, (key, value)
+        assert await scene.s3(ANN, Action.PutObject, b"a") == NO
+    with as_system():
+        plain = await scene.elsewhere.buckets.find("box")
+        await scene.elsewhere.buckets.reconfigure(plain, lambda one: replace(one, key_number=1))
+    assert await scene.answer(ANN, Action.PutObject, b"a") == OK
+    await scene.govern(rule("Deny", Null={"s3:x-amz-acl": False}), rule("Deny", Null={encryption: False}))
+    assert await scene.answer(ANN, Action.PutObject, b"a") == OK
+
+
+@in_scene
+async def test_tags_and_parts_are_judged_by_what_is_stored(scene: Scene) -> None:
+    put = Action.PutObject
+    await scene.govern(rule("Deny", "PutObjectTagging"))
+    assert (await scene.answer(ANN, put, b"a", tags=RED), await scene.answer(ANN, put, b"a", tags={})) == (
+        NO,
+        OK,
+    )
+    assert await scene.answer(ANN, Action.DeleteObject, b"a", tags=RED) == OK
+    with acting_for(TEAM):
+        begin = scene.elsewhere.multipart.begin
+        red, bare = (
+            await begin("box", b"a", content_type="", tags=RED),
+            await begin("box", b"a", content_type=""),
+        )
+        public = await begin("box", b"a", content_type="", more={ACL: "public-read"})
+    await scene.govern(rule("Deny", StringNotEquals={"s3:RequestObjectTag/colour": "red"}))
+    assert await scene.answer(ANN, put, b"a", tags_later=True) == OK
+    assert [await scene.answer(ANN, put, b"a", upload=one) for one in (red, bare, "0" * len(red))] == [
+        OK,
+        NO,
+        OK,
+    ]
+    assert await scene.answer(ANN, Action.AbortMultipartUpload, b"a", upload=red) == NO
+    await scene.govern(rule("Deny", StringEquals={"s3:x-amz-acl": "public-read"}))
+    assert [await scene.s3(ANN, put, b"a", upload=one) for one in (public, bare)] == [NO, OK]
+    await scene.govern(
+        rule("Deny", Null={"s3:x-amz-acl": True}), rule("Deny", Null={"s3:x-amz-storage-class": True})
+    )
+    begun = replace(ANN, caller=Caller(TEAM))  # only who has begun an upload was judged by its headers
+    assert [await scene.s3(who, put, b"a", upload=bare) for who in (begun, ANN)] == [OK, NO]
+
+
+# --- ACLs
+
+
+@in_scene
+async def test_the_acl_of_a_bucket_lets_others_list_and_add(scene: Scene) -> None:
+    reads = {"ListBucket", "ListBucketVersions", "ListBucketMultipartUploads", "HeadBucket"}
+    writes = {"PutObject", "DeleteObject", "AbortMultipartUpload", "ListMultipartUploadParts"}
+    for rights, of_eve, of_stranger in (
+        ({ACL: "public-read-write"}, reads | writes, reads | writes),
+        ({ACL: "public-read"}, reads, reads),
+        ({ACL: "authenticated-read"}, reads, set()),
+        ({ACL: "public-read", BLOCK: IGNORE_ACLS}, set(), set()),
+        ({ACL: "public-read", OWNERSHIP: ENFORCED}, set(), set()),
+        ({}, set(), set()),
+    ):
+        await scene.govern(**rights)  # type: ignore[arg-type]
+        for who, wanted in ((EVE, of_eve), (STRANGER, of_stranger)):
+            assert {
+                one.name for one in Action if one.has_rules and await scene.s3(who, one, b"red") == OK
+            } == wanted
+
+
+@in_scene
+async def test_an_acl_reaches_nothing_that_others_have_stored(scene: Scene) -> None:
+    """ACCESS-2."""
+    put, wanted = Action.PutObject, Conditions(frozenset("*"))
+    await scene.govern(rule("Allow", "PutObject", on="box/free"), acl="public-read-write")
+    assert await scene.s3(EVE, Action.DeleteObject, b"a", "null") == NO
+    for also, answer in (
+        (Action.PutObjectAcl, OK),
+        (Action.PutObjectRetention, NO),
+        (Action.PutObjectLegalHold, NO),
+    ):
+        assert await scene.s3(EVE, put, b"a", also=(also,)) == answer
+    by_acl = await scene.permit(EVE, put, b"a", by=S3())
+    assert (by_acl.guard(None), by_acl.guard(wanted)) == (
+        Conditions(user=b"eve"),
+        replace(wanted, user=b"eve"),
+    )
+    assert (await scene.permit(EVE, put, b"free", by=S3(), also=(Action.PutObjectAcl,))).guard(
+        wanted
+    ) is wanted
+    senders = (EVE, STRANGER, ROOT)
+    for owner in senders:
+        permit = await scene.permit(owner, put, b"a", by=S3())
+        upload = await permit.objects.multipart.begin("box", b"a", content_type="", more=permit.begun_by())
+        assert [who for who in senders if await scene.s3(who, put, b"a", upload=upload) == OK] == [owner]
+
+
+@in_scene
+async def test_only_those_who_may_list_learn_that_a_key_is_missing(scene: Scene) -> None:
+    """ACCESS-1."""
+    get = Action.GetObject
+    await scene.put(b"public", acl="public-read")
+    await scene.put(b"odd", acl="of-a-later-version")
+    await scene.govern(rule("Allow", "ListBucket", on="box", StringLike={"s3:prefix": "d/*"}))
+    answers = [await scene.s3(EVE, get, key) for key in (b"public", b"red", b"odd", b"d/missing", b"missing")]
+    assert answers == [OK, NO, NO, OK, NO]
+    assert await scene.s3(EVE, Action.GetObjectAttributes, b"public") == OK
+    hidden = [(EVE, get, b"public"), (EVE, get, b"d/missing"), (ANN, get, b"missing")]
+    assert [await (await scene.permit(*one, by=S3())).hides_missing() for one in hidden] == [
+        True,
+        False,
+        False,
+    ]
+    assert not await (await scene.permit(EVE, Action.ListBucket, by=S3(), prefix=b"d/")).hides_missing()
+
+
+# --- changes of rights (GATE-2)
+
+
+@in_scene
+async def test_outdated_rights_neither_refuse_nor_allow(scene: Scene) -> None:
+    async def reads(by: Api) -> None:
+        await (await scene.permit(ANN, Action.GetObject, b"red", by=by)).objects.find("box", b"red")
+
+    await scene.govern(rule("Deny"))
+    await scene.govern(heard=False)
+    assert await scene.gate.offer(ANN, Action.GetObject, "box", b"red", None, Api(), PLAIN) is None
+    assert await request(reads(Api())) == OK
+    for rules, by, wanted in (
+        ([rule("Deny")], Api(), NO),
+        ([rule("Deny", "PutObject")], Api(), OK),
+        ([rule("Deny", "PutObject")], S3(), "503 ServiceUnavailable"),
+    ):
+        await scene.govern()
+        await scene.govern(*rules, heard=False)
+        assert await request(reads(by)) == wanted
+    await scene.govern()
+    await scene.govern(rule("Deny"), heard=False)
+    assert await scene.answer(ANN, Action.PutBucketCORS) == NO
+
+
+@in_scene
+async def test_all_permits_of_a_request_hold_under_the_same_rights(scene: Scene) -> None:
+    async def copies(heard: bool, *rules: dict[str, Any]) -> None:
+        source = await scene.permit(ANN, Action.GetObject, b"red")
+        await scene.permit(ANN, Action.GetObject, b"plain")
+        await scene.govern(*rules, heard=heard)
+        target = await scene.permit(ANN, Action.PutObject, b"copy")
+        await target.objects.find("box", b"red")
+        assert source.rights == target.rights and source.bucket == target.bucket
+        assert (POLICY in source.rights) == bool(rules)
+
+    for heard in (True, False):
+        for rules, wanted in (
+            ([rule("Deny", on="box/red")], NO),
+            ([rule("Deny", on="box/else")], OK),
+            ([], OK),
+        ):
+            await scene.govern(rule("Allow"))
+            assert await request(copies(heard, *rules)) == wanted
+
+
+@in_scene
+async def test_a_request_loses_a_bucket_that_is_given_away(scene: Scene) -> None:
+    await scene.govern(rule("Allow"))
+    permit = await scene.permit(ANN, Action.GetObject, b"red")
+    with as_system():
+        await scene.elsewhere.buckets.set_tenant("box", RIVALS)
+    assert await outcome(permit.objects.find("box", b"red")) == MISSING
+
+
+# --- the notice
+
+
+@in_scene
+async def test_an_upgraded_peer_names_the_denies_for_a_week(scene: Scene) -> None:
+    def started() -> notice.Widened:
+        return notice.Widened(scene.peer.replica, scene.peer.rows, scene.objects)
+
+    named = {"all": "*", "user": "ann", "team": "team", "but-ann": "!ann"}
+    for name, who in (named | {"rivals": "rivals", "but-team": "!team", "but-all": "!*"}).items():
+        with acting_for(TEAM):
+            await scene.elsewhere.buckets.create(name, 1)
+        await scene.govern(rule("Deny", who=who, on=name), name=name)
+    await scene.govern(rule("Allow"))
+    await scene.govern(name="second", acl="public-read")
+    page, failures = scene.objects.buckets.page, [Unavailable("no majority")]
+
+    async def few(after: str, _: int) -> Any:
+        if after and failures:
+            raise failures.pop()
+        return await page(after, 4)
+
+    scene.objects.buckets.page = few  # type: ignore[assignment,method-assign]
+    scene.peer.replica.identity.boot = 2
+    await (first := started()).look()
+    assert first.names() == sorted(named) and not failures
+    await scene.govern(rule("Deny"))
+    now_us = scene.peer.env.wall_us()
+    for days, wanted in ((6.99, sorted(named)), (7.01, [])):
+        scene.peer.env.wall_us = lambda days=days: now_us + int(days * 86_400e6)  # type: ignore[method-assign,misc]
+        await (later := started()).look()
+        assert later.names() == wanted
+
+
+@in_scene
+async def test_a_new_peer_names_no_denies(scene: Scene) -> None:
+    await scene.govern(rule("Deny"))
+    for boot in (1, 2):
+        scene.peer.replica.identity.boot = boot
+        await (widened := notice.Widened(scene.peer.replica, scene.peer.rows, scene.objects)).look()
+        assert widened.names() == []
