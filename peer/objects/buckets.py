@@ -321,7 +321,7 @@ class Buckets:
         returned, so it reveals no hidden one. Raises Unavailable."""
         tenant = _tenant()
         found: list[Bucket] = []
-        rest: str | None = after
+        rest: str | None = after[:64]  # no name is as long, and a scan refuses a long start
         rows = limit + 1
         while rest is not None and len(found) <= limit:
             if tenant is None or tenant == OPERATORS:

@@ -431,3 +431,14 @@ def test_an_owner_that_missed_the_creation_of_a_bucket_gets_its_gates_by_healing
         await write(c, bucket)
 
     simulate(scenario)
+
+
+def test_a_list_of_buckets_may_begin_after_a_text_of_any_length() -> None:
+    async def scenario(world: World, peer: Peer) -> None:
+        buckets = buckets_of(peer)
+        for name in ("a" * 63, "bbb"):
+            await buckets.create(name, 1)
+        found, _ = await buckets.list("a" * 5000)
+        assert [one.name for one in found] == ["bbb"]
+
+    simulate(scenario, 1)
