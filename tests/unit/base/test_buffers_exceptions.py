@@ -18,6 +18,7 @@ import peer
 from peer.base.buffers import BufferPool
 from peer.base.failures import FAILURES
 from peer.errors import AtollError
+from peer.objects.callers import as_system
 from peer.objects.masters import Masters
 from peer.objects.store import Objects
 from peer.replication.copying.sync import Pulled
@@ -62,7 +63,11 @@ def through_s3(method: str, target: str, headers: dict[str, str] | None = None, 
 def among_peers(operation: str) -> Story:
     """Three peers with encrypted buckets; the first has lost its copies."""
     world = World(3)
-    run = world.loop.run_until_complete
+
+    def run(work: Any) -> Any:
+        with as_system():
+            return world.loop.run_until_complete(work)
+
     run(world.found())
 
     async def prepare() -> tuple[list[Store], Objects, bytes]:
