@@ -246,9 +246,8 @@ async def _beginning(call: Call, found: Found) -> str:
     read = b""
     pieces = call.context.objects.read(found, 0, min(found.head.size, TEXT_BYTES), ahead=False)
     async with contextlib.aclosing(pieces) as every:
-        async for view, release in every:
-            read += bytes(view)
-            release()
+        async for piece in every:
+            read += piece.data
     if 0 in read[:FORM_BYTES]:
         return ""
     return codecs.getincrementaldecoder("utf-8")("replace").decode(read)  # the end may be within a character

@@ -1,6 +1,6 @@
 """What all rooms share. It imports no room.
 
-buffers              page-aligned buffers for chunks, from pools with a bound
+buffers              page-aligned buffers for chunks, lent as leases by pools with a bound
 failures, logs       unexpected errors; the format of the log
 requestid            the client's request that a task works for
 system               the names of `os` and `socket` that differ between builds of Python

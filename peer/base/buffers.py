@@ -4,8 +4,10 @@ A chunk stays in one `Buffer` on its way from the socket to the segment file, an
 purpose has a pool of its own. The pool for chunks that other peers send never waits until a chunk has been sent, so peers
 that all send chunks to each other cannot deadlock.
 
-BUF-1  No exception keeps a buffer. If one skips the code that gives a buffer back, the pool notices that nothing refers
-    to the buffer any more, and makes another (`BufferPool.replace_lost`).
+BUF-1  A buffer is lent as a `Lease`, which has one holder: a `with` block, or the callback or task that it was handed on
+    to. The buffer returns to its pool when its last lease ends. A thread works on a buffer only under such a lease.
+BUF-2  A lease that is dropped without being released is a fault. The pool reports it, and replaces the buffer, as a view
+    of it may still be in use.
 """
 
 from __future__ import annotations
@@ -14,11 +16,13 @@ import asyncio
 import ctypes
 import mmap
 import threading
-import weakref
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any, Self, TypeVar
 
 from peer.base.etag import DEFAULT_CHUNK_BYTES
+from peer.base.failures import caught
 from peer.errors import Unavailable
 
 HEADER_BYTES = 64
@@ -26,6 +30,10 @@ HEADER_BYTES = 64
 
 PAGE_BYTES = 4096
 """Records start and end at multiples of this, because O_DIRECT requires it of memory address, offset and length."""
+
+_NO_BYTES = memoryview(b"")
+T = TypeVar("T")
+F = TypeVar("F", bound=asyncio.Future[Any])
 
 
 def release_heap() -> None:
@@ -46,7 +54,7 @@ class Buffer:
     system page by page, when first touched.
     """
 
-    __slots__ = ("__weakref__", "_map", "lent", "record")
+    __slots__ = ("_map", "leases", "record", "spoiled")
 
     def __init__(self, chunk_bytes: int = DEFAULT_CHUNK_BYTES) -> None:
         """Raises ValueError unless `chunk_bytes` is a positive multiple of PAGE_BYTES."""
@@ -54,7 +62,8 @@ class Buffer:
             raise ValueError(f"chunk_bytes must be a positive multiple of {PAGE_BYTES}, not {chunk_bytes}")
         self._map = mmap.mmap(-1, chunk_bytes + PAGE_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
         self.record = memoryview(self._map)
-        self.lent = False  # set by the pool, which detects a buffer that is returned twice
+        self.leases = 0  # counted by the pool, under its lock
+        self.spoiled = False  # one of its leases was dropped (BUF-2)
 
     @property
     def capacity(self) -> int:
@@ -74,6 +83,108 @@ class Buffer:
     def forget(self) -> None:
         """Return the memory to the system; the mapping stays and reads as zeros."""
         self._map.madvise(mmap.MADV_DONTNEED)
+
+
+class Lease:
+    """One holder's right to use a buffer (BUF-1). Any use after it was released or handed on raises BufferError.
+
+    Leaving a `with` block releases the lease, unless it has ended within the block. So a caller keeps its `with` around
+    a function that takes the lease over: whichever of the two fails, the buffer comes back.
+    """
+
+    __slots__ = ("_data", "_loan")
+
+    def __init__(self, data: memoryview, loan: tuple[BufferPool, Buffer] | None = None) -> None:
+        """Without `loan`, the lease is on bytes that belong to no pool, and has no `buffer`."""
+        self._data: memoryview | None = data
+        self._loan = loan
+
+    @property
+    def held(self) -> bool:
+        """False once it was released or handed on."""
+        return self._data is not None
+
+    @property
+    def data(self) -> memoryview:
+        """The bytes that the holder has filled in; none at first. Keep no view beyond the end of the lease."""
+        if self._data is None:
+            raise BufferError("a lease was used after it was released or handed on")
+        return self._data
+
+    @property
+    def length(self) -> int:
+        return len(self.data)
+
+    @property
+    def buffer(self) -> Buffer:
+        if self._loan is None:
+            raise BufferError("this lease has ended, or never had a buffer")
+        return self._loan[1]
+
+    def fill(self, data: bytes) -> None:
+        """Copy these bytes into the buffer, and make them `data`."""
+        self.select(len(data))[:] = data
+
+    def select(self, stop: int, start: int = 0) -> memoryview:
+        """Make bytes [start, stop) of the buffer's payload `data`, and return them."""
+        self._data = self.buffer.record[HEADER_BYTES + start : HEADER_BYTES + stop]
+        return self._data
+
+    def hand_on(self) -> Lease:
+        """End this lease, and return one for the next holder."""
+        lease = Lease(self.data, self._loan)
+        self._data = self._loan = None
+        return lease
+
+    def share(self) -> Lease:
+        """Return another lease on the same buffer, for a holder that reads it at the same time."""
+        lease = Lease(self.data, self._loan)
+        if self._loan is not None:
+            self._loan[0]._share(self._loan[1])
+        return lease
+
+    def until(self, done: Callable[[Lease, T], object]) -> Callable[[T], None]:
+        """Hand the lease on to the returned callback, for an operation that uses the buffer until it calls back. The
+        callback calls `done(lease, result)`, in a `with` block of the lease."""
+        lease = self.hand_on()
+
+        def ended(result: T) -> None:
+            with lease:
+                done(lease, result)
+
+        return ended
+
+    def during(self, start: Callable[[Lease], F]) -> F:
+        """Hand the lease on to the task that `start(lease)` returns. It ends with the task at the latest, even with one
+        that is cancelled before it begins."""
+        lease = self.hand_on()
+        try:
+            task = start(lease)
+        except BaseException:
+            lease.__exit__()
+            raise
+        task.add_done_callback(lease.__exit__)
+        return task
+
+    def release(self) -> None:
+        """End the lease. Raises BufferError if it has ended."""
+        if self._data is None:
+            raise BufferError("a lease was released twice, or after it was handed on")
+        self.__exit__()
+
+    def __enter__(self) -> Self:
+        if self._data is None:
+            raise BufferError("a lease was used after it was released or handed on")
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        loan, self._loan, self._data = self._loan, None, None
+        if loan is not None:
+            loan[0]._release(loan[1])
+
+    def __del__(self) -> None:
+        if self._loan is not None:  # takes no lock: the collector may run while this thread holds one
+            self._loan[0]._dropped.append(self._loan[1])
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,63 +234,74 @@ class BufferPool:
         self._lock = threading.Lock()
         self._free: list[Buffer] = []
         self._waiters: deque[_Waiter] = deque()
-        self._made: list[weakref.ref[Buffer]] = []
-        self._given = False  # since the last `stands_still`
+        self._made = 0
+        self._dropped: deque[Buffer] = deque()  # one entry for each dropped lease (BUF-2)
         self._idle_low = 0  # fewest free buffers since the last trim: those at the bottom were not used
         self._waits = 0
         self._timeouts = 0
 
-    def try_take(self) -> Buffer | None:
+    def try_take(self) -> Lease | None:
         """Take a buffer if one is free and no caller waits for one; else return None."""
         with self._lock:
-            return None if self._waiters else self._pop()
+            buffer = None if self._waiters else self._pop()
+        return None if buffer is None else self._lease(buffer)
 
-    async def take(self, deadline_s: float) -> Buffer:
+    async def take(self, deadline_s: float) -> Lease:
         """Take a buffer, waiting for `deadline_s` seconds at most. Raises Unavailable (SlowDown) if none came free."""
         with self._lock:
             buffer = None if self._waiters else self._pop()
             if buffer is not None:
-                return buffer
+                return self._lease(buffer)
             loop = asyncio.get_running_loop()
             future: asyncio.Future[Buffer] = loop.create_future()
             waiter = _Waiter(loop, future)
             self._enqueue(waiter)
         timer = loop.call_later(max(0.0, deadline_s), self._expire, waiter, deadline_s)
         try:
-            return await future
+            return self._lease(await future)
         except asyncio.CancelledError:
             self._withdraw(waiter)
             # The loop may have delivered the buffer in the same iteration as the cancellation.
             if future.done() and not future.cancelled() and future.exception() is None:
-                self.give(future.result())
+                self._release(future.result())
             raise
         finally:
             timer.cancel()
 
-    def take_blocking(self, timeout_s: float) -> Buffer:
+    def take_blocking(self, timeout_s: float) -> Lease:
         """Take a buffer, blocking the calling thread for `timeout_s` seconds at most. The thread must not run an event
         loop. Raises Unavailable (SlowDown) if none came free."""
         with self._lock:
             buffer = None if self._waiters else self._pop()
             if buffer is not None:
-                return buffer
+                return self._lease(buffer)
             waiter = _Waiter()
             self._enqueue(waiter)
         assert waiter.wake is not None
         if not waiter.wake.wait(max(0.0, timeout_s)):
             self._withdraw(waiter)
         if waiter.buffer is not None:
-            return waiter.buffer
+            return self._lease(waiter.buffer)
         with self._lock:
             self._timeouts += 1
         raise self._no_buffer(timeout_s)
 
-    def give(self, buffer: Buffer) -> None:
-        """Return a buffer that was taken from this pool; the first waiter gets it, if there is one. The caller must not
-        use views of it any more."""
+    def _lease(self, buffer: Buffer) -> Lease:
+        return Lease(_NO_BYTES, (self, buffer))
+
+    def _share(self, buffer: Buffer) -> None:
         with self._lock:
-            assert buffer.lent, "a buffer was given back twice"
-            self._given = True
+            buffer.leases += 1
+
+    def _release(self, buffer: Buffer) -> None:
+        """End one lease. After the last one, the first waiter gets the buffer, if there is one."""
+        with self._lock:
+            if buffer.leases > 1:
+                buffer.leases -= 1
+                return
+            if buffer.spoiled:
+                buffer = Buffer(self.chunk_bytes)
+                buffer.leases = 1
             while self._waiters:
                 waiter = self._waiters.popleft()
                 if waiter.wake is not None:
@@ -192,7 +314,7 @@ class BufferPool:
                 except RuntimeError:  # the waiter's loop is closed
                     continue
                 return
-            buffer.lent = False
+            buffer.leases = 0
             self._free.append(buffer)
 
     def trim(self) -> int:
@@ -200,8 +322,16 @@ class BufferPool:
         includes those released earlier.
 
         The pool's owner calls this every few seconds. Otherwise the memory of a burst of uploads would stay in use for
-        ever.
+        ever. First, the buffers of dropped leases are replaced (BUF-2).
         """
+        while self._dropped:
+            buffer = self._dropped.popleft()
+            buffer.spoiled = True
+            self._release(buffer)
+            try:
+                raise BufferError(f"a lease on a {self.name} buffer was never released")
+            except BufferError as error:
+                caught("a buffer was lost, and is replaced", error)
         with self._lock:
             idle = self._free[: self._idle_low]
             # The lock stays held, so that none of them is lent meanwhile; madvise takes microseconds.
@@ -210,24 +340,10 @@ class BufferPool:
             self._idle_low = len(self._free)
             return len(idle)
 
-    def stands_still(self) -> bool:
-        """Whether buffers are lent, and none was given back since the previous call."""
-        with self._lock:
-            given, self._given = self._given, False
-            return not given and len(self._free) < len(self._made)
-
-    def replace_lost(self) -> int:
-        """Make a new buffer for each lent one that nothing refers to any more, and return their number (BUF-1). A view
-        of a lost buffer stays valid, as its memory is not used again."""
-        with self._lock:
-            lost = [at for at, made in enumerate(self._made) if made() is None]
-            new = [Buffer(self.chunk_bytes) for _ in lost]
-            for at, buffer in zip(lost, new, strict=True):
-                self._made[at] = weakref.ref(buffer)
-        for buffer in new:
-            buffer.lent = True
-            self.give(buffer)
-        return len(new)
+    @property
+    def dropped(self) -> int:
+        """How many leases were dropped since the last `trim` (BUF-2)."""
+        return len(self._dropped)
 
     @property
     def stats(self) -> BufferStats:
@@ -236,8 +352,8 @@ class BufferPool:
             return BufferStats(
                 name=self.name,
                 bound=self.bound,
-                created=len(self._made),
-                lent=len(self._made) - len(self._free),
+                created=self._made,
+                lent=self._made - len(self._free),
                 waiting=len(self._waiters),
                 waits=self._waits,
                 timeouts=self._timeouts,
@@ -248,13 +364,13 @@ class BufferPool:
         if self._free:
             buffer = self._free.pop()
             self._idle_low = min(self._idle_low, len(self._free))
-        elif len(self._made) < self.bound:
+        elif self._made < self.bound:
             buffer = Buffer(self.chunk_bytes)
-            self._made.append(weakref.ref(buffer))
+            self._made += 1
             self._idle_low = 0
         else:
             return None
-        buffer.lent = True
+        buffer.leases = 1
         return buffer
 
     def _enqueue(self, waiter: _Waiter) -> None:
@@ -274,7 +390,7 @@ class BufferPool:
         """Give the buffer to the waiter, on the waiter's loop; back to the pool if the waiter has given up."""
         assert waiter.future is not None
         if waiter.future.done():
-            self.give(buffer)
+            self._release(buffer)
         else:
             waiter.future.set_result(buffer)
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Callable
 
 from aiohttp import ClientError, HttpVersion11, web
 from aiohttp.http_exceptions import HttpProcessingError
 
+from peer.base.buffers import Lease
 from peer.errors import Invalid
 from peer.http.accounting import Requests
 from peer.http.digests import Digest
@@ -82,8 +82,7 @@ class Transfer:
         self._why = ""
         self.since_s = math.inf
         self.lent = False  # whether the connection itself uses a buffer, which only an abort can free
-        # returns the kept buffer to the pool; set while its chunk can be fetched again
-        self.lease: Callable[[], None] | None = None
+        self.lease: Lease | None = None  # of a download in copies, whose chunk can be fetched again
         transfers.moving[self] = None
 
     def waits(self) -> None:
@@ -99,11 +98,9 @@ class Transfer:
         return time.monotonic() - self.since_s
 
     def give_back(self) -> None:
-        """Return the buffer in `lease` to the pool, if there is one. Only downloads that are sent in copies have a
-        lease."""
-        release, self.lease = self.lease, None
-        if release is not None:
-            release()
+        """Release `lease` before its chunk is sent, if there is one (SEND-2)."""
+        if self.lease is not None and self.lease.held:
+            self.lease.release()
 
     def stalls(self, limit_s: float) -> bool:
         """Whether the peer has waited for the client for more than `limit_s`."""

@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from aiohttp import web
 
+from peer.base.buffers import Lease
 from peer.errors import Invalid
 from peer.http.bodies import Transfer
 from peer.http.conditions import read_status
@@ -30,9 +31,6 @@ SMALL_BYTES = 256 * 1024
 SLOW_S = 0.5
 OF_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 """The headers that let a client update its cached copy (RFC 9110, section 15.4.5)."""
-
-Pieces = AsyncIterator[tuple[memoryview, Callable[[], None]]]
-
 
 Permit = Callable[[], Awaitable[None]]
 """Awaited once before the first byte of an object is sent. If it raises, the client gets that error instead."""
@@ -85,25 +83,16 @@ async def send_object(
     and can be answered. A later error aborts the connection before it is raised. Up to SMALL_BYTES from one chunk are
     returned as an unsent response; any other response is already sent when this returns.
     """
-    pieces = call.context.objects.read(found, start, stop)
     sender = _Sender(call, found, stop)
     try:
-        try:
-            first, release = await anext(pieces, None) or (None, _nothing)
+        async with contextlib.aclosing(call.context.objects.read(found, start, stop)) as pieces:
+            first = await anext(pieces, None)
             if permit is not None:
-                try:
-                    await permit()
-                except BaseException:
-                    release()
-                    raise
-            if first is None or (stop - start <= SMALL_BYTES and len(first) == stop - start):
-                body = b"" if first is None else bytes(first)
-                release()
+                await permit()
+            if first is None or (stop - start <= SMALL_BYTES and first.length == stop - start):
+                body = b"" if first is None else bytes(first.data)
                 return web.Response(status=status, body=body, headers=headers)
-            await sender.begin(start, status, headers, first, release)
-            await sender.fast(pieces)
-        finally:
-            await pieces.aclose()
+            await sender.fast(start, status, headers, first, pieces)
         await sender.slowly()
         return await sender.end()
     finally:
@@ -120,17 +109,17 @@ async def copy_out(
     while at < stop:
         rest = call.context.objects.read(found, at, stop, ahead=False)
         async with contextlib.aclosing(rest) as pieces:
-            async for view, release in pieces:
-                transfer.lease, begin = release, at
+            async for piece in pieces:
+                transfer.lease, begin, end = piece, at, at + piece.length
                 try:
-                    while at < begin + len(view) and transfer.lease is not None:
-                        part = bytes(view[at - begin : at - begin + COPIED_BYTES])
+                    while at < end and piece.held:
+                        part = bytes(piece.data[at - begin : at - begin + COPIED_BYTES])
                         await write(part)
                         at += len(part)
                 finally:
                     transfer.moved()
-                    transfer.give_back()
-                if at < begin + len(view):
+                    transfer.lease = None
+                if at < end:
                     break
 
 
@@ -147,14 +136,11 @@ class _Sender:
         self._response: web.StreamResponse
         self.transfer = Transfer(call.request, call.context.transfers)
 
-    async def begin(
-        self, start: int, status: int, headers: dict[str, str], view: memoryview, release: Callable[[], None]
+    async def fast(
+        self, start: int, status: int, headers: dict[str, str], first: Lease, rest: AsyncIterator[Lease]
     ) -> None:
-        """Send the status, the headers and the first piece, `view`, whose offset in the object is `start`.
-
-        A slow client may get only part of the piece here (`_lend`). `release` is called to give its buffer back, also if
-        sending fails.
-        """
+        """Send the status, the headers, and pieces without copying them, until the end or until a write takes longer
+        than SLOW_S. Any error aborts the connection, before the piece's lease ends (SEND-1)."""
         self._at = start
         self._response = web.StreamResponse(
             status=status, headers=headers | self._call.extra_headers | {"x-request-id": self._call.id}
@@ -169,26 +155,16 @@ class _Sender:
             transport.set_write_buffer_limits(high=1 if encrypted else 0, low=0)
         try:
             await self._response.prepare(self._call.request)
-        except BaseException:
-            self._abort()
-            release()
-            raise
-        await self._lend(view, release)
-
-    async def fast(self, pieces: Pieces) -> None:
-        """Send pieces without copying them, until the end or until a write takes longer than SLOW_S. Any error aborts
-        the connection."""
-        try:
+            await self._lend(first.data)
             while not self._slow and self._at < self._stop:
-                await self._lend(*await anext(pieces))
+                await self._lend((await anext(rest)).data)
         except BaseException:
             self._abort()
             raise
 
-    async def _lend(self, view: memoryview, release: Callable[[], None]) -> None:
-        """Write the buffer itself to the socket, slice by slice, then give it back. A slice of up to 64 KiB is copied.
-        If a slice takes longer than SLOW_S, mark the client as slow and leave the rest to `slowly`. Any error aborts
-        the connection."""
+    async def _lend(self, view: memoryview) -> None:
+        """Write the buffer itself to the socket, slice by slice. A slice of up to 64 KiB is copied. If a slice takes
+        longer than SLOW_S, mark the client as slow and leave the rest to `slowly`."""
         transfer = self.transfer
         transfer.lent = True
         try:
@@ -200,13 +176,9 @@ class _Sender:
                 if transfer.waited_s() > SLOW_S:
                     self._slow = True
                     return
-        except BaseException:
-            self._abort()  # before the buffer is given back (SEND-1)
-            raise
         finally:
             transfer.moved()
             transfer.lent = False
-            release()
 
     async def slowly(self) -> None:
         """Fetch the bytes that are not yet sent, if any, and send them in copies. Any error aborts the connection."""
@@ -237,7 +209,3 @@ class _Sender:
         """Abort the connection. Only this tells the client that an answer which has begun is incomplete."""
         if self._call.request.transport is not None:
             self._call.request.transport.abort()
-
-
-def _nothing() -> None:
-    """Stands for `release` when there is no buffer to give back."""

@@ -45,6 +45,7 @@ from peer.replication.messages import NO_GATE
 from peer.replication.registers import judges
 from peer.replication.registers.coordinator import Assign, Current, Keep
 from peer.replication.replica import Replica
+from peer.state.report import MasterKeys
 
 log = logging.getLogger(__name__)
 
@@ -176,9 +177,7 @@ class BucketKeys:
         if self.lacking == master:
             self.lacking = b""
 
-    def info(self) -> dict[str, Any]:
-        """Return, for other peers, the fingerprints in hex of this peer's master keys and of the one it lacks, and why
-        the keys could not be read (`problem`). "" stands for none."""
+    def info(self) -> MasterKeys:
         return {
             "masters": [one.hex() for one in self.masters.fingerprints],
             "lacking": self.lacking.hex(),
@@ -305,11 +304,11 @@ class BucketKeys:
         or the new one, is reported as garbage."""
         row = self._row(column_of(key))
         with self._replica.attempts.one() as attempt:
-            buffer = await self._pool.take(BUFFER_WAIT_S)
-            buffer.payload(len(sealed))[:] = sealed
             name, written = b"", False
             try:
-                name = await self._chunks.put(buffer, len(sealed), attempt, row, self._pool.give)
+                with await self._pool.take(BUFFER_WAIT_S) as lease:
+                    lease.fill(sealed)
+                    name = await self._chunks.put(lease, attempt, row)
                 record = KeyRecord(attempt, name).encode()
                 there = None if old is None else old.encode()
                 judge = self._replica.attempts.while_open(attempt, judges.replace(there, record))

@@ -12,7 +12,7 @@ from peer.errors import Corrupt
 from peer.objects.bucketkeys import KeyId
 from peer.objects.ciphers import BucketCipher
 from peer.objects.heads import INLINE, PIECE_MANIFESTS, PIECES, Found
-from peer.objects.layout import NO_SALT, Lists, Piece, Pieces
+from peer.objects.layout import Lists, Piece, Pieces
 from peer.objects.upload import BUFFER_WAIT_S, REFERRED_AT_ONCE, EtagOfDigests, Stored, StoredChunk, Uploads
 from peer.replication.chunks.coordinator import Chunks
 
@@ -53,12 +53,9 @@ class Excerpt:
 
     async def _store_text(self, data: bytes) -> StoredChunk:
         """Store some of the object's bytes as a chunk, encrypted if the part is."""
-        if self._seals is None:
-            name = await self._store(data)
-            return StoredChunk(name, name, NO_SALT)
-        buffer = await self._uploads.pool.take(BUFFER_WAIT_S)
-        buffer.payload(len(data))[:] = data
-        return await self._uploads.store_encrypted(buffer, len(data), self._seals, self._attempt, self._back)
+        with await self._uploads.pool.take(BUFFER_WAIT_S) as lease:
+            lease.fill(data)
+            return await self._uploads.put(lease, self._seals, self._attempt, self._back)
 
     async def run(self) -> Stored:
         """Store the range. All chunks have their references when this returns. Raises as `Chunks.get`,

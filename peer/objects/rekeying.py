@@ -14,7 +14,7 @@ from peer.objects.bucketkeys import BucketKeys, KeyId
 from peer.objects.ciphers import BucketCipher
 from peer.objects.heads import INLINE, PIECE_MANIFESTS, PIECES, Head
 from peer.objects.history import GarbageCan
-from peer.objects.layout import NO_SALT, PART_LISTS, Lists, Piece, Pieces, StoredContent
+from peer.objects.layout import PART_LISTS, Lists, Piece, Pieces, StoredContent
 from peer.objects.upload import StoredChunk, Uploads
 from peer.replication.chunks.rows import split_names
 
@@ -91,17 +91,9 @@ class Rekeying:
     ) -> StoredChunk:  # fmt: skip
         """Store a chunk again, decrypted by `opens` and encrypted by `seals`; None: plain. Raises as `Chunks.get` and
         `Chunks.put`, and Corrupt if it has the wrong length or cannot be decrypted."""
-        buffer, length = await self._chunks.get(piece.name)
-        try:
-            if length != piece.length:
+        with await self._chunks.get(piece.name) as lease:
+            if lease.length != piece.length:
                 raise Corrupt("a chunk of this object has another length than its head says")
             if opens is not None:
-                text = buffer.payload(length)
-                await self._uploads.work(length, partial(opens.open, text, piece.salt))
-        except BaseException:
-            self._chunks.give(buffer)
-            raise
-        if seals is not None:
-            return await self._uploads.store_encrypted(buffer, length, seals, attempt, back)
-        name = await self._chunks.put(buffer, length, attempt, back, self._chunks.give)
-        return StoredChunk(name, name, NO_SALT)
+                await self._uploads.work(lease.length, partial(opens.open, lease.data, piece.salt))
+            return await self._uploads.put(lease, seals, attempt, back)

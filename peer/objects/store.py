@@ -17,7 +17,7 @@ from functools import partial
 from hashlib import md5
 from typing import Any
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import BufferPool, Lease
 from peer.base.etag import etag_of
 from peer.errors import AtollError, Corrupt, NotFound, Unavailable
 from peer.objects import callers
@@ -30,7 +30,7 @@ from peer.objects.conditions import Conditions
 from peer.objects.copies import Copies
 from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
 from peer.objects.history import GarbageCan, Version
-from peer.objects.layout import Piece, Pieces, too_large
+from peer.objects.layout import Pieces, too_large
 from peer.objects.levels import need
 from peer.objects.lifecycle import SETTING as LIFECYCLE
 from peer.objects.lifecycle import Lifecycle
@@ -408,9 +408,9 @@ class Objects:
 
     async def read(
         self, found: Found, start: int, stop: int, *, ahead: bool = True
-    ) -> AsyncGenerator[tuple[memoryview, Callable[[], None]], None]:
-        """Yield the verified bytes [start, stop), in order, as (bytes, release). Call `release` when the bytes were
-        sent. `stop` must not exceed the object's size. For an inline object, `found` must have its bytes.
+    ) -> AsyncGenerator[Lease, None]:
+        """Yield leases on the verified bytes [start, stop), in order. Each ends when the next is asked for or the
+        generator is closed. `stop` must not exceed the object's size. For an inline object, `found` must have its bytes.
 
         Reads only the chunks that the range needs. With `ahead`, the next chunk is fetched while one is being sent. If
         a chunk is missing or damaged, raises Unavailable (ObjectReplaced) or Corrupt (`_why_gone`). Also raises as
@@ -419,46 +419,39 @@ class Objects:
         if start >= stop:
             return
         if head.kind == INLINE:
-            yield memoryview(found.inline or b"")[start:stop], _nothing
+            with Lease(memoryview(found.inline or b"")[start:stop]) as lease:
+                yield lease
             return
         cipher = await self.keys.cipher(KeyId(found.bucket_id, head.key_number))
         pieces = Pieces(self.chunks.load, head, self.chunk_bytes, start)
-        coming: asyncio.Task[tuple[Piece, Buffer]] | None = None
+        coming: asyncio.Task[Lease] | None = None
         at = start
         try:
             while at < stop:
-                try:
-                    piece, buffer = await (coming or self._fetch(pieces, cipher))
-                except Corrupt as error:
-                    raise await self._why_gone(found, error) from error
-                coming = None
-                if ahead and piece.stop < stop:
-                    coming = self._env.spawn(self._fetch(pieces, cipher), "chunk")
-                view = buffer.payload(piece.length)[at - piece.start : stop - piece.start]
-                at = piece.stop
-                yield view, lambda buffer=buffer: self.pool.give(buffer)  # type: ignore[misc]
+                with await (coming or self._fetch(pieces, cipher, at, stop)) as lease:
+                    at, coming = at + lease.length, None
+                    if ahead and at < stop:
+                        coming = self._env.spawn(self._fetch(pieces, cipher, at, stop), "chunk")
+                    yield lease
+        except Corrupt as error:
+            raise await self._why_gone(found, error) from error
         finally:
             if coming is not None:
-                coming.add_done_callback(self._give_back)
+                coming.add_done_callback(_release_unused)
                 coming.cancel()
 
-    async def _fetch(self, pieces: Pieces, cipher: BucketCipher | None) -> tuple[Piece, Buffer]:
-        """Return the next chunk, decrypted, in a buffer that the caller must give back to the pool. Raises Corrupt if
-        there is none, or if its content is not as it should be."""
+    async def _fetch(self, pieces: Pieces, cipher: BucketCipher | None, at: int, stop: int) -> Lease:
+        """Return a lease on those of the object's bytes [at, stop) that lie in the next chunk, decrypted."""
         piece = await pieces.next()
         if piece is None:
             raise Corrupt("an object's head names fewer chunks than its size needs")
-        buffer, length = await self.chunks.get(piece.name)
-        if length != piece.length:
-            self.pool.give(buffer)
-            raise Corrupt("a chunk of this object has another length than its head says")
-        if cipher is not None:
-            try:
-                await self.uploads.work(length, partial(cipher.open, buffer.payload(length), piece.salt))
-            except BaseException:
-                self.pool.give(buffer)
-                raise
-        return piece, buffer
+        with await self.chunks.get(piece.name) as lease:
+            if lease.length != piece.length:
+                raise Corrupt("a chunk of this object has another length than its head says")
+            if cipher is not None:
+                await self.uploads.work(lease.length, partial(cipher.open, lease.data, piece.salt))
+            lease.select(min(stop, piece.stop) - piece.start, start=at - piece.start)
+            return lease.hand_on()
 
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:
         """Look the version up again, and return the error for a chunk that could not be read. That is Unavailable
@@ -476,16 +469,12 @@ class Objects:
             "the object was replaced or deleted while it was being read; read it again", code="ObjectReplaced"
         )
 
-    def _give_back(self, task: asyncio.Task[tuple[Piece, Buffer]]) -> None:
-        """Return the buffer of an unused read-ahead to the pool."""
-        if not task.cancelled() and task.exception() is None:
-            self.pool.give(task.result()[1])
+
+def _release_unused(ahead: asyncio.Task[Lease]) -> None:
+    if not ahead.cancelled() and ahead.exception() is None and ahead.result().held:
+        ahead.result().release()
 
 
 def _is_of(etag: str, data: bytes) -> bool:
     """Whether an ETag belongs to these bytes. One with a hyphen is checked as Atoll's own, any other as an MD5."""
     return (etag_of(data) if "-" in etag else md5(data, usedforsecurity=False).hexdigest()) == etag
-
-
-def _nothing() -> None:
-    """Stands for `release`, as inline bytes are in no buffer."""

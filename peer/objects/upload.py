@@ -20,7 +20,7 @@ from typing import NamedTuple, Protocol
 
 from blake3 import blake3
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import BufferPool, Lease
 from peer.base.etag import etag_of, etag_of_digests
 from peer.errors import Invalid, Unavailable
 from peer.objects.ciphers import BucketCipher, Work, here
@@ -115,24 +115,20 @@ class Uploads:
         return largest(self.chunk_bytes)
 
     async def store(self, data: bytes, attempt: bytes, back: bytes) -> bytes:
-        """Store a few bytes, such as a list of chunks, as a chunk. Return its name. Its reference gets `attempt` and
-        the back pointer `back`. Raises as `Chunks.put`, and Unavailable (SlowDown) if no buffer is free within
-        BUFFER_WAIT_S."""
-        buffer = await self.pool.take(BUFFER_WAIT_S)
-        buffer.payload(len(data))[:] = data
-        return await self.chunks.put(buffer, len(data), attempt, back, self.pool.give)
+        """Store a few bytes, such as a list of chunks, as a plain chunk, and return its name."""
+        with await self.pool.take(BUFFER_WAIT_S) as lease:
+            lease.fill(data)
+            return await self.chunks.put(lease, attempt, back)
 
-    async def store_encrypted(
-        self, buffer: Buffer, length: int, cipher: BucketCipher, attempt: bytes, back: bytes
+    async def put(
+        self, lease: Lease, cipher: BucketCipher | None, attempt: bytes, back: bytes
     ) -> StoredChunk:
-        """Encrypt the bytes in a buffer and store them as a chunk. The buffer is given back even after an error. Raises as
-        `Chunks.put`."""
-        try:
-            digest, salt = await self.work(length, partial(cipher.seal, buffer.payload(length)))
-        except BaseException:
-            self.pool.give(buffer)
-            raise
-        return StoredChunk(await self.chunks.put(buffer, length, attempt, back, self.pool.give), digest, salt)
+        """Take over `lease`, and store its data as a chunk. A `cipher` encrypts it in place first."""
+        if cipher is None:
+            name = await self.chunks.put(lease, attempt, back)
+            return StoredChunk(name, name, NO_SALT)
+        digest, salt = await self.work(lease.length, partial(cipher.seal, lease.data))
+        return StoredChunk(await self.chunks.put(lease, attempt, back), digest, salt)
 
     @contextlib.asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
@@ -242,86 +238,53 @@ class Upload:
         """Wait for a turn and a buffer, fill it from `pending` and the body, and start its put. Return False if the
         body has ended. `more`: whether the body may have more bytes than `pending`."""
         async with self._uploads.turn():
-            buffer = await self._pool.take(BUFFER_WAIT_S)
-            self._body.holds_buffer(True)
-            try:
-                return await self._fill(buffer, pending, more)
-            finally:
-                self._body.holds_buffer(False)
+            with await self._pool.take(BUFFER_WAIT_S) as lease:
+                self._body.holds_buffer(True)
+                try:
+                    return await self._fill(lease, pending, more)
+                finally:
+                    self._body.holds_buffer(False)
 
-    async def _fill(self, buffer: Buffer, pending: list[memoryview], more: bool) -> bool:
-        """Fill a buffer from `pending`, then from the body, and start its put once fewer than IN_FLIGHT run; no put if
-        there were no bytes. The buffer is given back in every case. Return False if the body has ended. `more`: whether
-        the body may have more bytes than `pending`."""
+    async def _fill(self, lease: Lease, pending: list[memoryview], more: bool) -> bool:
+        """Fill the buffer, and hand it on to a put once fewer than IN_FLIGHT run; no put if there were no bytes."""
         filled = 0
-        handed_over = False
-        try:
-            target = buffer.payload(self._chunk_bytes)
-            while filled < self._chunk_bytes:
-                if not pending:
-                    more = more and await self._read(pending)
-                    if not more:
-                        break
-                view = pending.pop(0)
-                take = min(len(view), self._chunk_bytes - filled)
-                target[filled : filled + take] = view[:take]
-                filled += take
-                if take < len(view):
-                    pending.insert(0, view[take:])
-                del view
-            if filled:
-                self._size += filled
-                while len(self._tasks) >= IN_FLIGHT:
-                    await self._collect()
-                handed_over = True
-                self._start_put(buffer, filled)
-        finally:
-            if not handed_over:
-                self._pool.give(buffer)
+        target = lease.select(self._chunk_bytes)
+        while filled < self._chunk_bytes:
+            if not pending:
+                more = more and await self._read(pending)
+                if not more:
+                    break
+            view = pending.pop(0)
+            take = min(len(view), self._chunk_bytes - filled)
+            target[filled : filled + take] = view[:take]
+            filled += take
+            if take < len(view):
+                pending.insert(0, view[take:])
+            del view
+        if filled:
+            self._size += filled
+            while len(self._tasks) >= IN_FLIGHT:
+                await self._collect()
+            lease.select(filled)
+            self._start_put(lease)
         return more
 
-    def _start_put(self, buffer: Buffer, length: int) -> None:
-        """Put a chunk in a task of its own. The buffer is given back when both the put and the hash have ended."""
-        hashing = None if self._hash_chunk is None else self._hash_chunk(buffer.payload(length))
-        handed_over = released = False
+    def _start_put(self, lease: Lease) -> None:
+        """Put a chunk in a task of its own, while `hash_chunk` reads it."""
+        hash_chunk, spawn = self._hash_chunk, self._uploads.env.spawn
+        hashing = None if hash_chunk is None else lease.share().during(lambda its: hash_chunk(its.data))
+        self._tasks.append(lease.during(lambda its: spawn(self._put(its, hashing), "chunk put")))
 
-        def release(_: Buffer) -> None:
-            """Give the buffer back to the pool, as soon as `hash_chunk` has finished with it."""
-            nonlocal released
-            # The pool cannot notice this once it has lent the buffer again, and two uploads would then share it.
-            assert not released, "a buffer was released twice"
-            released = True
-            if hashing is None or hashing.done():
-                self._pool.give(buffer)
-            else:
-                hashing.add_done_callback(lambda _: self._pool.give(buffer))
-
-        async def hashed() -> None:
-            """Wait until `hash_chunk`, if there is one, has finished with the buffer."""
-            if hashing is not None:
-                await asyncio.shield(hashing)  # cancelling it would not stop the thread that reads the buffer
-
-        async def put() -> tuple[StoredChunk, int]:
-            """Store the chunk, encrypted if there is a cipher, and wait for its hash. Return the chunk and its length."""
-            nonlocal handed_over
-            uploads, attempt, back = self._uploads, self._attempt, self.back
-            if self._cipher is not None:
-                await hashed()  # encryption overwrites the plain bytes
-                handed_over = True
-                return await uploads.store_encrypted(buffer, length, self._cipher, attempt, back), length
-            handed_over = True
-            name = await uploads.chunks.put(buffer, length, attempt, back, release)
-            await hashed()
-            return StoredChunk(name, name, NO_SALT), length
-
-        def ended(_: asyncio.Task[tuple[StoredChunk, int]]) -> None:
-            """Release the buffer if the task ended before it handed the buffer over, as when it was cancelled."""
-            if not handed_over:
-                release(buffer)
-
-        task = self._uploads.env.spawn(put(), "chunk put")
-        task.add_done_callback(ended)
-        self._tasks.append(task)
+    async def _put(self, lease: Lease, hashing: asyncio.Future[None] | None) -> tuple[StoredChunk, int]:
+        """Return the stored chunk and its length. `hashing` is shielded: cancelling it would end its lease, but not
+        stop the thread that reads the buffer."""
+        length = lease.length
+        if hashing is not None and self._cipher is not None:
+            await asyncio.shield(hashing)  # encryption overwrites the plain bytes
+        chunk = await self._uploads.put(lease, self._cipher, self._attempt, self.back)
+        if hashing is not None:
+            await asyncio.shield(hashing)
+        return chunk, length
 
     async def _collect(self) -> None:
         """Wait for the oldest put, and add its chunk to the ETag and the lists. So the chunks are listed in the order

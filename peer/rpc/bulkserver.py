@@ -12,9 +12,10 @@ import logging
 import socket
 import threading
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Any, Final
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import BufferPool, Lease
 from peer.base.failures import caught
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
@@ -23,8 +24,8 @@ from peer.rpc.bulksocket import LONGEST_S, BulkSocket
 from peer.rpc.hello import Session
 from peer.rpc.stats import Stats
 
-Answer = tuple[tuple[Any, ...], "memoryview | None", "Callable[[], None] | None"]
-Handler = Callable[[str, "list[Any]", "Buffer | None", int], Answer]
+Answer = tuple[tuple[Any, ...], Lease | None]
+Handler = Callable[[str, list[Any], Lease | None], Answer]
 
 MAX_CONNECTIONS: Final = 64
 IDLE_S: Final = 60.0  # longer than clients keep an idle connection
@@ -39,12 +40,10 @@ log = logging.getLogger(__name__)
 
 
 class BulkServer:
-    """Serves `handler(sender_id, header, buffer, length) -> (reply, payload, release)`, see `Handler`.
+    """Serves `handler(sender_id, header, payload) -> (reply, payload)`.
 
-    The handler runs in the connection's thread and may block. The payload of the request is `buffer.payload(length)`,
-    which the handler may use until it returns. The reply's payload, at most a chunk, lies in another buffer. It is
-    sealed and sent, then `release` is called, also when sending failed. If the handler raises an AtollError, the
-    calling peer gets that error.
+    The handler runs in the connection's thread and may block. It may take over the request's payload, and it hands on
+    that of the reply, at most a chunk. If the handler raises an AtollError, the calling peer gets that error.
     """
 
     def __init__(self, handler: Handler, buffers: BufferPool, *, stats: Stats | None = None) -> None:
@@ -123,20 +122,13 @@ class BulkServer:
             raise ProtocolError("a bulk request is not a list")
         CURRENT.set(connection.request_id)  # only for this thread, until the next transfer
         connection.limit(STALL_S, LONGEST_S)
-        buffer: Buffer | None = None
-        try:
-            if size:
-                buffer = self._buffers.take_blocking(BUFFER_WAIT_S)
-                connection.receive_payload(buffer, size, self._opened)
-            reply, payload, release = self._answer(connection.peer_id, header, buffer, size)
-        finally:
-            if buffer is not None:
-                self._buffers.give(buffer)
-        try:
-            connection.send(reply, payload, self.seals)
-        finally:
-            if release is not None:
-                release()
+        with self._buffers.take_blocking(BUFFER_WAIT_S) if size else nullcontext() as lease:
+            if lease is not None:
+                connection.receive_payload(lease.buffer, size, self._opened)
+                lease.select(size)
+            reply, payload = self._answer(connection.peer_id, header, lease)
+        with payload or nullcontext():
+            connection.send(reply, None if payload is None else payload.data, self.seals)
         with self._lock:
             self.stats.bulk_served += 1
             self.stats.bulk_served_in += connection.received
@@ -144,18 +136,17 @@ class BulkServer:
         connection.received = connection.sent = 0
         return not self._closing
 
-    def _answer(self, sender: str, header: list[Any], buffer: Buffer | None, size: int) -> Answer:
-        """Call the handler, and return ((True, reply), payload, release). If it raises, return ((False, description),
-        None, None); an exception that is no AtollError is described as Unavailable."""
+    def _answer(self, sender: str, header: list[Any], lease: Lease | None) -> Answer:
+        """Call the handler, and return ((True, reply), payload), or ((False, description of its error), None)."""
         try:
-            reply, payload, release = self._handler(sender, header, buffer, size)
-            return (True, reply), payload, release
+            reply, payload = self._handler(sender, header, lease)
+            return (True, reply), payload
         except AtollError as e:
-            return (False, frames.describe(e)), None, None
+            return (False, frames.describe(e)), None
         except Exception as e:  # noqa: BLE001 - it is reported there
             caught(f"a bulk request from peer {sender} failed", e)
             error = Unavailable("the peer failed while handling the transfer")
-            return (False, frames.describe(error)), None, None
+            return (False, frames.describe(error)), None
 
     async def close(self) -> None:
         """End every connection, refuse further ones, and wait up to JOIN_S for each thread. Idempotent."""

@@ -136,18 +136,15 @@ class BulkSocket:
         if payload is None or not size:
             self._sock.sendall(head)
             return
-        seal = seals.take_blocking(min(self._limit_s, SEAL_WAIT_S))
-        try:
-            n = self._session.send.seal_into(payload, seal.record)
-            with seal.record[:n] as sealed:
+        with seals.take_blocking(min(self._limit_s, SEAL_WAIT_S)) as seal:
+            n = self._session.send.seal_into(payload, seal.buffer.record)
+            with seal.buffer.record[:n] as sealed:
                 until_s = time.monotonic() + self._whole_s
                 gone = self._sock.sendmsg((head, sealed))
                 if gone < len(head) + n:  # a signal interrupted it, or the other side reads slowly
                     self._send_rest(memoryview(head)[gone:], until_s)
                     self._send_rest(sealed[max(0, gone - len(head)) :], until_s)
             self.sent += n
-        finally:
-            seals.give(seal)
 
     def _send_rest(self, view: memoryview, until_s: float) -> None:
         """Send all of `view`. Raises BlockingIOError once the monotonic clock has passed `until_s`. A receiver that
@@ -196,12 +193,9 @@ class BulkSocket:
             raise ProtocolError(f"a payload of {size} bytes; the buffer holds {into.capacity}")
         with into.payload(size + TAG_BYTES) as view:
             self._fill(view)
-            plain = opened.take_blocking(OPEN_WAIT_S)
-            try:
-                self._session.receive.open_into(view, plain.payload())
-                into.swap(plain)
-            finally:
-                opened.give(plain)
+            with opened.take_blocking(OPEN_WAIT_S) as plain:
+                self._session.receive.open_into(view, plain.buffer.payload())
+                into.swap(plain.buffer)
         self.received += size + TAG_BYTES
 
     def _fill(self, view: memoryview) -> None:

@@ -13,13 +13,14 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError, Future
 from typing import Any, NamedTuple
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.base.failures import FAILURES
 from peer.errors import AtollError, Corrupt, NotFound, ProtocolError
 from peer.replication import fields as f
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK
 from peer.replication.replica import Replica
+from peer.rpc.bulkserver import Answer
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, payload_name
 
@@ -28,8 +29,6 @@ log = logging.getLogger(__name__)
 COMMIT_S = 10.0
 """Seconds that a transfer waits for the commit of a row, or for a newer epoch."""
 BUFFER_S = 5.0
-
-Answer = tuple[tuple[Any, ...], "memoryview | None", "Callable[[], None] | None"]
 
 
 class Put(NamedTuple):
@@ -71,16 +70,17 @@ class BulkService:
         self._files = files
         self._pool = pool
 
-    def handle(self, sender: str, header: list[Any], buffer: Buffer | None, length: int) -> Answer:
-        """Store the chunk of a put, whose `length` bytes are in `buffer`, or read the chunk of a get. Blocks. Return
-        the status, the payload if any, and what to call when the payload has been sent.
+    def handle(self, sender: str, header: list[Any], payload: Lease | None) -> Answer:
+        """Store the chunk of a put, or read the chunk of a get. Blocks. Return the status, and the payload if any.
 
         A `sender` without a member id ("") is refused. So is one that is not in this peer's ring, unless its header
         names a newer epoch. All are refused until this peer is in a ring. A refused or malformed request is answered
         with FAILED. A get raises as `_get`.
         """
         kind = header[0] if header else None
-        log.debug("bulk %s of %d bytes from %s", kind, length, sender or "a stranger")
+        log.debug(
+            "bulk %s of %d bytes from %s", kind, payload.length if payload else 0, sender or "a stranger"
+        )
         epoch = self._replica.epochs.current
         # A sender that is not in this peer's epoch may be a member in a newer one.
         newer = len(header) > 1 and isinstance(header[1], int) and header[1] > self._replica.tag
@@ -89,22 +89,21 @@ class BulkService:
             or epoch is None
             or (sender not in {member.id for member in epoch.everybody} and not newer)
         ):
-            return (FAILED, "AccessDenied", f"{sender or 'a stranger'} is no member of this ring"), None, None
+            return (FAILED, "AccessDenied", f"{sender or 'a stranger'} is no member of this ring"), None
         try:
-            if kind == "put" and buffer is not None:
-                return self._put(sender, _PUT(header), buffer, length), None, None
+            if kind == "put" and payload is not None:
+                return self._put(sender, _PUT(header), payload), None
             if kind == "get":
                 return self._get(_GET(header).name)
         except ProtocolError as error:
             FAILURES.refused(sender, error)
-            return (FAILED, error.code, str(error)), None, None
+            return (FAILED, error.code, str(error)), None
         return (
             (FAILED, "NotImplemented", f"bulk operation {kind!r} is not implemented by this version"),
             None,
-            None,
         )
 
-    def _put(self, sender: str, put: Put, buffer: Buffer, length: int) -> tuple[Any, ...]:
+    def _put(self, sender: str, put: Put, payload: Lease) -> tuple[Any, ...]:
         """Store a chunk that has arrived, and answer when it is durable. If the sender's epoch is newer, try to learn
         it first (MSG-1).
 
@@ -112,7 +111,7 @@ class BulkService:
         for a wrong hash or after COMMIT_S. In the last case the chunk may still be stored.
         """
         tag, name, attempt, back, instead_of = put
-        if payload_name(buffer.payload(length)) != name:
+        if payload_name(payload.data) != name:
             return (FAILED, "Corrupt", "the received bytes do not match the chunk's name")
         if tag > self._replica.tag:
             self._catch_up(tag, sender)
@@ -120,8 +119,7 @@ class BulkService:
             return (ABSTAIN, "its identity is not confirmed yet")
         stored: Future[AtollError | None] = Future()
         self._store.put(
-            buffer,
-            length,
+            payload,
             name,
             attempt,
             back,
@@ -158,27 +156,19 @@ class BulkService:
         """Read and verify a chunk. Answer OK with the payload, MISSING, or FAILED for a damaged copy, which is also
         quarantined. If the chunk has moved, it is read once more; if it has moved again, the answer is MISSING.
 
-        The payload lies in a buffer of the pool, which the answer's callback gives back. Raises Unavailable if no
-        buffer becomes free within BUFFER_S, or descriptors or memory are lacking. Raises Corrupt or Unavailable if the
-        rows cannot be read.
+        Raises Unavailable if no buffer becomes free within BUFFER_S.
         """
-        buffer = self._pool.take_blocking(BUFFER_S)
-        try:
+        with self._pool.take_blocking(BUFFER_S) as lease:
             for _ in range(2):
                 extent = self._store.find(name)
                 if extent is None:
                     break
                 try:
-                    length = self._files.read(extent, name, buffer)
+                    lease.select(self._files.read(extent, name, lease.buffer))
                 except NotFound:
                     continue  # its bytes were moved after its row was read
                 except Corrupt as error:
                     self._loop.call_soon_threadsafe(self._store.quarantine, name, extent)
-                    self._pool.give(buffer)
-                    return (FAILED, "Corrupt", str(error)), None, None
-                return (OK,), buffer.payload(length), lambda: self._pool.give(buffer)
-        except BaseException:
-            self._pool.give(buffer)
-            raise
-        self._pool.give(buffer)
-        return (MISSING,), None, None
+                    return (FAILED, "Corrupt", str(error)), None
+                return (OK,), lease.hand_on()
+        return (MISSING,), None

@@ -1,4 +1,4 @@
-"""Every few seconds: checks whether the disk has room, replaces lost buffers, and returns unused memory to the system."""
+"""Every few seconds: checks whether the disk has room, and returns unused memory to the system."""
 
 from __future__ import annotations
 
@@ -28,26 +28,15 @@ async def do_housekeeping(
 ) -> NoReturn:
     """Every EVERY_S until cancelled, tell `tell_full` whether a disk is full, and return the pools' unused buffers to
     the system. The check (`_is_full`) also restores the ballast and bounds the database's log."""
+    timeouts = 0
     while True:
         tell_full(await asyncio.to_thread(_is_full, directory, rows, files))
         await asyncio.sleep(EVERY_S)
-        replace_lost_buffers(pools)
+        before, timeouts = timeouts, sum(pool.stats.timeouts for pool in pools)
+        if (timeouts > before or FAILURES.latest()) and any(pool.stats.lent for pool in pools):
+            gc.collect()  # a cycle may hold a dropped lease (BUF-2); the search stops the loop, so it needs a reason
         if sum(pool.trim() for pool in pools):
             await asyncio.to_thread(release_heap)
-
-
-def replace_lost_buffers(pools: Sequence[BufferPool]) -> None:
-    """Refill the pools after an exception has kept buffers from coming back (BUF-1), and report that as a fault."""
-    still = [pool for pool in pools if pool.stands_still()]
-    # A traceback holds a lost buffer in a cycle. The search for cycles stops the loop, so it needs a suspicion.
-    if still or (FAILURES.latest() and any(pool.stats.lent for pool in pools)):
-        gc.collect()
-    for pool in pools:
-        try:
-            if lost := pool.replace_lost():
-                raise BufferError(f"{lost} {pool.name} buffers were not given back; new ones replace them")
-        except BufferError as error:
-            FAILURES.caught("buffers were lost", error)
 
 
 def _is_full(directory: DataDir, rows: SqliteRows, files: ChunkFiles) -> bool:

@@ -106,7 +106,7 @@ class DiskThreads:
         try:
             return await asyncio.shield(running)
         except asyncio.CancelledError:
-            while not running.done():  # the thread still uses a buffer that the caller gives back after this
+            while not running.done():  # the thread still uses a buffer, under the caller's lease (BUF-1)
                 with contextlib.suppress(asyncio.CancelledError):
                     await asyncio.wait([running])
             raise

@@ -153,11 +153,8 @@ async def sums_of_span(call: S3Call, found: Found, span: Span, wanted: Iterable[
     """Read a range of an object, and return {algorithm: checksum}. Raises as `Objects.read`."""
     objects, hashers = call.objects, {one.name: one.new() for one in wanted}
     async with aclosing(objects.read(found, span.start, span.stop)) as pieces:
-        async for view, release in pieces:
-            try:
-                await objects.uploads.work(len(view), partial(_update, hashers.values(), view))
-            finally:
-                release()
+        async for piece in pieces:
+            await objects.uploads.work(piece.length, partial(_update, hashers.values(), piece.data))
     return {name: encoded(hasher) for name, hasher in hashers.items()}
 
 

@@ -121,12 +121,7 @@ def test_a_former_owner_stops_deleting_when_the_ring_changes() -> None:
 
 async def keep(store: Store, attempt: bytes, data: bytes = SMALL) -> None:
     """Store the chunk and a reference on this store alone."""
-    buffer = await store.pool.take(1)
-    buffer.payload(len(data))[:] = data
-    stored = store.peer.env.future()
-    store.files.append(buffer, len(data), name_of(data), stored.set_result)
-    extent = await stored
-    store.pool.give(buffer)
+    extent = await store.append(data)
     named = store.peer.env.future()
     store.chunks.store.commit(name_of(data), extent, attempt, KEY, named.set_result)
     assert await named is None

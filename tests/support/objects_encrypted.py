@@ -46,9 +46,8 @@ class Encrypted:
         found = await objects.find(bucket, key, version=version)
         pieces = objects.read(found, start, found.head.size if stop is None else stop)
         got = b""
-        async for view, release in pieces:
-            got += view
-            release()
+        async for piece in pieces:
+            got += piece.data
         return got
 
     def on_disks(self, *texts: bytes) -> int:

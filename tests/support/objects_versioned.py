@@ -43,9 +43,8 @@ class Versioned:
         except NotFound:
             return None
         content = b""
-        async for part, release in objects.read(found, 0, found.head.size):
-            content += bytes(part)
-            release()
+        async for piece in objects.read(found, 0, found.head.size):
+            content += bytes(piece.data)
         return content
 
     async def rows(self) -> list[Head]:

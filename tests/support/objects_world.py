@@ -36,6 +36,5 @@ MANIFESTED = b"".join(b"%07d " % number for number in range(65 * 64 * 1024 // 8 
 
 
 async def whole(objects: Objects, found: Found) -> AsyncIterator[bytes]:
-    async for part, release in objects.read(found, 0, found.head.size):
-        yield bytes(part)
-        release()
+    async for piece in objects.read(found, 0, found.head.size):
+        yield bytes(piece.data)

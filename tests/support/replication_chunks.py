@@ -15,7 +15,7 @@ from typing import Annotated, Any, NamedTuple
 import pytest
 from blake3 import blake3
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.errors import AtollError, Corrupt, Full, NotFound
 from peer.replication import fields
 from peer.replication.chunks.coordinator import Chunks
@@ -26,6 +26,7 @@ from peer.replication.hints import Hints
 from peer.replication.messages import ABSTAIN, DECODERS, FAILED, MISSING, OK
 from peer.rpc.bulksocket import LONGEST_S
 from peer.storage.records import Extent
+from tests.support.pools import OverwritingPool
 from tests.support.replication_world import POWER, Peer, Scenario, World, simulate
 from tests.support.waiting import until
 from tools.sim.bulk import Transfer
@@ -244,33 +245,28 @@ class SimBulk:
             await replica.epochs.catch_up(tag)
         if not replica.identity.confirmed:
             return reply(((ABSTAIN, "its identity is not confirmed yet"), None))
-        buffer = store.replica_pool.try_take()
-        assert buffer is not None
-        buffer.payload(len(data))[:] = data
-
-        return store.chunks.store.put(
-            buffer, len(data), name, attempt, back, lambda error: reply((answer_to(error), None)),
-            instead_of="".join(instead_of), tag=tag, release=store.replica_pool.give,
-        )  # fmt: skip
+        with store.replica_pool.take_blocking(0) as lease:
+            lease.fill(data)
+            return store.chunks.store.put(
+                lease, name, attempt, back, lambda error: reply((answer_to(error), None)),
+                instead_of="".join(instead_of), tag=tag,
+            )  # fmt: skip
 
     def _get(self, name: bytes, reply: Callable[[Any], None]) -> None:
         store = self._store
         extent = store.chunks.store.find(name)
         if extent is None:
             return reply(((MISSING,), None))
-        buffer = store.replica_pool.try_take()
-        assert buffer is not None
 
-        def read(result: int | AtollError) -> None:
-            data = bytes(buffer.payload(result)) if isinstance(result, int) else None
-            store.replica_pool.give(buffer)
-            if data is not None:
-                return reply(((OK,), store.garble(data)))
+        def read(lease: Lease, result: int | AtollError) -> None:
+            if isinstance(result, int):
+                return reply(((OK,), store.garble(bytes(lease.select(result)))))
             if isinstance(result, Corrupt):
                 store.chunks.store.quarantine(name, extent)
             return reply(((FAILED, "Corrupt", "damaged here"), None))
 
-        return store.files.read(extent, name, buffer, read)
+        with store.replica_pool.take_blocking(0) as lease:
+            return store.files.read(extent, name, lease.buffer, lease.until(read))
 
 
 class Store:
@@ -280,7 +276,7 @@ class Store:
         self.peer = peer
         self.files = MemoryFiles(peer)
         self.rows = WatchedRows(peer.rows, self.files)
-        self.pool = BufferPool(POOL, name="client", chunk_bytes=CHUNK_BYTES)
+        self.pool = OverwritingPool(POOL, name="client", chunk_bytes=CHUNK_BYTES)
         self.replica_pool = BufferPool(POOL * 4, name="replica", chunk_bytes=CHUNK_BYTES)
         self.bulk = SimBulk(self)
         self.garble: Callable[[bytes], bytes] = bytes
@@ -288,19 +284,24 @@ class Store:
         store = ChunkStore(peer.env, self.rows, self.files, peer.replica, self.replica_pool, hints)
         self.chunks = Chunks(peer.env, peer.replica, store, self.bulk, self.pool, self.replica_pool)
         peer.replica.serve(Bulk, self.bulk.serve, votes=False)
-        self.released = 0
 
-    async def put(self, data: bytes, attempt: bytes = b"attempt1") -> bytes:
+    async def put(self, data: bytes, attempt: bytes = b"attempt1", back: bytes = b"back") -> bytes:
         """Store the bytes as one chunk; return its name. The buffer is overwritten as soon as it is released."""
-        buffer = await self.pool.take(30)
-        buffer.payload(len(data))[:] = data
-        return await self.chunks.put(buffer, len(data), attempt, b"back", self._release)
+        with await self.pool.take(30) as lease:
+            lease.fill(data)
+            return await self.chunks.put(lease, attempt, back)
 
     async def get(self, name: bytes) -> bytes:
-        buffer, length = await self.chunks.get(name)
-        data = bytes(buffer.payload(length))
-        self.pool.give(buffer)
-        return data
+        return await self.chunks.load(name)
+
+    async def append(self, data: bytes) -> Extent:
+        """Write the bytes to this store's files, without a row."""
+        written = self.peer.env.future()
+        with await self.pool.take(1) as lease:
+            lease.fill(data)
+            self.files.append(lease.buffer, len(data), name_of(data), written.set_result)
+            extent: Extent = await written
+        return extent
 
     def holds(self, name: bytes) -> bool:
         """Whether a live row on the disk names intact bytes."""
@@ -320,11 +321,10 @@ class Store:
     def lent(self) -> int:
         return self.pool.stats.lent + self.replica_pool.stats.lent
 
-    def _release(self, buffer: Buffer) -> None:
-        """Overwrite a released buffer before it returns to the pool, so that a later use of it is noticed."""
-        self.released += 1
-        buffer.payload(64)[:] = b"\xee" * 64
-        self.pool.give(buffer)
+    @property
+    def released(self) -> int:
+        """How often a buffer has returned to the pool for clients."""
+        return self.pool.returned
 
 
 def holding(stores: tuple[Store, ...], data: bytes) -> int:

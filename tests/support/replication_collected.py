@@ -45,9 +45,7 @@ class Collected:
 
     async def put(self, data: bytes, attempt: bytes, back: bytes = KEY) -> bytes:
         """Store a chunk under an attempt that no head names yet."""
-        buffer = await self.store.pool.take(30)
-        buffer.payload(len(data))[:] = data
-        return await self.store.chunks.put(buffer, len(data), attempt, back, self.store.pool.give)
+        return await self.store.put(data, attempt, back)
 
     async def name(self, attempt: bytes | None, key: bytes = KEY) -> bytes | None:
         """Have a head name this attempt. Return the attempt that it named before."""

@@ -8,7 +8,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, Full
 from peer.rpc.bulkclient import BulkClient
@@ -60,6 +60,7 @@ class Peer:
         self.bulk_server = BulkServer(self.serve, self.replica_buffers, stats=self.stats)
         self.gate = threading.Event()
         self.hanging = 0
+        self.sending = Lease(memoryview(b""))  # the payload of the latest answer
         self.exchange = Exchange(lambda: self.hello, key, self.gossip, stats=self.stats)
         self.services: dict[str, Service] = {
             "calls": self.peers,
@@ -94,20 +95,21 @@ class Peer:
             case "unpackable":
                 reply((object(),))
 
-    def serve(self, sender: str, header: list[Any], buffer: Buffer | None, length: int) -> Answer:
+    def serve(self, sender: str, header: list[Any], lease: Lease | None) -> Answer:
         """Answer a transfer: ["put"] stores the payload, ["get", i] returns it, ["hang"] waits for `gate`."""
         self.for_requests.append(CURRENT.get())
         match header[0]:
             case "put":
-                assert buffer is not None
-                self.stored.append(bytes(buffer.payload(length)))
-                return (sender, length), None, None
+                assert lease is not None
+                self.stored.append(bytes(lease.data))
+                return (sender, lease.length), None
             case "get":
-                return ("here",), memoryview(self.stored[header[1]]), lambda: self.stored.append(b"released")
+                self.sending = Lease(memoryview(self.stored[header[1]]))
+                return ("here",), self.sending
             case "hang":
                 self.hanging += 1
                 self.gate.wait(10)
-                return ("late",), None, None
+                return ("late",), None
             case "full":
                 raise Full("no room")
         raise RuntimeError("a bug in the bulk handler")

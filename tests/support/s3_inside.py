@@ -129,7 +129,7 @@ class Inside:
     def close(self) -> None:
         """Stop the peer. Fail if one of its tasks has failed."""
         self.loop.run(asyncio.sleep(0))
-        assert self.world.failures == []
+        assert self.world.failures == [] and not self.objects.pool.dropped
 
     def run(self, work: Any) -> Any:
         with as_system():

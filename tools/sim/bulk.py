@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.errors import AtollError, NotFound, Unavailable
 from peer.replication import fields
 from peer.replication.chunks.store import ChunkStore
@@ -88,16 +88,14 @@ class SimBulk:
         name = message.name
         if store.find(name) is None:
             return reply((MISSING,))
-        buffer = self._pool.try_take()
-        if buffer is None:
+        lease = self._pool.try_take()
+        if lease is None:
             return reply((FAILED, "ServiceUnavailable", "no buffer is free"))
 
-        def read(result: int | AtollError) -> None:
-            """Give the buffer back and reply. `result` is the chunk's length, or the error of the read."""
-            data = bytes(buffer.payload(result)) if isinstance(result, int) else b""
-            self._pool.give(buffer)
+        def read(lease: Lease, result: int | AtollError) -> None:
             if isinstance(result, int):
-                return reply((OK, data))
+                return reply((OK, bytes(lease.select(result))))
             return reply((MISSING,) if isinstance(result, NotFound) else (FAILED, "Corrupt", "damaged here"))
 
-        return store.read(name, buffer, read)
+        with lease:
+            return store.read(name, lease, read)

@@ -59,7 +59,7 @@ class Ending:
         except AtollError as error:
             return [f"a manifest cannot be read: {error}"]
         for peer in self._cluster.peers:
-            wrong += self._chunks(peer, store, wanted) + self._left(peer)
+            wrong += self._chunks(peer, store, wanted) + self._left(peer, self._stores[peer.name])
         return wrong or self._digests(members) or self._sums(members) or await self._usage(store)
 
     def _members(self) -> list[SimPeer]:
@@ -146,11 +146,12 @@ class Ending:
         return wrong
 
     @staticmethod
-    def _left(peer: SimPeer) -> list[str]:
-        """One message if tombstones are left on the peer, and one if hints are."""
+    def _left(peer: SimPeer, store: Store) -> list[str]:
+        """One message each if tombstones, hints or lost buffers are left on the peer."""
         tables = peer.disk.tables
         stones = sum(is_tombstone(decode_row(key, row).value) for key, row in tables["rows"].items())
-        found = ((stones, "tombstones"), (len(tables["hints"]), "hints"))
+        dropped = sum(pool.dropped for pool in store.pools) if peer.env is not None else 0
+        found = ((stones, "tombstones"), (len(tables["hints"]), "hints"), (dropped, "dropped leases"))
         return [f"{peer.name} has {count} {what}" for count, what in found if count]
 
     def _rows(self, newest: Epoch) -> list[str]:

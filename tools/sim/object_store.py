@@ -64,6 +64,7 @@ class Store:
         self.files = SimExtents(peer, [extent for _, extent in named])
         self.pool = BufferPool(16, name="client", chunk_bytes=4096)
         replica_pool = BufferPool(64, name="replica", chunk_bytes=4096)
+        self.pools = self.pool, replica_pool
         bulk = SimBulk(peer, replica_pool)
         unsafe, hints = options.unsafe, Hints(env, rows, 1 << 40)
         peer.hints = hints

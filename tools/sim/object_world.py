@@ -430,9 +430,9 @@ class ObjectWorld:
         slowly."""
         slow_s = 3.0 * self.rng.random() if self.rng.random() < 0.1 else 0.0
         data = bytearray()
-        async for view, release in store.objects.read(found, 0, found.head.size):
-            data += view
-            release()
+        async for piece in store.objects.read(found, 0, found.head.size):
+            data += piece.data
+            piece.release()
             if slow_s:
                 await store.peer.env.sleep(min(slow_s, 1.0))  # type: ignore[union-attr]
                 slow_s = max(0.0, slow_s - 1.0)

@@ -15,7 +15,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Sequence
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import BufferPool, Lease
 from peer.errors import AtollError, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.get import HEDGE_READ_S, Get
@@ -58,41 +58,29 @@ class Chunks:
         ring.serve(messages.AddRefs, store.on_add_refs)
         ring.serve(messages.StoreChunk, store.on_store)
 
-    async def put(
-        self, buffer: Buffer, length: int, attempt: bytes, back: bytes, release: Callable[[Buffer], None],
-    ) -> bytes:  # fmt: skip
-        """Store `buffer.payload(length)`, and return its name once a majority of the copies is durable, each on a
-        different peer: an owner, or a fallback that has a durable hint for the owner for which it stands in.
+    async def put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
+        """Take over `lease`, store its data, and return the chunk's name once a majority of the copies is durable, each
+        on a different peer: an owner, or a fallback that has a durable hint for the owner for which it stands in.
 
         `attempt` identifies the put of an object for which the chunk is stored. `back` is the row key of the head that
         will name the attempt. Both are stored in the chunk's reference.
 
-        `release(buffer)` is called exactly once, when the buffer is no longer used, which may be after the return. Bulk
+        The buffer may stay in use after the return. Bulk
         transfers to other peers are cancelled within about a second after the majority was reached; a write to this
         peer's own disk is not. For each owner that did not take the chunk a hint is kept, within the limits of HINT-3.
         Raises Unavailable or Full; copies that were made are then garbage, which is collected later.
         """
         self.counts["puts"] += 1
         named = self._env.future()
-
-        def hashed(name: bytes) -> None:
-            """Pass the chunk's name to the waiting put; if that was cancelled, release the buffer."""
-            if named.cancelled():
-                release(buffer)
-            else:
-                named.set_result(name)
-
-        self.store.name_of(buffer, length, hashed)
+        self.store.name_of(
+            lease.buffer, lease.length, lease.share().until(lambda _, it: named.set_result(it))
+        )
         try:
             async with contextlib.nullcontext() if named.done() else asyncio.timeout(HASH_S):
                 name: bytes = await named
-        except BaseException as error:
-            if named.done() and not named.cancelled():  # after a cancelled wait, `hashed` releases it
-                release(buffer)
-            if isinstance(error, TimeoutError):
-                raise Unavailable(f"this peer did not hash a chunk within {HASH_S:g} s; try again") from None
-            raise
-        await Put(self._shared, name, attempt, back, buffer, length, release).run()
+        except TimeoutError:
+            raise Unavailable(f"this peer did not hash a chunk within {HASH_S:g} s; try again") from None
+        await Put(self._shared, name, attempt, back).run(lease)
         return name
 
     async def refer(self, name: bytes, attempt: bytes, back: bytes) -> None:
@@ -106,8 +94,8 @@ class Chunks:
         try:
             await Put(self._shared, name, attempt, back).run()
         except AtollError:
-            buffer, length = await self.get(name)
-            await Put(self._shared, name, attempt, back, buffer, length, self.give).run()
+            with await self.get(name) as lease:
+                await Put(self._shared, name, attempt, back).run(lease)
 
     async def refer_all(self, names: Sequence[bytes], attempt: bytes, back: bytes) -> None:
         """Add a reference of `attempt` to each of these stored chunks, and return once each is durable on a majority.
@@ -125,9 +113,8 @@ class Chunks:
         for name in names:
             await self.refer(name, attempt, back)
 
-    async def get(self, name: bytes) -> tuple[Buffer, int]:
-        """Return a buffer with the verified chunk, and the chunk's length. The caller must return the buffer with
-        `give`.
+    async def get(self, name: bytes) -> Lease:
+        """Return a lease on the verified chunk.
 
         The owners are asked one after the other, in the order of `Cluster.prefer`, then former owners and fallbacks. If
         all prove to lack a good copy, all other members follow (CHUNK-4). If one is late, the next is asked as well (a
@@ -135,46 +122,33 @@ class Chunks:
         After a success, owners that proved to lack a good copy are told to fetch one (read repair).
         """
         self.counts["gets"] += 1
-        get = Get(self._shared, name, self._places(name), self._pool, HEDGE_READ_S)
-        found = await get.run()
-        if get.failures:
-            self._repair_after(get)
-        return found
+        return await self._found(Get(self._shared, name, self._places(name), self._pool, HEDGE_READ_S))
 
     async def load(self, name: bytes) -> bytes:
-        """Return a copy of a chunk's verified bytes, for manifests. Raises as `get`."""
-        buffer, length = await self.get(name)
-        data = bytes(buffer.payload(length))
-        self.give(buffer)
-        return data
+        """Return a copy of a chunk's verified bytes, for manifests."""
+        with await self.get(name) as lease:
+            return bytes(lease.data)
 
-    async def pull(self, name: bytes, also: Sequence[str] = ()) -> tuple[Buffer, int]:
-        """Fetch a chunk that this peer lacks, for a repair. Return a buffer with the verified bytes, and their length;
-        nothing is stored here. The buffer is one for replicas: return it with `give_pulled`.
+    async def pull(self, name: bytes, also: Sequence[str] = ()) -> Lease:
+        """Fetch a chunk that this peer lacks, for a repair, into a buffer for replicas. Nothing is stored here.
 
         The other owners are asked in turn, then former owners, fallbacks and the members in `also`. This peer's own
         store is tried only in the final search of all members (CHUNK-4). Errors and read repair are those of `get`.
         Repairs do not hedge: no client is waiting, and a second request would add load.
         """
         places = [member for member in self._places(name, also) if member != self._me]
-        get = Get(self._shared, name, places, self._replica_pool, None)
-        found = await get.run()
-        if get.failures:
-            self._repair_after(get)
-        return found
+        return await self._found(Get(self._shared, name, places, self._replica_pool, None))
+
+    async def _found(self, get: Get) -> Lease:
+        with await get.run() as lease:
+            if get.failures:
+                self._repair_after(get)
+            return lease.hand_on()
 
     def _places(self, name: bytes, also: Sequence[str] = ()) -> list[str]:
         """The members to ask for a chunk, each once, in this order: owners, former owners, fallbacks, `also`."""
         order = self._ring.places_of(name)
         return order + [m for m in dict.fromkeys((*self.fallbacks_of(name), *also)) if m not in order]
-
-    def give(self, buffer: Buffer) -> None:
-        """Return the buffer of a `get`."""
-        self._pool.give(buffer)
-
-    def give_pulled(self, buffer: Buffer) -> None:
-        """Return the buffer of a `pull`."""
-        self._replica_pool.give(buffer)
 
     # --- copies that a read found missing or damaged
 

@@ -10,9 +10,11 @@ CHUNK-4  A chunk counts as lost only when every member of the ring has said that
 
 from __future__ import annotations
 
+from contextlib import ExitStack
+from functools import partial
 from typing import Any
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import BufferPool, Lease
 from peer.errors import AtollError, Corrupt, NotFound, Refused, Unavailable
 from peer.replication.chunks.shared import Shared, error_of, has_none, silent_ones, summary_of
 from peer.replication.env import Cancellable
@@ -52,27 +54,24 @@ class Get:
         self._running: list[Cancellable] = []
         self._timer: Cancellable | None = None
         self._asked_all = False
+        self._held = ExitStack()  # holds the lease of the result until `run` resumes
 
-    async def run(self) -> tuple[Buffer, int]:
-        """Return a buffer with the chunk, which the caller must return to the pool, and the chunk's length. Raises
-        Corrupt if the chunk is lost (CHUNK-4), and Unavailable for other failures."""
+    async def run(self) -> Lease:
+        """Return a lease on the chunk. Raises Corrupt if the chunk is lost (CHUNK-4), else Unavailable."""
         watch = Watchdog(self._shared.heard, lambda: self._pending, self._waits_for_owners, self._give_up)
-        try:
-            await self._next()
-            result: tuple[Buffer, int] | None = await self._future
-        except BaseException:
-            if self._future.done() and not self._future.cancelled() and self._future.result():
-                self._pool.give(self._future.result()[0])
-            self._future.cancel()
-            raise
-        finally:
-            watch.end()
-            if self._timer is not None:
-                self._timer.cancel()
-            if self._pending:  # each has a buffer
-                self._shared.env.call_later(OVERTAKEN_S, self._cut)
-        if result is not None:
-            return result
+        with self._held:
+            try:
+                await self._next()
+                found: Lease | None = await self._future
+            finally:
+                self._future.cancel()
+                watch.end()
+                if self._timer is not None:
+                    self._timer.cancel()
+                if self._pending:  # each has a buffer
+                    self._shared.env.call_later(OVERTAKEN_S, self._cut)
+            if found is not None:
+                return found.hand_on()
         if all(isinstance(error, NotFound) for _, error in self.failures):
             name = self.name.hex()
             raise Corrupt(f"chunk {name} is on none of its owners: data is lost unless a peer returns")
@@ -87,74 +86,65 @@ class Get:
         self._left += 1
         member = self._places.pop(0)
         try:
-            buffer = await self._pool.take(TAKE_S)
+            lease = await self._pool.take(TAKE_S)
         except AtollError as error:
             self._failed(member, error)
             return
-        if self._future.done():
-            self._left -= 1
-            self._pool.give(buffer)
-            return
-        if self._timer is not None:
-            self._timer.cancel()
-        if self._places and self._hedge_s is not None:
-            self._timer = self._shared.env.call_later(self._hedge_s, lambda: self._hedge(member))
-        self._pending.add(member)
-        if member == self._shared.me:
-            self._read(member, buffer)
-        else:
-            self._fetch(member, buffer)
+        with lease:
+            if self._future.done():
+                self._left -= 1
+                return
+            if self._timer is not None:
+                self._timer.cancel()
+            if self._places and self._hedge_s is not None:
+                self._timer = self._shared.env.call_later(self._hedge_s, lambda: self._hedge(member))
+            self._pending.add(member)
+            if member == self._shared.me:
+                self._shared.store.read(self.name, lease, partial(self._got, member))
+            else:
+                self._fetch(member, lease)
 
-    def _read(self, me: str, buffer: Buffer) -> None:
-        """Read the chunk from this peer's own disk. A damaged copy is quarantined."""
-
-        def read(result: int | AtollError) -> None:
-            """Pass the read's result to `_got`, and count a Corrupt error."""
-            if isinstance(result, Corrupt):
-                self._shared.counts["corrupt"] += 1
-            self._got(me, buffer, result)
-
-        self._shared.store.read(self.name, buffer, read)
-
-    def _fetch(self, member: str, buffer: Buffer) -> None:
+    def _fetch(self, member: str, lease: Lease) -> None:
         """Fetch the chunk from another member by bulk transfer, and verify it here."""
         shared = self._shared
         shared.counts["remote_gets"] += 1
 
-        def received(result: Any) -> None:
-            """Hash the received bytes to verify them; pass an error or a refusal to `_got`."""
+        def received(lease: Lease, result: Any) -> None:
             if isinstance(result, AtollError):
-                return self._got(member, buffer, result)
+                return self._got(member, lease, result)
             reply, length = result
             if reply[0] != OK:
-                return self._got(member, buffer, error_of(reply) or Refused("refused"))
+                return self._got(member, lease, error_of(reply) or Refused("refused"))
 
-            def named(name: bytes) -> None:
-                """Pass the length to `_got` if the bytes' hash is the chunk's name, else Corrupt."""
+            def named(lease: Lease, name: bytes) -> None:
                 good = name == self.name
                 if not good:
                     shared.counts["corrupt"] += 1
                 self._got(
-                    member, buffer, length if good else Corrupt(f"{member} sent bytes that are not the chunk")
+                    member, lease, length if good else Corrupt(f"{member} sent bytes that are not the chunk")
                 )
 
-            return shared.store.name_of(buffer, length, named)
+            return shared.store.name_of(lease.buffer, length, lease.until(named))
 
         header = ("get", shared.ring.tag, self.name)
-        self._running.append(shared.bulk.call(member, header, None, buffer, READ_S, received))
+        self._running.append(
+            shared.bulk.call(member, header, None, lease.buffer, READ_S, lease.until(received))
+        )
 
-    def _got(self, member: str, buffer: Buffer, result: int | AtollError) -> None:
-        """Handle a member's result: the length of the chunk in `buffer`, or an error. The first success ends the get
-        with this buffer. In all other cases the buffer is returned to the pool."""
+    def _got(self, member: str, lease: Lease, result: int | AtollError) -> None:
+        """Handle a member's result: the chunk's length, or an error. The first success ends the get, which takes over
+        its lease."""
         self._pending.discard(member)
         if isinstance(result, int):
             self._shared.heard.note(member)
+        elif isinstance(result, Corrupt) and member == self._shared.me:
+            self._shared.counts["corrupt"] += 1
         if isinstance(result, int) and not self._future.done():
             self._left -= 1
             self.source = member
-            self._future.set_result((buffer, result))
+            lease.select(result)
+            self._future.set_result(self._held.enter_context(lease.hand_on()))
             return
-        self._pool.give(buffer)
         if isinstance(result, AtollError):
             self._failed(member, result)
         else:

@@ -12,10 +12,10 @@ by bulk transfer.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Any
 
-from peer.base.buffers import Buffer
+from peer.base.buffers import Lease
 from peer.errors import AtollError, Corrupt, Full, NotFound, Unavailable
 from peer.replication.chunks.shared import Shared, error_of, silent_ones, summary_of
 from peer.replication.chunks.store import SMALL_BYTES
@@ -39,28 +39,24 @@ DEGRADED_FALLBACK_S = 0.3
 
 
 class Put:
-    """Stores one chunk on its owners. Without a buffer it only adds references: then a majority of the owners must hold
+    """Stores one chunk on its owners. Without a lease it only adds references: then a majority of the owners must hold
     the bytes already, and no fallback stands in for an owner."""
 
-    def __init__(
-        self, shared: Shared, name: bytes, attempt: bytes, back: bytes, buffer: Buffer | None = None, length: int = 0,
-        release: Callable[[Buffer], None] | None = None,
-    ) -> None:  # fmt: skip
-        """`attempt` and `back` are the chunk's reference (`Chunks.put`). `release(buffer)` is called once, when the
-        buffer is no longer used."""
+    def __init__(self, shared: Shared, name: bytes, attempt: bytes, back: bytes) -> None:
+        """`attempt` and `back` are the chunk's reference (`Chunks.put`)."""
         self._shared = shared
         self._ring = shared.ring
         self._name = name
         self._attempt = attempt
         self._back = back
-        self._buffer = buffer
-        self._length = length
-        self._release = release
-        self._users = 0  # transfers that read the buffer, or may need it later
-        self._released = False
+        self._lease: Lease | None = None
+        self._length = 0
+        self._users = (
+            0  # transfers that read the buffer, or may need it later; each reader has its own lease, too
+        )
         self._copy = b""  # a copy of the bytes, if they are sent in messages
         self._owners = shared.owners_of(name)
-        self._fallbacks = list(shared.fallbacks_of(name)) if buffer is not None else []  # not asked yet
+        self._fallbacks: list[str] = []  # not asked yet
         self._need = len(self._owners) // 2 + 1
         self._filled: set[str] = set()  # slots
         self._failed: set[str] = set()  # slots whose owner did not take the chunk
@@ -74,9 +70,16 @@ class Put:
         self._cut = False
         self._began_s = shared.env.now()
 
-    async def run(self) -> None:
-        """Return once a majority of the slots, one for each owner, is filled by the owner or a fallback; other transfers
-        continue for a moment. Without a majority, raises Full if any owner or fallback had no room, else Unavailable."""
+    async def run(self, lease: Lease | None = None) -> None:
+        """Take over `lease`, and return once a majority of the slots is filled; other transfers continue for a moment.
+        Without a majority, raises Full if any owner or fallback had no room, else Unavailable."""
+        with lease or nullcontext():
+            if lease is not None:
+                self._lease, self._length = lease, lease.length
+                self._fallbacks += self._shared.fallbacks_of(self._name)
+            await self._run()
+
+    async def _run(self) -> None:
         shared, ring = self._shared, self._ring
         self._begin()
         timers = []
@@ -100,6 +103,8 @@ class Put:
             if self._pending:
                 known = self._silent.issuperset(self._pending)
                 shared.env.call_later(SILENT_STRAGGLE_S if known else STRAGGLE_S, self._cut_stragglers)
+                if self._lease is not None and self._lease.held:
+                    self._lease = self._lease.hand_on()  # to the stragglers, until they are cut
         if any(isinstance(error, Full) for _, error in self._failures):
             raise Full("too many owners of this chunk have a full disk; free space or add a peer")
         why = summary_of(self._failures)
@@ -113,8 +118,8 @@ class Put:
         back if the peer is degraded and the other owners suffice (`_can_be_spared`)."""
         shared, ring = self._shared, self._ring
         self._silent = {o for o in self._owners if o != shared.me and shared.stragglers.avoided(o)}
-        ask_first = self._buffer is None or shared.me not in self._owners or self._is_here()
-        can_pass = bool(self._fallbacks) or self._buffer is None
+        ask_first = self._lease is None or shared.me not in self._owners or self._is_here()
+        can_pass = bool(self._fallbacks) or self._lease is None
         self._users += 1  # until all owners are asked: one that fails at once must not release the buffer
         for owner in self._owners:
             self._pending[owner] = owner
@@ -165,45 +170,45 @@ class Put:
 
     def _send_bytes(self, member: str) -> None:
         """Store the bytes on a member, by the cheapest way. If this put has no bytes, the member counts as failed."""
-        buffer = self._buffer
-        if buffer is None:
+        lease = self._lease
+        if lease is None:
             self._answered(member, NotFound("it does not hold the chunk"))
         elif member == self._shared.me:
-            self._store(member, buffer)
+            self._store(member, lease)
         elif self._length <= SMALL_BYTES:
-            self._message(member, buffer)
+            self._message(member, lease)
         else:
-            self._transfer(member, buffer)
+            self._transfer(member, lease)
 
-    def _store(self, me: str, buffer: Buffer) -> None:
+    def _store(self, me: str, lease: Lease) -> None:
         """Store the chunk on this peer's own disk."""
         self._users += 1
-        self._shared.store.put(
-            buffer, self._length, self._name, self._attempt, self._back, lambda error: self._answered(me, error),
-            instead_of="".join(self._for_owner(me)), release=self._end_use,
-        )  # fmt: skip
+        with lease.share() as shared:
+            self._shared.store.put(
+                shared, self._name, self._attempt, self._back, lambda error: self._answered(me, error),
+                instead_of="".join(self._for_owner(me)), written=self._end_use,
+            )  # fmt: skip
 
-    def _message(self, member: str, buffer: Buffer) -> None:
+    def _message(self, member: str, lease: Lease) -> None:
         """Send a small chunk in a message. The bytes are copied once for all members."""
         if not self._copy:
-            self._copy = bytes(buffer.payload(self._length))
+            self._copy = bytes(lease.data)
         head = (STORE_CHUNK, self._ring.tag, self._name, self._attempt, self._back, self._copy)
         self._ring.send(
             member, head + self._for_owner(member), CALL_S, lambda reply: self._answered(member, error_of(reply))
         )  # fmt: skip
 
-    def _transfer(self, member: str, buffer: Buffer) -> None:
+    def _transfer(self, member: str, lease: Lease) -> None:
         """Send a larger chunk from the buffer, by bulk transfer."""
         self._users += 1
         header = ("put", self._ring.tag, self._name, self._attempt, self._back, *self._for_owner(member))
 
-        def sent(result: Any) -> None:
-            """Note the transfer's result, and end its use of the buffer."""
+        def sent(_: Lease, result: Any) -> None:
             self._answered(member, error_of(result if isinstance(result, AtollError) else result[0]))
             self._end_use()
 
-        payload = buffer.payload(self._length)
-        self._running.append(self._shared.bulk.call(member, header, payload, None, SEND_S, sent))
+        call = self._shared.bulk.call
+        self._running.append(call(member, header, lease.data, None, SEND_S, lease.share().until(sent)))
 
     # --- their answers
 
@@ -260,7 +265,7 @@ class Put:
         """Ask another fallback, if possible one that is alive and not degraded, to keep the copy of the owner `slot`.
         Return False if there is none, the put's transfers were cancelled, or the bytes are no longer available."""
         able = self._fallbacks
-        if self._released:  # the buffer is gone; the copy for messages may be left
+        if self._lease is None or not self._lease.held:  # the copy for messages may be left
             able = [member for member in self._fallbacks if self._copy and member != self._shared.me]
         if not able or self._cut:
             return False
@@ -313,18 +318,21 @@ class Put:
 
     # --- the end of the buffer's use
 
-    def _end_use(self, _: Buffer | None = None) -> None:
-        """Note that one user of the buffer has ended. The last one releases the buffer."""
+    def _end_use(self) -> None:
         self._users -= 1
-        if self._users == 0 and not self._released:
-            self._released = True
-            if self._buffer is not None and self._release is not None:
-                self._release(self._buffer)
+        if self._users == 0:
+            self._release()
+
+    def _release(self) -> None:
+        """End the put's own lease, as no further member will be sent bytes from the buffer."""
+        if self._lease is not None and self._lease.held:
+            self._lease.release()
 
     def _cut_stragglers(self) -> None:
         """Cancel the bulk transfers that still run some time after the put has ended, and send no further bytes. Only a
         write to this peer's own disk may then keep the buffer. Members that have not answered and made no progress for
         STRAGGLE_S / 2 count as stragglers for later puts."""
+        self._release()
         self._cut = True
         for member in sorted(self._pending):
             if self._shared.heard.silent_s(member, self._began_s) >= STRAGGLE_S / 2:
@@ -332,6 +340,4 @@ class Put:
         if self._pending:
             for one in self._running:
                 one.cancel()
-            asking, self._asking = self._asking, set()
-            for _ in asking:
-                self._end_use()
+            self._asking.clear()

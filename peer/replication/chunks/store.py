@@ -28,7 +28,7 @@ from typing import Any, Protocol
 
 from blake3 import blake3
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import Buffer, BufferPool, Lease
 from peer.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.replication import messages
 from peer.replication.chunks.rows import (
@@ -151,10 +151,10 @@ class ChunkStore:
     # --- storing a chunk
 
     def put(
-        self, buffer: Buffer, length: int, name: bytes, attempt: bytes, back: bytes, done: Ended, *, instead_of: str = "",
-        tag: int | None = None, release: Callable[[Buffer], None] | None = None, append: Append | None = None,
+        self, lease: Lease, name: bytes, attempt: bytes, back: bytes, done: Ended, *, instead_of: str = "",
+        tag: int | None = None, written: Callable[[], None] = lambda: None, append: Append | None = None,
     ) -> None:  # fmt: skip
-        """Store the chunk in `buffer.payload(length)`, whose BLAKE3 is `name`, with a reference to it.
+        """Take over `lease` and store its data, whose BLAKE3 is `name`, as a chunk with a reference to it.
 
         1. The bytes are appended to a segment, as an extent of their own, and synced.
         2. The chunk's row, which names the extent, and the reference row commit in one transaction (CHUNK-1). If this
@@ -162,8 +162,8 @@ class ChunkStore:
         3. `done(None)` is called when both are durable, or `done(error)` if nothing was stored; then the extent is
            released. Errors: Full, ReadOnly, Unavailable, OtherEpoch, or Corrupt if this peer's rows cannot be read.
 
-        `release(buffer)` is called once, when the bytes have been written or writing them has failed; the commit does
-        not need them. There is no deadline, and a put cannot be cancelled.
+        The lease ends, and `written` is called, when the bytes have been written or writing them has failed; the commit
+        does not need them. There is no deadline, and a put cannot be cancelled.
 
         The reference consists of `attempt`, which identifies a put of an object, and `back`, the row key of the head
         that will name the attempt. `instead_of` is the owner for which this peer keeps the chunk (CHUNK-6). `tag`:
@@ -171,21 +171,17 @@ class ChunkStore:
         `Disk.append`, for a thread that writes the bytes itself.
         """
 
-        def appended(result: Extent | AtollError) -> None:
-            """Commit the extent, unless the write failed or `tag` is no longer in force. Always call `release`."""
-            try:
-                if isinstance(result, AtollError):
-                    done(result)
-                elif tag is not None and tag != self._ring.tag:
-                    self._disk.abandon(result)
-                    done(OtherEpoch(self._ring.tag))
-                else:
-                    self.commit(name, result, attempt, back, done, instead_of)
-            finally:
-                if release is not None:
-                    release(buffer)
+        def appended(_: Lease, result: Extent | AtollError) -> None:
+            if isinstance(result, AtollError):
+                done(result)
+            elif tag is not None and tag != self._ring.tag:
+                self._disk.abandon(result)
+                done(OtherEpoch(self._ring.tag))
+            else:
+                self.commit(name, result, attempt, back, done, instead_of)
+            written()
 
-        (append or self._disk.append)(buffer, length, name, appended)
+        (append or self._disk.append)(lease.buffer, lease.length, name, lease.until(appended))
 
     def commit(
         self, name: bytes, extent: Extent, attempt: bytes, back: bytes, done: Ended, instead_of: str = ""
@@ -342,29 +338,27 @@ class ChunkStore:
             return reply((BUSY,))
         if len(message.data) > SMALL_BYTES or blake3(message.data).digest() != message.name:
             return reply((FAILED, "Corrupt", "the received bytes do not match the chunk's name"))
-        buffer = self._pool.try_take()
-        if buffer is not None:
-            return self._put_small(buffer, message, reply)
+        if lease := self._pool.try_take():
+            with lease:
+                return self._put_small(lease, message, reply)
         answer_later(self._env, partial(self._store_later, message), reply, "store a chunk")
         return None
 
     async def _store_later(self, message: messages.StoreChunk, reply: Reply) -> None:
         """Wait for a free buffer, then store the chunk of a message. Answer FAILED if none is free within TAKE_S."""
         try:
-            buffer = await self._pool.take(TAKE_S)
+            lease = await self._pool.take(TAKE_S)
         except AtollError as error:
             return reply((FAILED, error.code, str(error)))
-        return self._put_small(buffer, message, reply)
+        with lease:
+            return self._put_small(lease, message, reply)
 
-    def _put_small(self, buffer: Buffer, message: messages.StoreChunk, reply: Reply) -> None:
-        """Store the chunk of a message through this buffer, and answer the message. The buffer is returned to the
-        pool."""
+    def _put_small(self, lease: Lease, message: messages.StoreChunk, reply: Reply) -> None:
         tag, name, attempt, back, data, instead_of = message
-        buffer.payload(len(data))[:] = data
+        lease.fill(data)
         self.put(
-            buffer, len(data), name, attempt, back, lambda error: reply(answer_to(error)), instead_of=instead_of, tag=tag,
-            release=self._pool.give,
-        )  # fmt: skip
+            lease, name, attempt, back, lambda error: reply(answer_to(error)), instead_of=instead_of, tag=tag
+        )
 
     def on_add_ref(self, message: messages.AddRef, reply: Reply) -> None:
         """Add a reference, and answer OK once it is durable, or MISSING if this peer does not hold the bytes. BUSY if
@@ -399,32 +393,32 @@ class ChunkStore:
         state, extent = self._row(name)
         return extent if state == LIVE else None
 
-    def read(self, name: bytes, buffer: Buffer, done: Callable[[int | AtollError], None]) -> None:
-        """Read a chunk into a buffer and verify it. `done` gets its length, or NotFound, Unavailable or Corrupt. A
-        damaged chunk is quarantined, unless its row cannot be read again."""
+    def read(self, name: bytes, lease: Lease, done: Callable[[Lease, int | AtollError], None]) -> None:
+        """Read a chunk into the lease's buffer and verify it. `done` gets the lease back, with the chunk's length or
+        NotFound, Unavailable or Corrupt. A damaged chunk is quarantined, unless its row cannot be read again."""
         try:
             extent = self.find(name)
         except (Corrupt, Unavailable) as error:
-            return done(error)
+            return done(lease, error)
         if extent is None:
-            return done(NotFound("this peer does not hold the chunk"))
+            return done(lease, NotFound("this peer does not hold the chunk"))
 
-        def read(result: int | AtollError) -> None:
+        def read(lease: Lease, result: int | AtollError) -> None:
             """Pass the result to `done`, after quarantining damaged bytes. If the chunk has moved, read it again
             instead."""
             if isinstance(result, NotFound):
                 try:
                     moved = self.find(name) not in (None, extent)
                 except (Corrupt, Unavailable) as error:
-                    return done(error)
+                    return done(lease, error)
                 if moved:  # after its row was read
-                    return self.read(name, buffer, done)
+                    return self.read(name, lease, done)
             elif isinstance(result, Corrupt):
                 with contextlib.suppress(Corrupt, Unavailable):  # the next read, or scrub, tries again
                     self.quarantine(name, extent)
-            return done(result)
+            return done(lease, result)
 
-        return self._disk.read(extent, name, buffer, read)
+        return self._disk.read(extent, name, lease.buffer, lease.until(read))
 
     def settled(self, name: bytes, then: Callable[[], None]) -> None:
         """Call `then` when the commit of this chunk's row that is under way has ended; at once if there is none."""

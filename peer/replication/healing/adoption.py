@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.base.buffers import Buffer
+from peer.base.buffers import Lease
 from peer.errors import AtollError
 from peer.replication import meta
 from peer.replication.chunks.store import ChunkStore
@@ -49,8 +49,7 @@ class Adoption(Worker):
         self._store = store
         self._ended: Callable[[], None] | None = ended
         self._segments: list[int] | None = None
-        self._records: Records | None = None
-        self._buffer: Buffer | None = None
+        self._scan: tuple[Lease, Records] | None = None
         self.detail = {"adopted": 0, "known": 0}
 
     def queue(self) -> int:
@@ -75,11 +74,12 @@ class Adoption(Worker):
     async def _adopt_next(self, segment: int) -> None:
         """Adopt the next records of a segment. After the last one, report the segment as adopted and remove it from the
         queue. After an AtollError, which is raised, the next call begins the segment anew."""
-        if self._records is None:
-            self._buffer = await self._pool.take(TAKE_S)
-            self._records = self._disk.scan(segment, self._buffer)
-        read = self.env.future()
-        self._disk.some(self._records, RECORDS_A_STEP, read.set_result)
+        if self._scan is None:
+            with await self._pool.take(TAKE_S) as taken:
+                records = self._disk.scan(segment, taken.buffer)
+                self._scan = taken.hand_on(), records
+        (lease, records), read = self._scan, self.env.future()
+        self._disk.some(records, RECORDS_A_STEP, lease.share().until(lambda _, some: read.set_result(some)))
         found = await read
         try:
             if isinstance(found, AtollError):
@@ -115,7 +115,6 @@ class Adoption(Worker):
         self.detail["adopted" if result else "known"] += 1
 
     def _end_scan(self) -> None:
-        """End the reading of the present segment, and give its buffer back."""
-        if self._buffer is not None:
-            self._pool.give(self._buffer)
-        self._buffer = self._records = None
+        if self._scan is not None:
+            self._scan[0].release()
+        self._scan = None

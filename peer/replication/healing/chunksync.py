@@ -179,15 +179,10 @@ class ChunkDataset:
     ) -> None:  # fmt: skip
         """Read the chunk from another peer, wait for the throttle, and store it here durably with this reference.
         Raises as `fetch_reference`."""
-        buffer, length = await self._chunks.pull(name, also)
-        try:
-            await self._throttle.spend(length)
-        except BaseException:
-            self._chunks.give_pulled(buffer)
-            raise
-        pulled.bytes += length
-        put = partial(self._store.put, buffer, length, name, attempt, back, release=self._chunks.give_pulled)
-        await durable(self._env, put)
+        with await self._chunks.pull(name, also) as lease:
+            await self._throttle.spend(lease.length)
+            pulled.bytes += lease.length
+            await durable(self._env, partial(self._store.put, lease, name, attempt, back))
 
     async def settle(self, key: bytes, pulled: Pulled) -> None:
         """Always raises Unavailable: a damaged reference cannot be settled. Scrub repairs it on the peer that holds

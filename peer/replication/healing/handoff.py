@@ -313,8 +313,8 @@ class Handoff(Worker):
             reference, back = item[1:], value[4:]
             name, attempt = reference[2:34], reference[34:]
             if size_in(item, value) and any(map(self._replica.may_be_alive, self._chunks.fallbacks_of(name))):
-                buffer, length = await self._chunks.get(name)
-                await self._chunks.put(buffer, length, attempt, back, self._chunks.give)
+                with await self._chunks.get(name) as lease:
+                    await self._chunks.put(lease, attempt, back)
                 return
             value = chunk_value(0, back)
         others = [m for m in self._replica.epoch.table.member_ids if m not in (target, self._replica.me)]

@@ -232,15 +232,9 @@ class Scrub(Worker):
     async def _with_buffer(self, read: Callable[[Buffer, Done], None]) -> Any:
         """Call `read(buffer, done)` with a buffer of the pool, and return what `done` gets. Raises Unavailable if no
         buffer is free within TAKE_S."""
-        buffer = await self._pool.take(TAKE_S)
         ended = self.env.future()
-
-        def done(result: Any) -> None:
-            """Give the buffer back, and let `_with_buffer` return the result."""
-            self._pool.give(buffer)  # also if the waiting task was cancelled
-            ended.set_result(result)
-
-        read(buffer, done)
+        with await self._pool.take(TAKE_S) as lease:
+            read(lease.buffer, lease.until(lambda _, result: ended.set_result(result)))
         return await ended
 
     async def _rebuild(self, key: bytes) -> None:

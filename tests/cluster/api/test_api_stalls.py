@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
-from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -14,6 +13,7 @@ import uvloop
 
 from peer.api.context import ApiContext
 from peer.api.server import ApiServer
+from peer.base.buffers import Lease
 from peer.errors import AtollError, Corrupt, NotFound, Unavailable
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
@@ -21,6 +21,7 @@ from peer.objects.heads import CHUNKS, Found, Head
 from peer.status.events import STATES, Events
 from tests.support.api_listening import FakeCluster
 from tests.support.api_steps import context_of
+from tests.support.pools import OverwritingPool
 from tests.support.waiting import until
 
 AUTH = "Authorization: Bearer AK:SK\r\nHost: x\r\n"
@@ -51,7 +52,7 @@ class Store:
     def __init__(self) -> None:
         self.failures: list[AtollError] = []
         self.received = 0
-        self.in_hand = 0
+        self.pool = OverwritingPool(4, chunk_bytes=1 << 20)
         self.break_at = SIZE
         self.go = asyncio.Event()
         self.starved_s: float | None = None
@@ -83,21 +84,18 @@ class Store:
     ) -> Found:
         return Found(Head(SIZE, "abc-1", 0, "x/y", None, b"", CHUNKS, b""), None)
 
-    async def read(
-        self, found: Found, start: int, stop: int, *, ahead: bool = True
-    ) -> AsyncIterator[tuple[memoryview, Callable[[], None]]]:
+    async def read(self, found: Found, start: int, stop: int, *, ahead: bool = True) -> AsyncIterator[Lease]:
         """The content in blocks of 1 MiB. Fails at `break_at`."""
         for at in range(start, stop, 1 << 20):
             if at >= self.break_at:
                 raise Corrupt("a chunk is damaged everywhere") if at else Unavailable("no owner answers")
-            self.in_hand += 1
-            buffer = bytearray(content(at, min(at + (1 << 20), stop)))
-            yield memoryview(buffer), partial(self.release, buffer)
+            with await self.pool.take(0) as lease:
+                lease.fill(content(at, min(at + (1 << 20), stop)))
+                yield lease
 
-    def release(self, buffer: bytearray) -> None:
-        """Overwrite the buffer, as the next request would, so that a late use of it shows."""
-        self.in_hand -= 1
-        buffer[:] = b"\xee" * len(buffer)
+    @property
+    def in_hand(self) -> int:
+        return self.pool.stats.lent
 
 
 def content(start: int, stop: int) -> bytes:

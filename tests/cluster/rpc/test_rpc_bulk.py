@@ -37,8 +37,7 @@ def test_payloads_up_to_a_chunk_arrive_unchanged_in_both_directions(run: Run) ->
                 b.stored.insert(i, sent)
                 assert await a.transfer(b.id, "get", i, into=into) == (["here"], size)
                 assert into.payload(size) == sent
-                await until(lambda: b.stored[-1] == b"released")
-                b.stored.pop()
+                await until(lambda: not b.sending.held)
             await until(lambda: b.stats.bulk_served == 14)
             assert b.stats.bulk_connections == 1
             assert a.stats.bulk_bytes_out == b.stats.bulk_served_in > CHUNK * 2
@@ -326,15 +325,15 @@ def test_peers_that_send_to_each_other_with_one_buffer_each_do_not_deadlock(run:
 
     async def main() -> None:
         made = [Peer(i) for i in (1, 2, 3)]
-        kept = [(peer.replica_buffers, await peer.replica_buffers.take(1)) for peer in made * 3]
+        kept = [await peer.replica_buffers.take(1) for peer in made * 3]
         async with peers(*made):
             payload = bytes(1 << 20)
             await asyncio.gather(
                 *(p.transfer(q.id, "put", payload=payload) for p in made for q in made * 5 if p is not q)
             )
             assert [len(p.stored) for p in made] == [10, 10, 10]
-            for pool, buffer in kept:
-                pool.give(buffer)
+            for lease in kept:
+                lease.release()
 
     run(main())
 

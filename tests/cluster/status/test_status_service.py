@@ -92,16 +92,15 @@ from peer.objects.store import Objects
 from peer.status import service
 
 mode = pathlib.Path(__file__).with_name("mode").read_text
-read, give, hoard = Objects.read, BufferPool.give, []
+read, give, hoard = Objects.read, BufferPool._release, []
 
 async def broken_read(*arguments, **options):
     async with contextlib.aclosing(read(*arguments, **options)) as pieces:
         sent = 0
-        async for view, release in pieces:
+        async for piece in pieces:
             if mode() == f"fail after {{sent}}":
-                release()
                 raise AttributeError("this build lacks a name")
-            yield view, release
+            yield piece
             sent += 1
 
 def hoarding(pool, buffer):
@@ -111,7 +110,7 @@ def look(self, now_s, *counts, look=service.Service.look):
     self.__dict__["ahead_s"] = self.__dict__.get("ahead_s", 0) + (100 if mode() in ("later", "hoard") else 0)
     return look(self, now_s + self.ahead_s, *counts)
 
-Objects.read, BufferPool.give, service.Service.look = broken_read, hoarding, look
+Objects.read, BufferPool._release, service.Service.look = broken_read, hoarding, look
 """
 
 

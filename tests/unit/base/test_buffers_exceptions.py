@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import linecache
 import logging
 import sys
 from collections.abc import Callable, Iterator
@@ -16,14 +17,12 @@ import pytest
 
 import peer
 from peer.base.buffers import BufferPool
-from peer.base.failures import FAILURES
 from peer.errors import AtollError
 from peer.objects.callers import as_system
 from peer.objects.masters import Masters
 from peer.objects.store import Objects
 from peer.replication.copying.sync import Pulled
 from peer.replication.healing.chunksync import ChunkDataset
-from peer.runtime.housekeeping import replace_lost_buffers
 from tests.support.replication_chunks import LARGE, Store
 from tests.support.replication_world import World
 from tests.support.s3_inside import Inside
@@ -93,8 +92,10 @@ def among_peers(operation: str) -> Story:
             await objects.put("box", b"new", Body(), size=len(CONTENT), content_type="x/y")
             await first.put(LARGE + b"!")
         elif operation == "get":
-            async for _, release in objects.read(await objects.find("box", b"old"), 0, len(CONTENT)):
-                release()
+            found = await objects.find("box", b"old")
+            async with contextlib.aclosing(objects.read(found, 0, len(CONTENT))) as pieces:
+                async for _ in pieces:
+                    pass
             await first.chunks.load(missed)
         elif operation == "copy":
             await objects.copies.copy(await objects.find("box", b"old"), "other", b"new")
@@ -149,8 +150,11 @@ def lent_after_an_exception(story: Story, place: Place) -> int:
     with contextlib.suppress(Exception), traced(pools, fail):
         act()
     world.loop.run_until_complete(asyncio.sleep(SETTLE_S))
-    for _ in range(2):
-        replace_lost_buffers(pools)
+    if linecache.getline(*place).lstrip().startswith(("with ", "try:")):
+        # Only a tracer can raise between a block and its `__exit__`. The pool then finds the dropped lease (BUF-2).
+        gc.collect()
+        for pool in pools:
+            pool.trim()
     lent = sum(pool.stats.lent for pool in pools)
     world.loop.run(asyncio.sleep(0))
     return lent
@@ -180,21 +184,3 @@ def test_all_buffers_come_back_after_an_exception_at_any_place(name: str, quiet:
     world.loop.run(asyncio.sleep(0))
     assert len(places) > 10
     assert [place for place in places if lent_after_an_exception(STORIES[name](), place)] == []
-
-
-def test_a_lost_buffer_is_reported_and_goes_to_the_next_in_the_queue() -> None:
-    """Goal: a request that waits gets the new buffer, a view of the lost one stays as it is, and the loss is a fault."""
-
-    async def story() -> None:
-        pool = BufferPool(2, chunk_bytes=4096)
-        kept, view = await pool.take(1), (await pool.take(1)).payload(5)
-        view[:] = b"mine!"
-        waiting = asyncio.ensure_future(pool.take(60))
-        await asyncio.sleep(0)
-        replace_lost_buffers([pool])
-        new = await waiting
-        new.payload(5)[:] = b"other"
-        assert view == b"mine!" and new is not kept and pool.stats.lent == pool.stats.created == 2
-        assert [fault["error"] for fault in FAILURES.latest()] == ["BufferError"]
-
-    asyncio.run(story())

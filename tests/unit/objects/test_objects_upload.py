@@ -11,12 +11,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.base.buffers import Buffer, BufferPool
+from peer.base.buffers import BufferPool, Lease
 from peer.base.etag import etag_of
 from peer.errors import AtollError, Full, Invalid
 from peer.objects.heads import CHUNKS, INLINE, MANIFEST
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv
+from tests.support.pools import OverwritingPool
 
 CHUNK = 4096  # 128 names to a manifest
 
@@ -29,11 +30,11 @@ class Chunks:
         self.fail_at = fail_at
         self.rng = random.Random(7)
 
-    async def put(self, buffer: Buffer, length: int, attempt: bytes, back: bytes, release: Any) -> bytes:
+    async def put(self, lease: Lease, attempt: bytes, back: bytes) -> bytes:
         from blake3 import blake3
 
-        try:
-            content = bytes(buffer.payload(length))
+        with lease:
+            content = bytes(lease.data)
             for _ in range(self.rng.randrange(3)):
                 await asyncio.sleep(0)
             self.fail_at -= 1
@@ -42,8 +43,6 @@ class Chunks:
             name = blake3(content).digest()
             self.kept[name] = content
             return name
-        finally:
-            release(buffer)
 
 
 class Body:
@@ -70,15 +69,8 @@ def upload(
 ) -> tuple[Any, Chunks, BufferPool]:
     """Upload a body that arrives in these pieces. It ends with `error` if there is one, and chunk `fail_at` cannot be
     stored. Returns the result or the error, the stored chunks and the pool."""
-    pool = BufferPool(4, chunk_bytes=CHUNK)
+    pool = OverwritingPool(4, chunk_bytes=CHUNK)
     chunks = Chunks(fail_at)
-    give = pool.give
-
-    def overwrite_and_give(buffer: Buffer) -> None:
-        buffer.payload(CHUNK)[:] = bytes(CHUNK)  # as another request may do at once
-        give(buffer)
-
-    pool.give = overwrite_and_give  # type: ignore[method-assign]
 
     async def run() -> Any:
         env = LoopEnv(asyncio.get_running_loop())

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from peer.base.buffers import Buffer
 from peer.replication.chunks.put import SEND_S, SILENT_STRAGGLE_S, STRAGGLE_S
 from peer.replication.messages import ADD_REF
 from tests.support.replication_chunks import (
@@ -77,16 +76,27 @@ def test_a_put_cancelled_just_before_its_hash_arrives_releases_once() -> None:
 
     async def scenario(world: World, a: Store) -> None:
         hashing: list[Callable[[bytes], None]] = []
-        released: list[Buffer] = []
         a.chunks.store.name_of = lambda buffer, length, done: hashing.append(done)  # type: ignore[method-assign]
-        buffer = await a.pool.take(30)
-        put = asyncio.ensure_future(a.chunks.put(buffer, len(LARGE), b"attempt1", b"back", released.append))
+        put = asyncio.ensure_future(a.put(LARGE))
         await until(lambda: bool(hashing))
         put.cancel()
         hashing[0](name_of(LARGE))
         await asyncio.wait([put])
-        assert put.cancelled() and released == [buffer]
-        a.pool.give(buffer)
+        assert put.cancelled() and (a.released, a.lent) == (1, 0)
+
+    simulate_stores(scenario, peers=1)
+
+
+def test_the_buffer_of_a_cancelled_put_stays_lent_while_it_is_hashed() -> None:
+    async def scenario(world: World, a: Store) -> None:
+        hashing: list[Callable[[bytes], None]] = []
+        a.chunks.store.name_of = lambda buffer, length, done: hashing.append(done)  # type: ignore[method-assign]
+        put = asyncio.ensure_future(a.put(LARGE))
+        await until(lambda: bool(hashing))
+        put.cancel()
+        await asyncio.wait([put])
+        assert a.lent == 1
+        hashing[0](name_of(LARGE))
 
     simulate_stores(scenario, peers=1)
 
@@ -108,7 +118,7 @@ def test_a_cancelled_get_gives_its_buffers_back(after_ms: float) -> None:
         get.cancel()
         await asyncio.wait([get])
         if not get.cancelled():
-            a.pool.give(get.result()[0])
+            get.result().release()
 
     simulate_stores(scenario)
 

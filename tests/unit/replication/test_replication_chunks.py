@@ -46,7 +46,7 @@ def test_a_put_is_durable_at_a_majority_and_read_through_any_peer(data: bytes) -
         await until(lambda: holding(stores, data) == 3)
         for store in stores:
             assert await store.get(name) == data
-        assert stores[0].released == 1
+        assert stores[0].released == 2, "once after the put, once after the get"
 
     simulate_stores(scenario)
 
@@ -157,12 +157,7 @@ def test_bytes_without_a_row_do_not_count_as_a_chunk() -> None:
     """Goal (CHUNK-1): bytes without a row do not count as a chunk."""
 
     async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
-        buffer = await a.pool.take(1)
-        buffer.payload(len(SMALL))[:] = SMALL
-        written: asyncio.Future[Any] = world.loop.create_future()
-        a.files.append(buffer, len(SMALL), name_of(SMALL), written.set_result)
-        extent = await written
-        a.pool.give(buffer)
+        extent = await a.append(SMALL)
         assert a.chunks.store.find(name_of(SMALL)) is None
         assert await a.peer.ask(ADD_REF, name_of(SMALL), b"attempt1", b"back") == (MISSING,)
         a.files.abandon(extent)
@@ -320,13 +315,12 @@ def test_a_read_ends_with_an_error_whenever_the_rows_become_unreadable(kind: typ
         name, told = await a.put(SMALL), list[Any]()
         await until(lambda: a.holds(name))
         a.files.rot(name)
-        buffer = await a.pool.take(1)
-        a.chunks.store.read(name, buffer, told.append)
+        a.chunks.store.read(name, await a.pool.take(1), lambda _, result: told.append(result))
         with damaged_page(a, "chunks", kind):
-            a.chunks.store.read(name, buffer, told.append)
+            with await a.pool.take(1) as lease:
+                a.chunks.store.read(name, lease, lambda _, result: told.append(result))
             await until(lambda: len(told) == 2)
         assert [type(error) for error in told] == [kind, Corrupt]
-        a.pool.give(buffer)
 
     simulate_stores(scenario)
 

@@ -280,12 +280,7 @@ def test_a_copy_on_a_non_owner_is_removed_only_when_all_owners_have_the_chunk() 
             await peers[0].name(attempt)
             await asyncio.sleep(2)
         stranger = peers[3]
-        buffer = await stranger.store.pool.take(1)
-        buffer.payload(len(SMALL))[:] = SMALL
-        stored = stranger.peer.env.future()
-        stranger.store.files.append(buffer, len(SMALL), name, stored.set_result)
-        extent = await stored
-        stranger.store.pool.give(buffer)
+        extent = await stranger.store.append(SMALL)
         stranger.store.chunks.store.commit(name, extent, attempt, KEY, lambda _: None)
         await asyncio.sleep(100)
         assert stranger.holds(SMALL) and not peers[2].holds(SMALL)
@@ -311,12 +306,8 @@ def test_a_non_owner_removes_a_chunk_with_more_references_than_one_message_compa
         attempts = [b"attempt%d" % number for number in range(count)]
         for attempt in attempts[:-1]:
             await owners[0].put(SMALL, attempt)
-        buffer = await stranger.store.pool.take(1)
-        buffer.payload(len(SMALL))[:] = SMALL
         holder = stranger.store.chunks.store
-        holder.put(
-            buffer, len(SMALL), name, attempts[0], KEY, lambda _: None, release=stranger.store.pool.give
-        )
+        holder.commit(name, await stranger.store.append(SMALL), attempts[0], KEY, lambda _: None)
         await until(lambda: stranger.holds(SMALL))
         for attempt in attempts[1:]:
             holder.refer(name, attempt, KEY, lambda _: None)

@@ -9,7 +9,7 @@ from itertools import pairwise
 
 import pytest
 
-from peer.base.buffers import Buffer
+from peer.base.buffers import Lease
 from peer.replication import messages
 from peer.replication.chunks.rows import chunk_key
 from peer.replication.copying.sync import Pulled
@@ -122,7 +122,7 @@ def test_a_pull_fetches_a_bounded_number_of_chunks_at_once_and_uses_no_client_bu
         most = clients = 0
         pull = c.chunks.pull
 
-        async def counted(name: bytes, also: Sequence[str] = ()) -> tuple[Buffer, int]:
+        async def counted(name: bytes, also: Sequence[str] = ()) -> Lease:
             nonlocal most, clients
             got = await pull(name, also)
             most = max(most, c.replica_pool.stats.lent)

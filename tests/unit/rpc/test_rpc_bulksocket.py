@@ -46,4 +46,4 @@ def test_a_transfer_to_a_slow_receiver_ends_at_its_limit(monkeypatch: pytest.Mon
     connection.limit(10)
     with pytest.raises(BlockingIOError):
         connection.send(["get"], memoryview(b"x" * 5000), seals)
-    seals.give(seals.take_blocking(1))
+    seals.take_blocking(1).release()

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from peer.base.buffers import BufferPool
+from peer.base.buffers import BufferPool, Lease
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.hints import Hints
 from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK, STALE
@@ -32,7 +32,7 @@ def service() -> BulkService:
     epoch = ring_of(member(1), member(2))
     replica: Any = SimpleNamespace(epochs=SimpleNamespace(current=epoch), tag=TAG)
     store: Any = SimpleNamespace(find=lambda name: None)
-    pool: Any = SimpleNamespace(take_blocking=lambda timeout_s: "buffer", give=lambda buffer: None)
+    pool = BufferPool(1, chunk_bytes=4096)
     nothing: Any = None
     return BulkService(nothing, replica, store, nothing, pool)
 
@@ -43,15 +43,14 @@ def service() -> BulkService:
 )
 def test_a_sender_that_is_no_member_is_denied(service: BulkService, sender: str, header: list[Any]) -> None:
     """Goal: a sender that has the cluster key but is no member can neither read nor store chunks."""
-    buffer: Any = "a buffer"
-    reply, payload, _ = service.handle(sender, header, buffer, 10)
+    reply, payload = service.handle(sender, header, Lease(memoryview(bytes(10))))
     assert reply[:2] == (FAILED, "AccessDenied") and payload is None
 
 
 def test_members_and_senders_with_a_newer_epoch_are_served(service: BulkService) -> None:
     """Goal: members are served, and so is an unknown sender with a newer epoch, which may just have joined."""
     for sender, tag in ((member(2).id, TAG), ("f" * 16, TAG + 1)):
-        assert service.handle(sender, ["get", tag, b"n" * 32], None, 0)[0] == (MISSING,)
+        assert service.handle(sender, ["get", tag, b"n" * 32], None)[0] == (MISSING,)
 
 
 class Owner:
@@ -89,13 +88,10 @@ class Owner:
 
     async def receive(self, data: bytes, tag: int = TAG, name: bytes = b"") -> tuple[Any, ...]:
         """Receive a chunk as from `BulkServer`. Return the answer."""
-        buffer = await self.pool.take(5)
-        buffer.payload(len(data))[:] = data
         header = ["put", tag, name or payload_name(memoryview(data)), b"a" * 20, b"\0" * 20]
-        try:
-            return (await asyncio.to_thread(self.service.handle, member(2).id, header, buffer, len(data)))[0]
-        finally:
-            self.pool.give(buffer)
+        with await self.pool.take(5) as lease:
+            lease.fill(data)
+            return (await asyncio.to_thread(self.service.handle, member(2).id, header, lease))[0]
 
     def holds(self, data: bytes) -> bool:
         return self.store.find(payload_name(memoryview(data))) is not None
@@ -126,11 +122,9 @@ def test_a_received_chunk_is_verified_stored_once_and_readable(tmp_path: Path) -
             assert await owner.receive(DATA) == (OK,) == await owner.receive(DATA)
             assert owner.holds(DATA) and owner.abandoned == 1
             header = ["get", TAG, payload_name(memoryview(DATA))]
-            reply, payload, release = await asyncio.to_thread(
-                owner.service.handle, member(2).id, header, None, 0
-            )
-            assert reply == (OK,) and payload == DATA and release is not None
-            release()
+            reply, payload = await asyncio.to_thread(owner.service.handle, member(2).id, header, None)
+            assert reply == (OK,) and payload is not None and payload.data == DATA
+            payload.release()
             assert owner.pool.stats.lent == 0
 
     asyncio.run(story())
