@@ -33,6 +33,7 @@
     completion   makes the object of an upload, exactly once
     parts        the rows of uploads in parts
     weights      how many bytes and objects a row adds to the usage of its bucket and user
+    keyrows      the one reader of a key's rows, for upkeep, garbage collection, audit and export
     naming       how garbage collection reads the rows of objects and parts
     listing      the objects of a bucket, in pages
     versionlist  its versions, in pages

@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+from typing import assert_never
+
+from peer.errors import Corrupt
 from peer.objects.bucketkeys import KeyRecord
-from peer.objects.heads import Head
 from peer.objects.history import NULL_COLUMN, column_of
+from peer.objects.keyrows import (
+    HeadRow,
+    HistoryRow,
+    PartRow,
+    UnsettledRow,
+    UploadRow,
+    head_row_of,
+    history_prefix,
+    read_row,
+)
 from peer.objects.layout import names_in_manifest
-from peer.objects.parts import PartRecord
 from peer.replication.garbage.attempt_state import Naming
 from peer.replication.garbage.attempts import place_of
-from peer.replication.keys import HISTORY, OBJECT, PART, PREFIX_BYTES, SYSTEM, escaped, unescaped
+from peer.replication.keys import HISTORY, OBJECT, SYSTEM
 
 
 def attempt_named(row: bytes, payload: bytes) -> bytes:
@@ -17,7 +28,15 @@ def attempt_named(row: bytes, payload: bytes) -> bytes:
     for an unsettled head."""
     if row[0] == SYSTEM:
         return KeyRecord.decode(payload).attempt
-    return PartRecord.decode(payload).attempt if row[0] == PART else Head.decode(payload).holder
+    match found := read_row(row, payload):
+        case HeadRow() | HistoryRow():
+            return found.head.holder
+        case PartRow():
+            return found.record().attempt
+        case UnsettledRow() | UploadRow():
+            raise Corrupt("this row does not say which attempt holds the chunks")
+        case _:
+            assert_never(found)
 
 
 def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:
@@ -31,18 +50,10 @@ def rows_naming(back: bytes, attempt: bytes) -> list[bytes]:
     return [prefix + column_of(place_of(attempt), False), prefix + NULL_COLUMN]
 
 
-def history_prefix(head_row: bytes) -> bytes:
-    """Return the prefix of all rows of history of the key whose head has this row key."""
-    return bytes((HISTORY,)) + head_row[1:PREFIX_BYTES] + escaped(head_row[PREFIX_BYTES:])
-
-
 def first_row(back: bytes) -> bytes:
     """Return the row that garbage collection reads first for the back pointer `back`. That is `back` itself, except for
     a row of history: then it is the head of the same key, as the version may be current (VERSION-8)."""
-    if back[0] != HISTORY:
-        return back
-    key, _ = unescaped(back[PREFIX_BYTES:])
-    return bytes((OBJECT,)) + back[1:PREFIX_BYTES] + key
+    return head_row_of(back) if back[0] == HISTORY else back
 
 
 NAMING = Naming(attempt_named, rows_naming, names_in_manifest, first_row)

@@ -20,7 +20,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from itertools import starmap
+from typing import Final, NamedTuple, assert_never
 
 import msgpack
 
@@ -38,31 +39,37 @@ from peer.objects.heads import (
     Head,
     Unsettled,
     bucket_names,
-    decode_head,
     version_at,
 )
 from peer.objects.history import column_of, copy_of
+from peer.objects.keyrows import (
+    KEY_TABLES,
+    HeadRow,
+    HistoryRow,
+    KeyRow,
+    PartRow,
+    UnsettledRow,
+    UploadRow,
+    read_row,
+)
 from peer.objects.lifecycle import DAY_S, SETTING, Lifecycle, VersionsOfKey
 from peer.objects.locks import Lock
-from peer.objects.parts import COMPLETING, UploadRecord
+from peer.objects.parts import COMPLETING
 from peer.objects.rewriting import is_plain
 from peer.objects.settings import settings_space
 from peer.objects.store import Objects
 from peer.objects.versionlist import VersionLister
 from peer.replication import meta
-from peer.replication.ballot import BALLOT_BYTES, counter_of
+from peer.replication.ballot import counter_of
 from peer.replication.env import RowStore
 from peer.replication.keys import (
     GATE,
-    HISTORY,
-    OBJECT,
     PART,
     PREFIX_BYTES,
     UPLOAD,
     Space,
     prefix_end,
     shard_prefix,
-    unescaped,
 )
 from peer.replication.messages import NO_GATE
 from peer.replication.ownrows import OwnRows, intact_payload
@@ -86,8 +93,6 @@ STRAYS_MOST: Final = 15_000
 """How many rows of possibly deleted buckets are examined in one pass. Settings, keys and rows behind closed gates
 each have room for at least a third of them."""
 _WALK = b"upkeep/walk"
-_BEHIND = (HISTORY, UPLOAD, PART)
-"""The tables that can have several rows for one key."""
 
 
 class PassPosition(NamedTuple):
@@ -222,7 +227,7 @@ class Upkeep(PassWorker):
         row to go on with, b"" at the end."""
         bucket = visit.bucket
         few = bucket.versioning == NEVER and not visit.rules.rules and not bucket.key_number
-        tables = (UPLOAD, PART) if few else (OBJECT, *_BEHIND)
+        tables = (UPLOAD, PART) if few else KEY_TABLES
         jobs: list[Job] = []
         row = self._at.row if _bucket_of(self._at.row) == bucket.id else self._shard(bucket, tables[0], 0)
         for _ in range(SHARDS_A_STEP):
@@ -250,67 +255,56 @@ class Upkeep(PassWorker):
         now_us, passed, job = self.env.wall_us(), b"", None
         for row, stored in page:
             if row >= passed and (payload := intact_payload(row, stored)) is not None:
-                judge = self._judge_head if row[0] == OBJECT else self._judge_other
                 try:
-                    passed, job = judge(visit, row, payload, now_us)
+                    passed, job = self._job_for(visit, read_row(row, payload), now_us)
                 except Corrupt as error:  # most likely written by a newer version
                     self._failed(error)
                     continue
                 jobs += [] if job is None else [job]
         return passed
 
-    def _judge_head(
-        self, visit: ExaminedBucket, row: bytes, payload: bytes, now_us: int
-    ) -> tuple[bytes, Job | None]:
-        """Return `row`, and the first job that this head may need: tidying, expiry or encryption; None if none."""
-        (bucket, rules), key, head = visit, row[PREFIX_BYTES:], decode_head(payload)
-        if self._is_untidy(bucket, key, head):
-            return row, partial(self._tidy, bucket, key, head)
-        if isinstance(head, Head) and (expiry := rules.expiry(key, head)) and expiry[0] <= now_us:
-            return row, partial(self._expire, bucket, key, head)
-        if isinstance(head, Head) and is_plain(bucket, head):
-            return row, partial(self._encrypt, bucket, key, head)
-        return row, None
+    def _job_for(self, visit: ExaminedBucket, found: KeyRow, now_us: int) -> tuple[bytes, Job | None]:
+        """Return a row key below which the scan may skip all rows, and the first job that this row may need. One job
+        covers the expiry of all old versions of a key, or all parts of an upload."""
+        (bucket, rules), row, key = visit, found.row, found.key
+        match found:
+            case UnsettledRow():
+                return row, partial(self._tidy, bucket, key, found.mark)
+            case HeadRow(head=head):
+                if self._is_untidy(bucket, key, head):
+                    return row, partial(self._tidy, bucket, key, head)
+                if (expiry := rules.expiry(key, head)) and expiry[0] <= now_us:
+                    return row, partial(self._expire, bucket, key, head)
+            case HistoryRow(head=head):
+                if rules.may_be_expired(key, head, now_us):
+                    return prefix_end(found.prefix), partial(self._expire_and_encrypt, visit, found)
+            case UploadRow() if rules.aborts(key, counter_of(found.upload), now_us):
+                return prefix_end(found.prefix), partial(self._abort, bucket, key, found.upload)
+            case UploadRow() | PartRow():
+                end = partial(self._end_upload, bucket, key, found.upload)
+                return prefix_end(found.prefix), end if self._is_left(found) else None
+            case _:
+                assert_never(found)
+        return row, partial(self._encrypt, bucket, key, head) if is_plain(bucket, head) else None
 
-    def _judge_other(
-        self, visit: ExaminedBucket, row: bytes, payload: bytes, now_us: int
-    ) -> tuple[bytes, Job | None]:
-        """Judge a row of history, of an upload or of a part. Return a row key below which the scan may skip all rows,
-        and the job that may be needed, or None. One job covers the expiry of all old versions of a key, or all parts of
-        an upload."""
-        bucket, rules = visit
-        key, rest = unescaped(row[PREFIX_BYTES:])
-        end = len(row) - len(rest)
-        if row[0] == HISTORY:
-            head = Head.decode(payload)
-            if rules.may_be_expired(key, head, now_us):
-                return prefix_end(row[:end]), partial(self._expire_and_encrypt, visit, key, row[:end], row)
-            return row, partial(self._encrypt, bucket, key, head) if is_plain(bucket, head) else None
-        upload = rest[:BALLOT_BYTES]
-        end += BALLOT_BYTES
-        if row[0] == UPLOAD and rules.aborts(key, counter_of(upload), now_us):
-            return prefix_end(row[:end]), partial(self._abort, bucket, key, upload)
-        if row[0] == UPLOAD:
-            record = UploadRecord.decode(payload)
-            left = record.state == COMPLETING and is_stale(record, self.env)
-        else:
-            begun = bytes((UPLOAD,)) + row[1:end]
-            stored = self._rows.get("rows", begun)
-            left = stored is None or intact_payload(begun, stored) is None
-        return prefix_end(row[:end]), partial(self._end_upload, bucket, key, upload) if left else None
+    def _is_left(self, found: UploadRow | PartRow) -> bool:
+        """Whether this peer's rows show a completion that was given up, or a part without its upload."""
+        if isinstance(found, PartRow):
+            return self._own.payload(found.upload_row) is None
+        record = found.record()
+        return record.state == COMPLETING and is_stale(record, self.env)
 
     # --- what is done
 
-    def _is_untidy(self, bucket: Bucket, key: bytes, head: Head | Unsettled) -> bool:
-        """Whether this peer's rows show an unfinished change of the key's versions: an unsettled head, a delete marker
-        in the head, a replaced null version in history, or a copy in history that the head does not flag as KEPT."""
-        if isinstance(head, Unsettled) or head.is_marker:
+    def _is_untidy(self, bucket: Bucket, key: bytes, head: Head) -> bool:
+        """Whether this peer's rows show an unfinished change of the key's versions: a delete marker in the head, a
+        replaced null version in history, or a copy in history that the head does not flag as KEPT."""
+        if head.is_marker:
             return True
         if bucket.versioning == NEVER or (head.flags & KEPT and not head.is_null):
             return False
         row = bucket.history(self._power).row_key(key, column_of(head.place, head.is_null))
-        stored = self._rows.get("rows", row)
-        copy = None if stored is None else intact_payload(row, stored)
+        copy = self._own.payload(row)
         return copy is not None and not (head.flags & KEPT and copy == copy_of(head))
 
     async def _tidy(self, bucket: Bucket, key: bytes, head: Head | Unsettled) -> None:
@@ -349,16 +343,14 @@ class Upkeep(PassWorker):
         await self._objects.multipart.tidy(bucket, key, upload)
         self._did("tidied")
 
-    async def _expire_and_encrypt(
-        self, visit: ExaminedBucket, key: bytes, prefix: bytes, start: bytes
-    ) -> None:
+    async def _expire_and_encrypt(self, visit: ExaminedBucket, first: HistoryRow) -> None:
         """Remove the expired old versions of a key. Then encrypt the plain ones that remain in the rows which the scan
-        skips: those with `prefix`, from `start` on. A job that fails does not stop the others (`_do`)."""
-        await self._do(partial(self._expire_old, visit, key))
+        skips: those from `first` on. A job that fails does not stop the others (`_do`)."""
+        await self._do(partial(self._expire_old, visit, first.key))
         if visit.bucket.key_number:
-            for _, payload in self._own.live(prefix, start):
-                if is_plain(visit.bucket, head := Head.decode(payload)):
-                    await self._do(partial(self._encrypt, visit.bucket, key, head))
+            for found in starmap(read_row, self._own.live(first.prefix, first.row)):
+                if isinstance(found, HistoryRow) and is_plain(visit.bucket, found.head):
+                    await self._do(partial(self._encrypt, visit.bucket, found.key, found.head))
 
     async def _expire_old(self, visit: ExaminedBucket, key: bytes) -> None:
         """Remove the old versions of a key that have expired and are not locked (UPKEEP-2). Also remove an expired
@@ -445,7 +437,7 @@ class Upkeep(PassWorker):
         for gate, payload in self._own.live(place):
             passes = gate_passed(payload)
             if passes < NO_GATE:  # it is closed
-                for table in (OBJECT, HISTORY, UPLOAD, PART):
+                for table in KEY_TABLES:
                     yield from ((row, passes) for row, _ in self._own.live(bytes((table,)) + gate[1:]))
 
     async def _delete_stray(self, row: bytes, passes: int) -> None:

@@ -8,26 +8,31 @@ version of an object, to a part of an unfinished upload, or to a bucket's encryp
 
 from __future__ import annotations
 
-import heapq
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
-from itertools import groupby
+from functools import partial
 from pathlib import Path
+from typing import assert_never
 
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.objects.bucketkeys import chunk_in
-from peer.objects.heads import Head, Unsettled, decode_head
+from peer.objects.keyrows import (
+    KEY_TABLES,
+    HeadRow,
+    HistoryRow,
+    KeyRow,
+    PartRow,
+    UnsettledRow,
+    UploadRow,
+    read_row,
+)
 from peer.objects.layout import named_in, names_in_head, names_in_manifest
-from peer.objects.naming import first_row
-from peer.objects.parts import PartRecord
-from peer.recovery.disks import read_chunk
-from peer.recovery.removals import overridden_row, successor
+from peer.recovery.disks import Copies, Register, read_chunk
 from peer.replication import meta
 from peer.replication.chunks.rows import LIVE, chunk_key, decode_chunk_row, split_names
-from peer.replication.keys import HISTORY, OBJECT, PART, SYSTEM, TABLES, partition_in
-from peer.replication.value import Accepted, decode_row, payload_of
+from peer.replication.keys import OBJECT, SYSTEM, TABLES, partition_in
 from peer.storage.offline import OfflineRows, OfflineSegments
 from ring.epoch import Epoch
 from ring.hashing import partition_of
@@ -118,74 +123,50 @@ class _Auditor:
         """`deep`: also read and verify the bytes of the chunks that are in use."""
         self._epoch = epoch
         self._members = members
+        self._copies = Copies({name: partial(one.rows.scan, "rows") for name, one in members.items()})
         self._deep = deep
         self._seen: set[bytes] = set()  # names of chunks already checked
         self._found = Audit()
 
     def run(self) -> Audit:
         """Compare the members' copies of all registers, check the chunks that are in use, and return what is missing."""
-        for key, held in self._registers(bytes((TABLES[0],)), bytes((TABLES[-1] + 1,))):
-            self._compare(key, held)
-            if (payload := _newest_payload(held)) is not None:
-                self._record(key, payload)
+        for register in self._copies.registers(bytes((TABLES[0],)), bytes((TABLES[-1] + 1,))):
+            self._compare(register)
+            row, payload = register.row, register.payload
+            if payload is not None and row[0] in KEY_TABLES:
+                self._record(read_row(row, payload))
+            elif payload is not None and row[0] == SYSTEM and (name := chunk_in(row, payload)):
+                self._chunk(name)
         return self._found
 
-    def _registers(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, dict[str, Accepted]]]:
-        """Yield (row key, its intact copies by member id) for the registers with start <= key < end, in key order."""
-        scans = [self._scan(member_id, start, end) for member_id in sorted(self._members)]
-        for key, rows in groupby(heapq.merge(*scans), key=lambda one: one[0]):
-            held: dict[str, Accepted] = {}
-            for _, member, row in rows:
-                with suppress(Corrupt):
-                    held[member] = decode_row(key, row)
-            yield key, held
+    def _compare(self, register: Register[str]) -> None:
+        """Record the owners that lack the newest ballot of a register; all of them if it has no intact copy."""
+        row, newest = register
+        size = next((len(row) + len(accepted.value) for accepted in newest.values()), 0)
+        with suppress(IndexError):  # the key itself is damaged, and names no partition
+            for owner in self._epoch.table.owners(partition_in(row)):
+                if owner not in newest:
+                    self._found.lacking[owner, row] = size
 
-    def _scan(self, member: str, start: bytes, end: bytes) -> Iterator[tuple[bytes, str, bytes]]:
-        """Yield (row key, `member`, row) for the member's registers with start <= key < end, in key order."""
-        for key, row in self._members[member].rows.scan("rows", start, end):
-            yield key, member, row
-
-    def _payloads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes | None]]:
-        """Yield (row key, newest payload) for the registers with start <= key < end; None if it was deleted or has no
-        intact copy."""
-        return ((key, _newest_payload(held)) for key, held in self._registers(start, end))
-
-    def _compare(self, key: bytes, held: dict[str, Accepted]) -> None:
-        """Record the owners that lack the newest ballot of one register. `held`: its intact copies by member id. If
-        there is none, every owner lacks it."""
-        if not held:
-            with suppress(IndexError):  # the key itself is damaged, and names no partition
-                for owner in self._epoch.table.owners(partition_in(key)):
-                    self._found.lacking[owner, key] = 0
-            return
-        newest = max(held.values(), key=lambda accepted: accepted.ballot)
-        for owner in self._epoch.table.owners(partition_in(key)):
-            if owner not in held or held[owner].ballot != newest.ballot:
-                self._found.lacking[owner, key] = len(key) + len(newest.value)
-
-    def _record(self, key: bytes, payload: bytes) -> None:
-        """Check the chunks that the record in the row `key` uses. If it is the head of a key that has an object, count
-        that object. Raises Corrupt."""
-        if key[0] == OBJECT:
-            head = decode_head(payload)
-            if isinstance(head, Unsettled):
-                # The chunks of the next version are checked with its row of history.
-                self._found.objects += successor(key, head, self._payloads) is not None
-            elif not head.is_marker:
-                self._found.objects += 1
-                self._chunks(named_in(head))
-        elif key[0] == HISTORY and not self._is_overridden(key):
-            self._chunks(named_in(Head.decode(payload)))
-        elif key[0] == PART:
-            self._chunks([names_in_head(PartRecord.decode(payload))])
-        elif key[0] == SYSTEM and (name := chunk_in(key, payload)):
-            self._chunk(name)
-
-    def _is_overridden(self, row: bytes) -> bool:
-        """Whether a row of history does not count, because the head of its key holds that version or has removed it."""
-        head_row = first_row(row)
-        payload = dict(self._payloads(head_row, head_row + b"\0")).get(head_row)
-        return payload is not None and row == overridden_row(head_row, decode_head(payload))
+    def _record(self, found: KeyRow) -> None:
+        """Check the chunks that a row uses, and count the key's current object."""
+        match found:
+            case HeadRow():
+                if not found.head.is_marker:
+                    self._found.objects += 1
+                    self._chunks(named_in(found.head))
+            case UnsettledRow():  # the chunks of the next version are checked with its row of history
+                following = found.successor(self._copies.payloads)
+                self._found.objects += following is not None and not following.head.is_marker
+            case HistoryRow():
+                if not found.is_overridden(self._copies.payloads):
+                    self._chunks(named_in(found.head))
+            case PartRow():
+                self._chunks([names_in_head(found.record())])
+            case UploadRow():
+                pass
+            case _:
+                assert_never(found)
 
     def _chunks(self, named: list[tuple[bytes, int]]) -> None:
         """Check these chunks, and those that the manifests among them list, if any member holds the manifest intact.
@@ -214,8 +195,3 @@ class _Auditor:
         for owner, length in lengths.items():
             if length is None:
                 self._found.lacking[owner, key] = size
-
-
-def _newest_payload(held: dict[str, Accepted]) -> bytes | None:
-    """The payload of the copy with the highest ballot; None for a tombstone, or without a copy."""
-    return payload_of(max(held.values(), key=lambda accepted: accepted.ballot).value) if held else None

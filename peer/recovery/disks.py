@@ -1,25 +1,30 @@
-"""The data directories of stopped peers, read-only: one directory (`Disk`), and an index of the chunks in several
-(`ChunkIndex`)."""
+"""The data directories of stopped peers, read-only: one directory (`Disk`), and the registers (`Copies`) and chunks
+(`ChunkIndex`) in several."""
 
 from __future__ import annotations
 
+import heapq
 import sqlite3
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
+from itertools import groupby, repeat
 from pathlib import Path
-from typing import Self
+from typing import Generic, NamedTuple, Self, TypeVar
 
 from peer.base.system import is_dir
 from peer.errors import AtollError, Corrupt, NotFound
 from peer.replication import meta
 from peer.replication.chunks.rows import decode_chunk_row
+from peer.replication.value import Accepted, decode_row, payload_of
 from peer.storage.datadir import DataDir
 from peer.storage.offline import OfflineRows, OfflineSegments
 from peer.storage.records import Extent
 from ring.epoch import Epoch
 
 PROBLEMS_KEPT = 100
+
+D = TypeVar("D")
 
 
 class Disk:
@@ -91,6 +96,50 @@ def read_chunk(rows: OfflineRows, segments: OfflineSegments, key: bytes) -> byte
         with suppress(AtollError, ValueError):
             return segments.read(decode_chunk_row(key, row)[1], key[2:])
     return None
+
+
+class Register(NamedTuple, Generic[D]):
+    """A row key, and the intact copies of its row on the disks that hold the highest ballot; none if all are damaged."""
+
+    row: bytes
+    newest: dict[D, Accepted]
+
+    @property
+    def payload(self) -> bytes | None:
+        """None if the value was deleted, or has no intact copy."""
+        return next((payload_of(accepted.value) for accepted in self.newest.values()), None)
+
+
+class Copies(Generic[D]):
+    """The registers that several disks hold together."""
+
+    def __init__(
+        self, scans: dict[D, Callable[[bytes, bytes], Iterable[tuple[bytes, bytes]]]],
+        damaged: Callable[[D, Corrupt], None] = lambda disk, error: None,
+    ) -> None:  # fmt: skip
+        """`scans` has for each disk what `Disk.scan` is. `damaged` is told of each row that is skipped."""
+        self._scans = scans
+        self._damaged = damaged
+
+    def registers(self, start: bytes, end: bytes) -> Iterator[Register[D]]:
+        """The registers with start <= row key < end, in key order."""
+        scans = [zip(scan(start, end), repeat(disk)) for disk, scan in self._scans.items()]
+        for key, rows in groupby(heapq.merge(*scans, key=lambda one: one[0][0]), key=lambda one: one[0][0]):
+            held: dict[D, Accepted] = {}
+            for (_, row), disk in rows:
+                try:
+                    held[disk] = decode_row(key, row)
+                except Corrupt as error:
+                    self._damaged(disk, error)
+            ballot = max((accepted.ballot for accepted in held.values()), default=None)
+            yield Register(key, {disk: one for disk, one in held.items() if one.ballot == ballot})
+
+    def payloads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes | None]]:
+        """`peer.objects.keyrows.Payloads`."""
+        return ((register.row, register.payload) for register in self.registers(start, end))
+
+    def register(self, row: bytes) -> Register[D]:
+        return next(self.registers(row, row + b"\0"), Register(row, {}))
 
 
 class ChunkIndex:

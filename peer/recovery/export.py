@@ -6,25 +6,31 @@ never acknowledged. It is never older than the last acknowledged write that thes
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
-from itertools import groupby
 from pathlib import Path
-from typing import Self
+from typing import Self, assert_never
 
 from peer.errors import Corrupt, Invalid, NotFound
 from peer.objects.bucketkeys import KeyId, KeyRecord, column_of, key_row
 from peer.objects.ciphers import BucketCipher
-from peer.objects.heads import INLINE, Bucket, Head, Unsettled, bucket_names, decode_head
+from peer.objects.heads import INLINE, Bucket, Head, bucket_names
+from peer.objects.keyrows import (
+    HeadRow,
+    HistoryRow,
+    KeyRow,
+    PartRow,
+    UnsettledRow,
+    UploadRow,
+    read_row,
+)
 from peer.objects.layout import runs_of
 from peer.objects.masters import Masters, MissingMaster, masters_in, sealed_by
-from peer.recovery.disks import ChunkIndex, Disk
-from peer.recovery.removals import successor
+from peer.recovery.disks import ChunkIndex, Copies, Disk
 from peer.replication.chunks.rows import chunk_key
 from peer.replication.keys import OBJECT, PREFIX_BYTES, SYSTEM
-from peer.replication.value import Accepted, decode_row, decode_side, payload_of
+from peer.replication.value import Accepted, decode_side
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +74,9 @@ class Export:
             self._power, self._chunk_bytes = epochs[0].partition_power, epochs[0].chunk_bytes
             self.peers = len(max(epochs, key=lambda epoch: (epoch.generation, epoch.number)).members)
             """How many peers the cluster has, by the newest ring on these disks."""
+            self._copies = Copies(
+                {disk: disk.scan for disk in self.disks}, lambda disk, error: disk.problem(f"{disk.path}: {error}")
+            )  # fmt: skip
             self._index = ChunkIndex(self.disks)
             self._stack.callback(self._index.close)
         except BaseException:
@@ -91,7 +100,7 @@ class Export:
         prefixes = bucket_names(self._power)
         bucket_id = prefixes.bucket
         found = {}
-        for key, _, payload, _ in self._registers(bytes((SYSTEM,)), bytes((SYSTEM + 1,))):
+        for key, payload in self._copies.payloads(bytes((SYSTEM,)), bytes((SYSTEM + 1,))):
             if key[3:11] == bucket_id and payload is not None:
                 try:
                     bucket = Bucket.decode(payload)
@@ -109,55 +118,29 @@ class Export:
         in `problems`. A bucket without a readable record is named `bucket-` and its id in hex.
         """
         names = self.buckets()
-        for key, _, payload, held in self._registers(bytes((OBJECT,)), bytes((OBJECT + 1,))):
-            if payload is None:
-                continue
-            bucket = names.get(key[3:11], f"bucket-{key[3:11].hex()}")
+        for register in self._copies.registers(bytes((OBJECT,)), bytes((OBJECT + 1,))):
+            row, payload = register.row, register.payload
+            bucket = names.get(row[3:11], f"bucket-{row[3:11].hex()}")
             try:
-                head = decode_head(payload)
-                if isinstance(head, Unsettled):
-                    yield from self._after_removal(bucket, key, head)
-                elif not head.is_marker:
-                    yield Found(bucket, key[PREFIX_BYTES:], head, key, held)
+                found = None if payload is None else self._current(read_row(row, payload))
             except Corrupt as error:
-                yield f"{bucket}/{key[PREFIX_BYTES:].decode(errors='replace')}: {error}"
+                yield f"{bucket}/{row[PREFIX_BYTES:].decode(errors='replace')}: {error}"
+                continue
+            if found is not None and not found.head.is_marker:
+                held = register if found.row == row else self._copies.register(found.row)
+                yield Found(bucket, found.key, found.head, found.row, tuple(held.newest.items()))
 
-    def _after_removal(self, bucket: str, head_row: bytes, mark: Unsettled) -> Iterator[Found]:
-        """Yield the object that becomes current when `mark`, the unsettled head in `head_row`, is settled; nothing if
-        there is none. Raises Corrupt."""
-        if found := successor(head_row, mark, self._payloads):
-            row, head = found
-            for _, _, _, held in self._registers(row, row + b"\0"):
-                yield Found(bucket, head_row[PREFIX_BYTES:], head, row, held)
-
-    def _payloads(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes | None]]:
-        """Yield (row key, newest payload) for every register in a range of row keys; None if it was deleted."""
-        return ((key, payload) for key, _, payload, _ in self._registers(start, end))
-
-    def _registers(
-        self, start: bytes, end: bytes
-    ) -> Iterator[tuple[bytes, bytes, bytes | None, tuple[tuple[Disk, Accepted], ...]]]:
-        """For every register in a range of row keys: (row key, newest ballot, payload, (disk, its row) for each disk
-        that holds that ballot). The payload is None if the value was deleted. Damaged rows are skipped, and noted in
-        `problems`."""
-        scans = [self._scan(number, start, end) for number in range(len(self.disks))]
-        for key, rows in groupby(heapq.merge(*scans), key=lambda one: one[0]):
-            held = []
-            for _, number, row in rows:
-                disk = self.disks[number]
-                try:
-                    held.append((disk, decode_row(key, row)))
-                except Corrupt as error:
-                    disk.problem(f"{disk.path}: {error}")
-            if held:
-                ballot = max(accepted.ballot for _, accepted in held)
-                newest = tuple((disk, accepted) for disk, accepted in held if accepted.ballot == ballot)
-                yield key, ballot, payload_of(newest[0][1].value), newest
-
-    def _scan(self, number: int, start: bytes, end: bytes) -> Iterator[tuple[bytes, int, bytes]]:
-        """Yield (row key, `number`, row) for the registers of `disks[number]` with start <= key < end."""
-        for key, row in self.disks[number].scan(start, end):
-            yield key, number, row
+    def _current(self, found: KeyRow) -> HeadRow | HistoryRow | None:
+        """The version that this row makes the key's current one. Old versions and unfinished uploads are not exported."""
+        match found:
+            case HeadRow():
+                return found
+            case UnsettledRow():
+                return found.successor(self._copies.payloads)
+            case HistoryRow() | UploadRow() | PartRow():
+                return None
+            case _:
+                assert_never(found)
 
     def data(self, found: Found) -> Iterator[bytes]:
         """The object's bytes, chunk by chunk, verified and decrypted. Raises Corrupt, perhaps after some chunks, if
@@ -178,8 +161,7 @@ class Export:
         """The cipher of an encrypted bucket. Raises Corrupt if no disk holds the bucket's key, or none of the master
         keys opens it."""
         if key not in self._ciphers:
-            row = key_row(key, self._power)
-            payload = dict(self._payloads(row, row + b"\0")).get(row)
+            payload = self._copies.register(key_row(key, self._power)).payload
             if payload is None:
                 raise Corrupt("its bucket's encryption key is on none of these disks")
             sealed = self._chunk(KeyRecord.decode(payload).name)

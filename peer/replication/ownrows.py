@@ -30,6 +30,11 @@ class OwnRows:
         owners = self._replica.epoch.table.owners(partition_in(row))
         return next(filter(self._replica.may_be_alive, owners), "") == self._replica.me
 
+    def payload(self, row: bytes) -> bytes | None:
+        """The payload of one row; None if it is missing, a tombstone or damaged."""
+        stored = self._rows.get("rows", row)
+        return None if stored is None else intact_payload(row, stored)
+
     def live(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield (row key, payload) for the rows with this prefix, from the row key `start` on, without tombstones and
         damaged rows. `start` must be b"" or have the prefix. Rows that this peer still holds but no longer owns are
