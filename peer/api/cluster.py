@@ -18,7 +18,10 @@ MOST_CHUNKS = 1 << 40
 async def overview(call: Call) -> web.StreamResponse:
     """Answer with the cluster's health, redundancy and members, as this peer sees them."""
     call.only()
-    return web.json_response(await call.context.cluster.overview())
+    told = await call.context.cluster.overview()
+    if call.principal.operator and (notes := call.context.cluster.notes()):
+        told["notes"] = notes
+    return web.json_response(told)
 
 
 async def nodes(call: Call) -> web.StreamResponse:

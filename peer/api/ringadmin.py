@@ -14,7 +14,9 @@ from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
 from peer.replication.replica import Replica
+from peer.state.records import RingChange
 from peer.status.cluster import ClusterView
+from peer.status.ringview import epoch_of
 from ring.changes import (
     ChangeRefused,
     aborted,
@@ -51,17 +53,17 @@ class RingAdmin:
         self._replica = replica
         self._view = view
 
-    async def drain(self, name: str, *, plan: bool) -> dict[str, Any]:
+    async def drain(self, name: str, *, plan: bool) -> RingChange:
         """Begin to move all data off a peer, which stays a member."""
         node = self._view.find(name)
         return await self._run(f"drain {node.name}", lambda base: drained(base, node.id), plan)
 
-    async def undrain(self, name: str, *, plan: bool) -> dict[str, Any]:
+    async def undrain(self, name: str, *, plan: bool) -> RingChange:
         """Give a draining or leaving peer its share of the data again."""
         node = self._view.find(name)
         return await self._run(f"undrain {node.name}", lambda base: undrained(base, node.id), plan)
 
-    async def remove(self, name: str, *, plan: bool) -> dict[str, Any]:
+    async def remove(self, name: str, *, plan: bool) -> RingChange:
         """Remove a peer from the ring.
 
         A living peer hands over its data first. A dead one is removed at once, and its data is copied from the other
@@ -76,7 +78,7 @@ class RingAdmin:
         make = partial(self._remove_dead, node)
         return await self._run(word, lambda base: self._without(base, node), plan, make)
 
-    async def change_member(self, name: str, wanted: dict[str, Any], *, plan: bool) -> dict[str, Any]:
+    async def change_member(self, name: str, wanted: dict[str, Any], *, plan: bool) -> RingChange:
         """Give a peer another capacity, another zone or both. `wanted` is the request's body; its fields
         `capacity_bytes` and `zone` are popped, and any other raises Invalid."""
         node = self._view.find(name)
@@ -93,7 +95,7 @@ class RingAdmin:
             f"set {node.name}", lambda base: revised(base, node.id, capacity=capacity, zone=zone), plan
         )
 
-    async def set_replicas(self, wanted: dict[str, Any], *, plan: bool) -> dict[str, Any]:
+    async def set_replicas(self, wanted: dict[str, Any], *, plan: bool) -> RingChange:
         """Set the number of replicas. `wanted` is the request's body; its field `replicas` is popped, and any other
         raises Invalid. An increase beyond the number of living active peers is refused, because the change would wait
         for a dead peer."""
@@ -102,13 +104,13 @@ class RingAdmin:
             raise Invalid('give {"replicas": NUMBER}, and nothing else', code="InvalidArgument")
         return await self._run(f"{replicas} replicas", lambda base: self._with_replicas(base, replicas), plan)
 
-    async def upgrade(self, *, plan: bool) -> dict[str, Any]:
+    async def upgrade(self, *, plan: bool) -> RingChange:
         """Raise the ring's format level to the highest that this peer reads, if it is lower. That is refused unless
         every member, including dead ones, has announced by gossip that it reads the level. Afterwards no member can go
         back to a version that cannot read it."""
         return await self._run(f"format level {READS}", self._upgraded, plan)
 
-    async def abort(self) -> dict[str, Any]:
+    async def abort(self) -> RingChange:
         """Give up the change of the ring that is under way, so that the ring stays as it was before. Raises RingRefused if
         there is none, or if it completes first. It is no error if another peer gives it up first. A later change is never
         given up."""
@@ -120,7 +122,7 @@ class RingAdmin:
 
     async def _run(
         self, word: str, change: Change, plan: bool, make: Callable[[Epoch], Awaitable[Epoch]] | None = None
-    ) -> dict[str, Any]:
+    ) -> RingChange:
         """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and return the JSON answer.
 
         `word` names the change in the answer. `make(epoch)`, if given, makes the change instead of
@@ -135,12 +137,11 @@ class RingAdmin:
             if error.code == "NoSuchNode":
                 raise NotFound(str(error), code=error.code) from error
             raise RingRefused(str(error), code=error.code) from error
-        answer = {"change": word, "applied": False, **self._moves(_before(base), wanted)}
-        if not plan:
-            stands = await (make(base) if make is not None else self._replica.change_ring(change))
-            answer["applied"] = True
-            base = stands
-        return answer | {"epoch": {"generation": base.generation, "number": base.number, "kind": base.kind}}
+        planned = self._plan(word, base, wanted)
+        if plan:
+            return planned
+        stands = await (make(base) if make is not None else self._replica.change_ring(change))
+        return planned | {"applied": True, "epoch": epoch_of(stands)}
 
     def _without(self, base: Epoch, node: Member) -> Epoch:
         """Return the ring without a dead peer. Raises ChangeRefused, also if the change could never end because no
@@ -213,9 +214,9 @@ class RingAdmin:
             )
         return wanted
 
-    def _moves(self, base: Epoch, wanted: Epoch) -> dict[str, Any]:
-        """What has to be copied to get from `base` to `wanted`, in total and for each peer: replicas of partitions, and
-        the approximate number of bytes."""
+    def _plan(self, word: str, present: Epoch, wanted: Epoch) -> RingChange:
+        """What has to be copied to get to `wanted`, in total and for each peer."""
+        base = _before(present)
         names = {member.id: member.name for member in (*base.everybody, *wanted.members)}
         gains: dict[str, int] = {}
         touched: set[int] = set()
@@ -224,6 +225,9 @@ class RingAdmin:
             gains[move.target] = gains.get(move.target, 0) + 1
         mean = self._bytes_a_replica(base)
         return {
+            "change": word,
+            "applied": False,
+            "epoch": epoch_of(present),
             "partitions": len(touched),
             "copies": sum(gains.values()),
             "bytes": round(sum(gains.values()) * mean),

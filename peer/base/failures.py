@@ -14,7 +14,7 @@ import logging
 import threading
 import time
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from peer.errors import AtollError, ProtocolError
 
@@ -26,6 +26,9 @@ REPORTED_S = 300.0
 REPORTED_MOST = 8
 PACKAGES = ("peer", "ring", "gossip")
 _OUTSIDE = (AtollError, OSError)
+
+if TYPE_CHECKING:
+    from peer.state.report import Fault
 
 log = logging.getLogger("atoll.failures")
 
@@ -92,13 +95,11 @@ class Failures:
             place.logged_s = now
             return place.count
 
-    def latest(self) -> list[dict[str, Any]]:
-        """At most REPORTED_MOST places with a fault within the last REPORTED_S, the newest first: `at` (file:line),
-        `error` (its type), `count`, `since_us` (Unix time of the first one) and `ago_s` (seconds since the last
-        one)."""
+    def latest(self) -> list[Fault]:
+        """At most REPORTED_MOST places with a fault within the last REPORTED_S, the newest first."""
         now = time.monotonic()
         with self._lock:
-            latest = [
+            latest: list[Fault] = [
                 {
                     "at": where,
                     "error": name,

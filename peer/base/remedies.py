@@ -1,7 +1,6 @@
 """What an operator can do about each health code. docs/troubleshoot.md says more.
 
-The answer to `GET /v1/cluster` includes these remedies (`peer.status.answers`). Clients that show the cluster use this table
-only if the answer comes from a peer of an older version, which sends none.
+The answer to `GET /v1/cluster` includes these remedies (`peer.status.answers`).
 """
 
 from __future__ import annotations

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
+from typing import Final, get_args
 
 from peer.errors import Unavailable
 from peer.membership.service import Membership
 from peer.metrics.families import Families, counters, each, gauge, gauges, one_of
 from peer.replication.replica import Replica
+from peer.state.records import Health, State, Verdict
 from peer.status.cluster import ClusterView
-from peer.status.members import LIVING
+from peer.status.standing import LIVING
 from peer.status.vitals import BLOCKED, FULL, READ_ONLY, SLOW
 
-STATES = ("alive", "suspect", "dead", "left", "unknown")
+STATES = get_args(State)
 FLAGS = (FULL, SLOW, READ_ONLY, BLOCKED)
-VERDICTS = ("healthy", "degraded", "unavailable")
-PARTITIONS = ("full", "degraded", "unavailable")
+VERDICTS = get_args(Verdict)
+PARTITIONS: Final = ("full", "degraded", "unavailable")
 CHECKS = ("probes", "probes_failed", "accusations", "refutations", "deaths", "pauses")
 
 
@@ -95,7 +96,7 @@ def _ring(replica: Replica) -> Families:
     )
 
 
-def _verdict(verdict: dict[str, Any]) -> Families:
+def _verdict(verdict: Health) -> Families:
     """Metrics of the cluster's health as this peer sees it."""
     yield gauges(
         "atoll_ring_partitions",

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from peer.metrics.families import Families, counter, counters, each, gauge, gauges
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.hints import Hints
 from peer.replication.replica import Replica
 from peer.replication.workers import Status
+from peer.state.report import HealingReport
 
 HINTS = ("kept", "delivered", "dropped")
 
@@ -92,21 +91,28 @@ def _hints(hints: Hints) -> Families:
     )  # fmt: skip
 
 
-def _lacking(told: dict[str, Any]) -> Families:
-    """The families about what this peer has still to repair, and the objects it holds. `told`: `Healing.info()`."""
-    for name, text in (
-        ("behind", "1 while this peer may lack what was written when it was away."),
-        (
-            "recovering",
-            "1 while this peer merges what the survivors of a lost majority hold, and votes on nothing.",
-        ),
-    ):
-        yield gauge(f"atoll_repair_{name}", text, float(told[name]))
-    for name, text in (
-        ("merging", "Partitions whose registers this peer still has to merge, as their new owner."),
-        ("fetching", "Partitions whose chunks this peer still has to fetch."),
-    ):
-        yield gauge(f"atoll_repair_{name}_partitions", text, told[name])
+def _lacking(told: HealingReport) -> Families:
+    """The families about what this peer has still to repair, and the objects it holds."""
+    yield gauge(
+        "atoll_repair_behind",
+        "1 while this peer may lack what was written when it was away.",
+        float(told["behind"]),
+    )
+    yield gauge(
+        "atoll_repair_recovering",
+        "1 while this peer merges what the survivors of a lost majority hold, and votes on nothing.",
+        float(told["recovering"]),
+    )
+    yield gauge(
+        "atoll_repair_merging_partitions",
+        "Partitions whose registers this peer still has to merge, as their new owner.",
+        told["merging"],
+    )
+    yield gauge(
+        "atoll_repair_fetching_partitions",
+        "Partitions whose chunks this peer still has to fetch.",
+        told["fetching"],
+    )
     yield gauge(
         "atoll_repair_missing_chunks", "Chunks that no owner could give when last asked.", told["missing"]
     )

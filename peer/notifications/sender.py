@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from peer.errors import AtollError, Corrupt
 from peer.notifications.settling import happened
@@ -39,6 +39,7 @@ from peer.replication.registers import judges
 from peer.replication.replica import Replica
 from peer.replication.value import KIND_SLICE, TOMBSTONES
 from peer.replication.workers import Worker
+from peer.state.report import Backlog
 
 SETTLE_S: Final = 15.0
 """How old an announced event is when it is settled. Its change has ended by then, as a change takes 5 s at most."""
@@ -221,11 +222,11 @@ class Sender(Worker):
         one (`TargetState.may_send`)."""
         return SOON_S if any(line.may_send(self.env.now()) for line in self._lines.values()) else self.every_s
 
-    def info(self) -> dict[str, dict[str, Any]]:
+    def info(self) -> dict[str, Backlog]:
         """Return, by target name, how many events wait in this peer's lanes, the time of the oldest, and since when and
         why the target refuses. Only targets with events waiting or under way are listed, at most TARGETS_MOST. Times
         are µs since 1970, 0 if there is none. Other peers ask for this."""
-        told = {}
+        told: dict[str, Backlog] = {}
         for name, line in sorted(self._lines.items())[:TARGETS_MOST]:
             counts = list(line.waiting.values())
             told[name] = {

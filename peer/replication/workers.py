@@ -22,7 +22,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import msgpack
 
@@ -31,6 +31,7 @@ from peer.errors import AtollError, Conflict, NotFound
 from peer.replication import meta
 from peer.replication.env import Env, RowStore, durable
 from peer.replication.throttle import Throttle
+from peer.state.report import WorkerReport
 
 log = logging.getLogger(__name__)
 
@@ -78,9 +79,11 @@ class Status:
         moves = self.state == "busy" and self.queue and self.rate > 0
         return self.queue / self.rate if moves else None
 
-    def to_map(self) -> dict[str, Any]:
+    def to_map(self) -> WorkerReport:
         """A dict of all fields and `left_s`."""
-        return {name: getattr(self, name) for name in _TOLD}  # `asdict` copies each value, every second
+        return cast(
+            WorkerReport, {name: getattr(self, name) for name in _TOLD}
+        )  # `asdict` would copy each value
 
 
 _TOLD = (*(one.name for one in fields(Status)), "left_s")

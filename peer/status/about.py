@@ -5,30 +5,20 @@ from __future__ import annotations
 import os
 import time
 from dataclasses import asdict
-from typing import Any
+from typing import cast
 
 from peer.base.failures import FAILURES
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
+from peer.state.records import Doubt, Pool, Process
+from peer.state.report import MasterKeys, Report
 from peer.status.interface import interface_of
 from peer.status.ringview import bitmap
 from peer.status.sources import Sources
 
 
-def about(sources: Sources) -> dict[str, Any]:
-    """What this peer reports about itself, as the answer to the message INFO: the figures of its process, storage,
-    requests and healing, its condition, and its view of the other members. Raises Unavailable before this peer is in a
-    ring.
-
-    Peers of older versions may lack these keys: `traffic`, `durations`, `pending`, `believes`, `heard_s`, `called_at`,
-    `forgetful`, `journal`, `wall_us`, `encryption`, `failing` (`peer.base.failures`), `network` (`interface`),
-    `notifications` and `service` (`Service.look`).
-
-    `pending` is a bitmap of the partitions that still move here. `forgetful` has the members that lost their databases
-    and asked to be admitted anew. `journal` is the mark of the last entry. Three maps describe the members not believed
-    alive, as far as known: `believes` has their states in gossip, `heard_s` the seconds since they were heard, and
-    `called_at` the host and peer port where this peer calls them.
-    """
+def about(sources: Sources) -> Report:
+    """What this peer reports about itself. Raises Unavailable before this peer is in a ring."""
     files, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
     chunks, healing = sources.chunks, sources.healing
     pending, doubts = healing.pending, not_alive(sources)
@@ -39,7 +29,7 @@ def about(sources: Sources) -> dict[str, Any]:
         "requests": requests.summary(),
         "traffic": requests.traffic(),
         "durations": requests.durations(),
-        "buffers": {pool.name: asdict(pool) for pool in pools},
+        "buffers": {pool.name: cast(Pool, asdict(pool)) for pool in pools},
         "service": running.service.look(
             time.monotonic(), requests.answered(500), requests.answered(503), pools
         ),
@@ -53,7 +43,9 @@ def about(sources: Sources) -> dict[str, Any]:
         },
         "healing": healing.info(),
         "pending": bytes(bitmap(pending, replica.epoch.partition_power)) if pending else b"",
-        "believes": {member: "unknown" if view is None else view.state for member, view in doubts.items()},
+        "believes": {
+            member: "unknown" if view is None else cast(Doubt, view.state) for member, view in doubts.items()
+        },
         "heard_s": {
             member: round(view.last_heard_s, 1) for member, view in doubts.items() if view is not None
         },
@@ -64,7 +56,7 @@ def about(sources: Sources) -> dict[str, Any]:
         "condition": sources.vitals.info(),
         "network": interface_of(replica.epoch.member(replica.me)),
         "tls": running.certificates.info() if running.certificates is not None else None,
-        "encryption": running.keys.info() if running.keys is not None else None,
+        "encryption": cast(MasterKeys, running.keys.info()) if running.keys is not None else None,
         "notifications": running.notifications(),
         "damage": running.damage,
         "failing": FAILURES.latest(),
@@ -97,9 +89,7 @@ def not_alive(sources: Sources) -> dict[str, MemberView | None]:
     }
 
 
-def _process(started_s: float) -> dict[str, Any]:
-    """CPU seconds, resident bytes, uptime and open files of this process. `started_s` is its start by the monotonic
-    clock."""
+def _process(started_s: float) -> Process:
     with open("/proc/self/statm") as statm:
         resident = int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     return {

@@ -1,36 +1,50 @@
 """The state of the cluster in plain words: a title, four questions with their answers, and what to do.
 
 It is part of the answer to `GET /v1/cluster`, so the command line, the terminal UI and the console show the same words. It
-never claims more health than the verdict.
+never claims more health than the verdict. Pure: clients use it for the answers of older peers.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from peer.base.remedies import REMEDIES, names, remedy
-from peer.status.health import CALLED_AT
-from peer.status.members import LIVING
+from peer.status import standing
+from peer.status.standing import ACT, FINE, LIVING, MIND
 
-FINE, MIND, ACT = "fine", "mind", "act"
-"""How serious an answer is: all is well, worth knowing, or an operator should act."""
+if TYPE_CHECKING:
+    from peer.state.records import Answer, Cluster, ClusterFacts, Look, Reason, Remedy, Summary
+
+CALLED_AT: Final = "; its last known address is"
+"""Precedes the address of a missing peer, at the end of its reason."""
+PAUSED: Final = "Healing is paused: atoll repair resume"
+BY_ITSELF: Final = "It heals by itself."
 MOVING: Final = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped"}
 )
 """Health codes of a cluster that is repairing or moving data by itself."""
 NO_WRITES: Final = frozenset({"full", "read-only"})
 """Gossip flags of peers that take no new data."""
-Cluster = Mapping[str, Any]
 
 
-def answers_of(cluster: Cluster) -> dict[str, Any]:
-    """The state of a cluster in words. `cluster` is the overview that `ClusterView.overview_of` makes.
+def judged(facts: ClusterFacts, *, paused: bool = False) -> Cluster:
+    """The overview with every judgement. Those that it has already are kept, so only an older peer's gaps are filled.
+    `paused`: whether an operator has paused a worker."""
+    warnings = facts.get("warnings", [])
+    if all(one["code"] != "no_failures_tolerated" for one in warnings):
+        warnings = warnings + intolerant(facts["verdict"], facts.get("tolerates"))
+    cluster: ClusterFacts = {
+        **facts,
+        "warnings": warnings,
+        "nodes": list(map(standing.judged, facts["nodes"])),
+    }
+    sent = cast("Summary", facts.get("summary", {}))
+    made = answers_of(cluster)
+    made["advice"] = _advice(cluster, sent.get("remedies", made["remedies"]), paused)
+    return cast("Cluster", {**cluster, "summary": made | sent})
 
-    Returns `title`, `told` (the sentence below it), `look` (FINE, MIND or ACT), `answers`, `remedies` (the most urgent
-    first), and `todo` (the first remedy, or None). `answers` says whether people can work, whether anything is lost,
-    whether another peer may fail, and when the cluster is whole again.
-    """
+
+def answers_of(cluster: ClusterFacts) -> Summary:
     answers = [_work(cluster), _lost(cluster), _another(cluster), _whole(cluster)]
     title, look = _title(cluster, answers[0]["look"])
     found = _remedies(cluster)
@@ -41,13 +55,40 @@ def answers_of(cluster: Cluster) -> dict[str, Any]:
         "answers": answers,
         "remedies": found,
         "todo": found[0] if found else None,
+        "tolerance": tolerance(cluster.get("tolerates")),
+        "advice": _advice(cluster, found, paused=False),
     }
 
 
-def _remedies(cluster: Cluster) -> list[dict[str, Any]]:
+def tolerance(failures: int | None) -> str:
+    """How many failures a cluster tolerates, in words."""
+    if failures is None:
+        return "how many failures it tolerates is not known"
+    some = {0: "no further failure", 1: "1 failure"}.get(failures, f"{failures} failures")
+    return f"tolerates {some} now"
+
+
+def intolerant(verdict: str, tolerates: int | None) -> list[Reason]:
+    """The warning that no further peer may fail, if it applies."""
+    if tolerates != 0 or verdict == "unavailable":
+        return []
+    message = "no failure is tolerated now: if one more peer fails, some data cannot be reached"
+    return [{"code": "no_failures_tolerated", "message": message}]
+
+
+def _advice(cluster: ClusterFacts, remedies: list[Remedy], paused: bool) -> list[str]:
+    lines, codes = [one["remedy"] for one in remedies], {one["code"] for one in remedies}
+    if paused:
+        return [*lines, PAUSED]
+    if cluster["reasons"] and codes.isdisjoint(one["code"] for one in cluster["reasons"]):
+        return [BY_ITSELF, *lines]
+    return lines
+
+
+def _remedies(cluster: ClusterFacts) -> list[Remedy]:
     """What to do, the most urgent first: one entry for each code of the cluster's reasons and warnings that has a
     remedy. It has the peers concerned and the first message, without the address of a missing peer."""
-    by_code: dict[str, list[Mapping[str, str]]] = {}
+    by_code: dict[str, list[Reason]] = {}
     for reason in (*cluster["reasons"], *cluster["warnings"]):
         by_code.setdefault(reason["code"], []).append(reason)
     return [
@@ -62,7 +103,7 @@ def _remedies(cluster: Cluster) -> list[dict[str, Any]]:
     ]
 
 
-def _remedy(cluster: Cluster, code: str, peers: list[str]) -> str:
+def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
     """The remedy for a health code. It is that of REMEDIES, unless that would tell to start peers that may be running."""
     if code == "peer_down" and _may_be_starting(cluster):
         verb, them = ("is", "it") if len(peers) == 1 else ("are", "them")
@@ -78,32 +119,32 @@ def _remedy(cluster: Cluster, code: str, peers: list[str]) -> str:
     return remedy(code, peers)
 
 
-def _may_be_starting(cluster: Cluster) -> bool:
+def _may_be_starting(cluster: ClusterFacts) -> bool:
     """Whether members are missing, and gossip has heard of none of them. That is so just after a peer has joined."""
     return {node["state"] for node in cluster["nodes"] if node["state"] not in LIVING} == {"unknown"}
 
 
-def _down_word(cluster: Cluster) -> str:
+def _down_word(cluster: ClusterFacts) -> str:
     """What is known about the members that are not living: "down", or "starting or down"."""
     return "starting or down" if _may_be_starting(cluster) else "down"
 
 
-def _down(cluster: Cluster) -> list[str]:
+def _down(cluster: ClusterFacts) -> list[str]:
     """The names of the members whose state in gossip is neither "alive" nor "suspect"."""
     return [node["name"] for node in cluster["nodes"] if node["state"] not in LIVING]
 
 
-def _stuck(cluster: Cluster) -> list[str]:
+def _stuck(cluster: ClusterFacts) -> list[str]:
     """The names of the peers whose disk is full or read-only, by their gossip flags."""
     return [node["name"] for node in cluster["nodes"] if NO_WRITES.intersection(node["flags"])]
 
 
-def _failing(cluster: Cluster) -> list[Mapping[str, str]]:
+def _failing(cluster: ClusterFacts) -> list[Reason]:
     """The reasons that say that requests keep failing."""
     return [reason for reason in cluster["reasons"] if reason["code"] == "requests_failing"]
 
 
-def _spare(cluster: Cluster) -> int:
+def _spare(cluster: ClusterFacts) -> int:
     """How many more peers may fail while all writes still succeed; below 0 if some writes may fail now. A write needs a
     majority of its owners. The worst case is assumed: one partition has all the owners that are down or take no writes.
     Drained peers own nothing, and with too few other peers a partition has fewer owners than `replicas`."""
@@ -112,7 +153,7 @@ def _spare(cluster: Cluster) -> int:
     return int((min(cluster["replicas"], len(owners)) - 1) // 2 - len(failed))
 
 
-def _title(cluster: Cluster, work: str) -> tuple[str, str]:
+def _title(cluster: ClusterFacts, work: Look) -> tuple[str, Look]:
     """The title, and how serious the state is (FINE, MIND or ACT). `work`: how serious the answer to "Can people work?"
     is."""
     down, codes = len(_down(cluster)), {reason["code"] for reason in cluster["reasons"]}
@@ -129,7 +170,7 @@ def _title(cluster: Cluster, work: str) -> tuple[str, str]:
     return ("Working, with a warning", MIND) if cluster["warnings"] else ("All is well", FINE)
 
 
-def _subtitle(cluster: Cluster) -> str:
+def _subtitle(cluster: ClusterFacts) -> str:
     """The sentence below the title. While every partition has a majority, it says why requests fail, or else names the
     peers that are down. Otherwise it is the first reason, else the first warning, else the state of redundancy."""
     down, majority = _down(cluster), not cluster["partitions"]["unavailable"]
@@ -152,12 +193,11 @@ def _subtitle(cluster: Cluster) -> str:
     return f"{told.rstrip('.')}."
 
 
-def _answer(question: str, answer: str, because: str, look: str) -> dict[str, str]:
-    """One question with its answer, the reason, and how serious that is."""
+def _answer(question: str, answer: str, because: str, look: Look) -> Answer:
     return {"question": question, "answer": answer, "because": because, "look": look}
 
 
-def _work(cluster: Cluster) -> dict[str, str]:
+def _work(cluster: ClusterFacts) -> Answer:
     """The answer to "Can people work?", from the partitions without a majority, the peers that take no writes, and the
     requests that fail."""
     question, total, out = (
@@ -178,7 +218,7 @@ def _work(cluster: Cluster) -> dict[str, str]:
     return _answer(question, "Yes", f"all {total:,} partitions answer", FINE)
 
 
-def _lost(cluster: Cluster) -> dict[str, str]:
+def _lost(cluster: ClusterFacts) -> Answer:
     """The answer about losses: "Perhaps" if the cluster has the reason `chunks_missing`. "Not known" if a partition has
     no majority, because a write may have reached only the missing owners. Else "No", even if peers are down."""
     question, redundancy = "Is anything lost?", cluster["redundancy"]
@@ -197,9 +237,11 @@ def _lost(cluster: Cluster) -> dict[str, str]:
     return _answer(question, "No", "every object has a copy on a peer that answers", FINE)
 
 
-def _another(cluster: Cluster) -> dict[str, str]:
+def _another(cluster: ClusterFacts) -> Answer:
     """The answer to "May another peer fail?". It is "Only to read" if full or read-only peers use up the tolerance."""
-    question, tolerates = "May another peer fail?", cluster["tolerates"]
+    question, tolerates = "May another peer fail?", cluster.get("tolerates")
+    if tolerates is None:
+        return _answer(question, "Not known", "the peer does not say", MIND)
     if tolerates > 0 and (stuck := _stuck(cluster)):
         tolerates = min(tolerates, _spare(cluster))
         if tolerates <= 0:
@@ -216,7 +258,7 @@ def _another(cluster: Cluster) -> dict[str, str]:
     return _answer(question, "Not now", "some data would be out of reach", ACT)
 
 
-def _whole(cluster: Cluster) -> dict[str, str]:
+def _whole(cluster: ClusterFacts) -> Answer:
     """The answer to "When is it whole again?": "Now", the estimated time, or "Not yet" with what the cluster waits for."""
     question, redundancy, down = "When is it whole again?", cluster["redundancy"], _down(cluster)
     if redundancy["whole"] and cluster["reasons"] == _failing(cluster):

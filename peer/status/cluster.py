@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import cast
 
 from peer.base.times import iso_time
 from peer.errors import NotFound, Unavailable
@@ -12,13 +12,16 @@ from peer.membership.service import Membership
 from peer.replication import messages
 from peer.replication.messages import OK
 from peer.replication.replica import Replica
-from peer.status.answers import answers_of
+from peer.state import records
+from peer.state.report import Report
+from peer.status import answers, standing
 from peer.status.health import Partitions, count, moves, unhealed, verdict
 from peer.status.infos import Infos
-from peer.status.members import LIVING, Snapshot, flags_of, in_order
+from peer.status.members import Snapshot, flags_of, in_order
 from peer.status.reasons import lacks_master, read_only
 from peer.status.redundancy import Redundancy
-from peer.status.ringview import RingView
+from peer.status.ringview import RingView, epoch_of
+from peer.status.standing import LIVING
 from ring.members import DRAINING, Member
 
 
@@ -34,7 +37,7 @@ class ClusterView:
         self,
         replica: Replica,
         members: Callable[[], Membership | None],
-        info: Callable[[], dict[str, Any]],
+        info: Callable[[], Report],
         version: str,
     ) -> None:
         """Also sets the replica's handler for the message INFO. `version` is that of this peer's software."""
@@ -46,18 +49,20 @@ class ClusterView:
         self._ring = RingView()
         self._version = version
         self._started_s = time.monotonic()
+        self.widened: Callable[[], list[str]] = list
+        """Returns the buckets whose Deny binds more since this peer was upgraded."""
         replica.serve(messages.Info, lambda _, reply: reply((OK, info())), votes=False)
 
     # --- members
 
-    def state(self, member: str) -> str:
+    def state(self, member: str) -> records.State:
         """A member's state in gossip; "unknown" if gossip has not heard of it since this peer started, or has forgotten
         it. This peer itself is always "alive"."""
         if member == self._replica.me:
             return "alive"
         members = self._members()
         view = members.get(member) if members is not None else None
-        return view.state if view is not None else "unknown"
+        return cast(records.State, view.state) if view is not None else "unknown"
 
     def lives(self, member: str) -> bool:
         """Whether a member's state in gossip is "alive" or "suspect"."""
@@ -75,7 +80,7 @@ class ClusterView:
         told = {member.id: infos.of(member.id) for member in epoch.everybody}
         return Snapshot(epoch, self._replica.me, views, told, infos.answered, infos.silent, infos.offsets)
 
-    async def infos(self, anew: bool = False) -> dict[str, dict[str, Any]]:
+    async def infos(self, anew: bool = False) -> dict[str, Report]:
         """Poll the living peers. Return member id -> what that peer reports about itself, for those that answered, this
         one included. A poll that has just run or is under way is reused, so the answers may be a second old. With
         `anew`, a new poll is made."""
@@ -158,30 +163,28 @@ class ClusterView:
             reasons.append("waiting for the next epoch")
         return reasons
 
-    def verdict(self, snapshot: Snapshot | None = None) -> dict[str, Any]:
-        """The cluster's health (`health.verdict`), from `snapshot` or else a new one: {"verdict", "reasons",
-        "warnings", "tolerates", "partitions"}. Raises Unavailable before this peer has a ring."""
+    def verdict(self, snapshot: Snapshot | None = None) -> records.Health:
+        """The cluster's health, from `snapshot` or else a new one. Raises Unavailable before this peer has a ring."""
         snapshot = snapshot or self.snapshot()
-        return verdict(snapshot, self._count(snapshot), self.waits_for())
+        return verdict(snapshot, *self._count(snapshot), self.waits_for())
 
     def safe_without(self, name: str) -> bool:
         """Whether every partition keeps its majority if the member `name` is stopped, too. `name` and the errors are
         those of `find`."""
-        return self._count(self.snapshot(), (self.find(name).id,))["unavailable"] == 0
+        partitions, _ = self._count(self.snapshot(), (self.find(name).id,))
+        return partitions["unavailable"] == 0
 
-    def _count(self, snapshot: Snapshot, gone: tuple[str, ...] = ()) -> dict[str, int]:
-        """How many partitions are full, degraded and unavailable, and how many more failures are tolerated
-        (`health.count`). Members in `gone` count as dead."""
+    def _count(self, snapshot: Snapshot, gone: tuple[str, ...] = ()) -> tuple[records.Partitions, int]:
         return count(snapshot, self._partitions.grouped(snapshot.epoch), gone)
 
     # --- views
 
-    async def overview(self) -> dict[str, Any]:
+    async def overview(self) -> records.Cluster:
         """The answer of /v1/cluster. Raises Unavailable before this peer has a ring, and the errors of `overview_of`."""
         await self._infos.refresh()
         return self.overview_of(self.snapshot())
 
-    def overview_of(self, snapshot: Snapshot) -> dict[str, Any]:
+    def overview_of(self, snapshot: Snapshot) -> records.Cluster:
         """The answer of /v1/cluster, from a snapshot. Raises Unavailable if this peer has left the ring, and NotFound
         while a joint epoch has it only as a former member."""
         epoch, me = snapshot.epoch, self.find(self._replica.me)
@@ -189,13 +192,13 @@ class ClusterView:
         redundancy = Redundancy(
             epoch, snapshot.dead, snapshot.behind, infos, bool(unhealed(snapshot)), snapshot.silent
         )
-        told = {
+        facts: records.ClusterFacts = {
             "cluster_id": epoch.cluster_id,
             "time": self.time(),
             "peer": {**self.peer(me), "uptime_s": round(time.monotonic() - self._started_s, 3)},
             **self.verdict(snapshot),
             "redundancy": redundancy.to_map(),
-            "epoch": {"generation": epoch.generation, "number": epoch.number, "kind": epoch.kind},
+            "epoch": epoch_of(epoch),
             "replicas": epoch.replicas,
             "partition_power": epoch.partition_power,
             "chunk_bytes": epoch.chunk_bytes,
@@ -203,13 +206,23 @@ class ClusterView:
             "upgrade_to": snapshot.upgrade_to,
             "nodes": self._nodes(snapshot),
         }
-        return told | {"summary": answers_of(told)}
+        return answers.judged(facts, paused=snapshot.paused)
+
+    def notes(self) -> list[records.Reason]:
+        """What operators should know, although it is no fault. It names buckets of all tenants."""
+        if not (buckets := self.widened()):
+            return []
+        message = (
+            "Since the upgrade, a Deny in the policy of these buckets also binds the API, the page and links:"
+            f" {', '.join(buckets)}. Check with `atoll bucket policy NAME`."
+        )
+        return [{"code": "deny_widened", "message": message}]
 
     def time(self) -> str:
         """The time by this peer's clock, in the format of the API."""
         return iso_time(self._replica.env.wall_us())
 
-    def peer(self, me: Member | None = None) -> dict[str, str]:
+    def peer(self, me: Member | None = None) -> records.Peer:
         """Id, name and version of this peer, whose view the answers show. `me`: its entry in the ring, if the caller
         has it. Outside of the ring, the name is the id. Without `me`, raises Unavailable before this peer has a
         ring."""
@@ -217,29 +230,27 @@ class ClusterView:
         name = me.name if me is not None else self._replica.me
         return {"id": self._replica.me, "name": name, "version": self._version}
 
-    async def ring(self) -> dict[str, Any]:
+    async def ring(self) -> records.Ring:
         """Poll the living peers (`refresh`), and return the answer of /v1/cluster/ring."""
         await self._infos.refresh()
         return self.ring_of(self.snapshot())
 
-    def ring_of(self, snapshot: Snapshot) -> dict[str, Any]:
+    def ring_of(self, snapshot: Snapshot) -> records.Ring:
         """The answer of /v1/cluster/ring, from a snapshot."""
         return self._ring.to_map(snapshot)
 
-    async def views(self) -> dict[str, Any]:
+    async def views(self) -> records.Views:
         """The answer of /v1/cluster/views: for each peer, the members that it does not believe alive."""
         await self._infos.refresh()
         return self.views_of(self.snapshot())
 
-    def views_of(self, snapshot: Snapshot) -> dict[str, Any]:
-        """The answer of /v1/cluster/views: `members`, and one entry in `views` for each. `believes` maps each member
-        that the peer does not believe alive to its gossip state, or to "unknown". It is null if the peer did not answer
-        just now, or is too old to report it."""
+    def views_of(self, snapshot: Snapshot) -> records.Views:
+        """The answer of /v1/cluster/views, from a snapshot."""
         members = in_order(snapshot.epoch.members)
         answering = {member.id for member in snapshot.answering}
-        views = []
+        views: list[records.View] = []
         for member in members:
-            info = snapshot.info(member.id) if member.id in answering else {}
+            info: Report = snapshot.info(member.id) if member.id in answering else {}
             views.append(
                 {
                     "id": member.id,
@@ -251,57 +262,52 @@ class ClusterView:
             )
         return {"members": [{"id": member.id, "name": member.name} for member in members], "views": views}
 
-    def epochs(self) -> list[dict[str, Any]]:
+    def epochs(self) -> list[records.PastEpoch]:
         """For /v1/cluster/epochs: summaries of the last epochs that this peer has used, oldest first. Raises Corrupt if
         one is damaged."""
         return self._replica.epochs.history()
 
     # --- nodes
 
-    async def nodes(self) -> list[dict[str, Any]]:
+    async def nodes(self) -> list[records.Node]:
         """For /v1/cluster/nodes: all members of the ring."""
         await self._infos.refresh()
         return self._nodes(self.snapshot())
 
-    async def node(self, name: str) -> dict[str, Any]:
+    async def node(self, name: str) -> records.NodeInFull:
         """One node with the details that it reports about itself, such as `process`. These are null if it does not
         answer. `name` and the errors are those of `find`."""
         member = self.find(name)
-        info = await self._infos.asked(member.id)
+        info = await self._infos.asked(member.id) or {}
         member = self.find(member.id)  # it may have left the ring meanwhile
         node = next(one for one in self._nodes(self.snapshot()) if one["id"] == member.id)
-        for part in (
-            "process",
-            "storage",
-            "requests",
-            "replication",
-            "buffers",
-            "condition",
-            "network",
-            "tls",
-        ):
-            node[part] = info.get(part) if info is not None else None
-        return node
+        return {
+            **node,
+            "process": info.get("process"),
+            "storage": info.get("storage"),
+            "requests": info.get("requests"),
+            "replication": info.get("replication"),
+            "buffers": info.get("buffers"),
+            "condition": info.get("condition"),
+            "network": info.get("network"),
+            "tls": info.get("tls"),
+        }
 
-    def _nodes(self, snapshot: Snapshot) -> list[dict[str, Any]]:
-        """All members for /v1/cluster/nodes, sorted as by `in_order`. Each has its fraction of all partition replicas
-        (`share`) and of all weights (`owned_fair`)."""
+    def _nodes(self, snapshot: Snapshot) -> list[records.Node]:
         epoch = snapshot.epoch
         placed = sum(epoch.table.partitions_of(member.id) for member in epoch.members) or 1
         weights = sum(member.weight for member in epoch.members)
         moving = bool(moves(snapshot))
         return [
-            self._node(snapshot, member, moving)
-            | {
-                "share": epoch.table.partitions_of(member.id) / placed,
-                "owned_fair": member.weight / weights,
-            }
+            standing.judged(self._node(snapshot, member, moving, placed, weights))
             for member in in_order(epoch.members)
         ]
 
-    def _node(self, snapshot: Snapshot, member: Member, moving: bool) -> dict[str, Any]:
-        """One member for /v1/cluster/nodes. `moving`: whether data is still being moved anywhere in the cluster; if so,
-        no member is shown as "drained"."""
+    def _node(
+        self, snapshot: Snapshot, member: Member, moving: bool, placed: int, weights: int
+    ) -> records.NodeFacts:
+        """While data is `moving` anywhere, no member is shown as "drained". `placed` and `weights` are sums over all
+        members."""
         me = member.id == self._replica.me
         view = snapshot.views.get(member.id)
         epoch = snapshot.epoch
@@ -329,10 +335,12 @@ class ClusterView:
             "used_bytes": self.used_bytes(member.id),
             "clock_skew_s": snapshot.skews.get(member.id),
             "partitions": held,
+            "share": held / placed,
+            "owned_fair": member.weight / weights,
         }
 
 
-def ring_state(member: Member, needed: bool) -> str:
+def ring_state(member: Member, needed: bool) -> records.RingState:
     """A member's state in the ring: active, draining, drained or leaving. `needed`: whether its data may still be
     needed; if not, "draining" becomes "drained"."""
-    return member.state if member.state != DRAINING or needed else "drained"
+    return cast(records.RingState, member.state) if member.state != DRAINING or needed else "drained"

@@ -20,17 +20,19 @@ import json
 import logging
 import math
 from collections import deque
-from collections.abc import Collection, Mapping
-from typing import Any
+from collections.abc import Collection
+from typing import cast
 
 from peer.base.failures import caught
 from peer.errors import AtollError, Unavailable
 from peer.membership.service import MemberView
+from peer.state import records
 from peer.status.cluster import ClusterView
 from peer.status.history import History
 from peer.status.journal import MAIL, ClusterJournal
 from peer.status.members import flags_of
 from peer.status.rates import Rates
+from peer.status.ringview import epoch_of
 from peer.status.workers import WorkersView
 from ring.epoch import Epoch
 
@@ -108,7 +110,7 @@ class Subscription:
             return None
         self._ready.clear()
         lost, self._lost = self._lost, 0
-        waiting = [encoded(LOST, {"events": lost})] if lost else []
+        waiting = [encoded(LOST, records.LostEvent(events=lost))] if lost else []
         waiting += [*self._happened, *self._states.values()]
         self._happened.clear()
         self._states.clear()
@@ -126,7 +128,7 @@ class Events:
         self._journal = journal
         self._history = history
         self._clients: set[Subscription] = set()
-        self._told: dict[str, tuple[float, Any, bytes]] = {}  # state -> time sent, important part, event
+        self._told: dict[str, tuple[float, object, bytes]] = {}  # state -> time sent, important part, event
         self._rates = Rates()
         self._watching: asyncio.Task[None] | None = None
         self._over = False
@@ -166,7 +168,11 @@ class Events:
     def hello(self) -> bytes:
         """The first event of every stream: the peer whose view it shows, and the types of events that there are. Raises
         Unavailable before this peer has a ring."""
-        told = {"peer": self._cluster.peer(), "time": self._cluster.time(), "types": list(TYPES)}
+        told: records.HelloEvent = {
+            "peer": self._cluster.peer(),
+            "time": self._cluster.time(),
+            "types": list(TYPES),
+        }
         return encoded(HELLO, told)
 
     def leave(self, one: Subscription) -> None:
@@ -192,25 +198,20 @@ class Events:
 
     def member(self, view: MemberView) -> None:
         """Queue a `membership` event with the member's state in gossip, for the clients that follow this type."""
-        self._send_happening(
-            "membership",
-            {
-                "id": view.id,
-                "name": view.name,
-                "state": view.state,
-                "flags": flags_of(view),
-                "boot": view.boot,
-                "incarnation": view.incarnation,
-            },
-        )
+        told: records.MembershipEvent = {
+            "id": view.id,
+            "name": view.name,
+            "state": cast(records.Heard, view.state),
+            "flags": flags_of(view),
+            "boot": view.boot,
+            "incarnation": view.incarnation,
+        }
+        self._send_happening("membership", told)
 
     def epoch(self, epoch: Epoch) -> None:
         """Queue an `epoch` event for the clients that follow this type. `epoch` has just come into force on this peer."""
-        names = [member.name for member in epoch.members]
-        self._send_happening(
-            "epoch",
-            {"generation": epoch.generation, "number": epoch.number, "kind": epoch.kind, "members": names},
-        )
+        told: records.EpochEvent = {**epoch_of(epoch), "members": [member.name for member in epoch.members]}
+        self._send_happening("epoch", told)
 
     # --- states
 
@@ -246,13 +247,13 @@ class Events:
         self._state("views", views, [(one["id"], one["answers"], one["believes"]) for one in views["views"]])
         if sample := await self._history.news(infos):
             self._state("history", sample, sample["time"])
-        requests = {"time": overview["time"], **self._rates.event(overview["nodes"], infos)}
+        requests = self._rates.event(overview["time"], overview["nodes"], infos)
         self._state("requests", requests, object())  # always counts as changed
         await asyncio.sleep(0)
         for entry in await self._journal.news(infos):
             self._send(_part_of_log(entry), encoded(LOG, entry))
 
-    def _state(self, kind: str, state: Any, matters: Any) -> None:
+    def _state(self, kind: str, state: object, matters: object) -> None:
         """Send a state if its important part, `matters`, has changed, or if it is due again (AGAIN_S). A change of a
         large state is left to a later call if it would exceed BYTES_S. The event sent is kept for new clients."""
         now = asyncio.get_running_loop().time()
@@ -263,7 +264,7 @@ class Events:
             self._told[kind] = now, matters, event
             self._send(kind, event)
 
-    def _send_happening(self, kind: str, what: Any) -> None:
+    def _send_happening(self, kind: str, what: object) -> None:
         """Encode an event of a type in HAPPENINGS, and queue it for the clients that follow this type."""
         if self._clients:
             self._send(kind, encoded(kind, what))
@@ -274,29 +275,30 @@ class Events:
             one.queue(kind, event)
 
 
-def _part_of_log(entry: Mapping[str, Any]) -> str:
+def _part_of_log(entry: records.LogEntry) -> str:
     """The type that a client must follow to get this log entry."""
     return MAIL if entry["code"] == MAIL else LOG
 
 
-def encoded(kind: str, what: Any) -> bytes:
+def encoded(kind: str, what: object) -> bytes:
     """One server-sent event of the type `kind`, with `what` as a single line of JSON."""
     return f"event: {kind}\ndata: {json.dumps(what, separators=(',', ':'))}\n\n".encode()
 
 
-def _worth_an_event(overview: Mapping[str, Any]) -> dict[str, Any]:
+def _worth_an_event(overview: records.Cluster) -> dict[str, object]:
     """The parts of the overview whose change is worth an event: all but `time`, `peer`, and the nodes' details such as
     bytes used."""
     passing = ("time", "peer", "nodes")
     kept = {key: value for key, value in overview.items() if key not in passing}
     return kept | {
         "nodes": [
-            (one["id"], one["state"], one["whole"], one["ring"], one["flags"]) for one in overview["nodes"]
+            (one["id"], one["state"], one["whole"], one["ring"], one["flags"], one["standing"])
+            for one in overview["nodes"]
         ]
     }
 
 
-def _worker_state(worker: Mapping[str, Any]) -> tuple[Any, ...]:
+def _worker_state(worker: records.Worker) -> tuple[object, ...]:
     """The parts of a worker whose change is worth an event; the age of its oldest item is not."""
     told = ("state", "queue", "done", "last_error", "per_second")
-    return (worker["worker"], worker["node"]["id"], *(worker[key] for key in told))
+    return (worker["worker"], worker["node"]["id"], *(worker.get(key) for key in told))

@@ -8,20 +8,22 @@ time. The verdict never claims more health than is known: a partition counts as 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Any
+from collections.abc import Callable, Collection, Iterable
 
 from peer.base.addresses import address_text
 from peer.replication.quorum import Owners
-from peer.status.members import LIVING, SKEW_S, Snapshot
-from peer.status.reasons import Sentence, counted, reasons_of, warnings_of
+from peer.state import records
+from peer.state.records import Health, Reason, Verdict
+from peer.state.report import HealingReport
+from peer.status.answers import CALLED_AT, intolerant
+from peer.status.members import Snapshot
+from peer.status.reasons import counted, reasons_of, warnings_of
 from peer.status.service import failing_requests
+from peer.status.standing import LIVING, SKEW_S
 from ring.epoch import Epoch
 
 WORDS = {"left": "stopped"}
 """Words for states of gossip whose names say little to an operator."""
-CALLED_AT = "; its last known address is"
-"""Precedes the address of a missing peer, at the end of its reason."""
 START = (
     "start the peers that are down: they find each other, even at new addresses. If they are running, restart this one"
     " with --join HOST:PEERPORT of one of them"
@@ -49,13 +51,9 @@ class Partitions:
 
 def count(
     snapshot: Snapshot, partitions: Iterable[tuple[Owners, int]], gone: Collection[str] = ()
-) -> dict[str, int]:
-    """Count the partitions: `total`, `full` (no owner is in `Snapshot.lacking`, and the owners are not changing),
-    `degraded` (not full, but a majority votes) and `unavailable`. `partitions` is the result of `Partitions.grouped`.
-
-    `tolerates` is how many more peers may fail while every partition keeps a majority of owners that lack nothing; at
-    least 0. Members in `gone` count as dead.
-    """
+) -> tuple[records.Partitions, int]:
+    """Count the partitions, and how many more peers may fail while each keeps a majority of owners that lack nothing.
+    `partitions` is the result of `Partitions.grouped`. Members in `gone` count as dead."""
     non_voting = snapshot.non_voting.union(gone)
     lacking = snapshot.lacking.union(gone)
     full = degraded = unavailable = 0
@@ -75,19 +73,14 @@ def count(
         else:
             unavailable += so_many
     total = 1 << snapshot.epoch.partition_power
-    return {
-        "total": total, "full": full, "degraded": degraded, "unavailable": unavailable, "tolerates": max(0, tolerates),
-    }  # fmt: skip
+    return {"total": total, "full": full, "degraded": degraded, "unavailable": unavailable}, max(0, tolerates)
 
 
-def verdict(snapshot: Snapshot, counts: dict[str, int], not_ready: Iterable[str]) -> dict[str, Any]:
-    """The cluster's health: {"verdict", "reasons", "warnings", "tolerates", "partitions"}. It is "unavailable" if a
-    partition has no majority, else "degraded" if there is a reason, else "healthy".
-
-    `counts` is the result of `count`; this function removes `tolerates` from it, in place. `not_ready` has the reasons
-    why this peer does not take part in the ring.
-    """
-    tolerates = counts.pop("tolerates")
+def verdict(
+    snapshot: Snapshot, counts: records.Partitions, tolerates: int, not_ready: Iterable[str]
+) -> Health:
+    """The cluster's health: "unavailable" if a partition has no majority, else "degraded" if there is a reason, else
+    "healthy". `not_ready` has the reasons why this peer does not take part in the ring."""
     reasons = _down(snapshot) + _outdated(snapshot)
     if counts["unavailable"]:
         reasons.append(_no_quorum(snapshot, counts["unavailable"]))
@@ -101,11 +94,8 @@ def verdict(snapshot: Snapshot, counts: dict[str, int], not_ready: Iterable[str]
     reasons += unhealed(snapshot)
     reasons += reasons_of(snapshot.reports)
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
-    word = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
-    warnings = warnings_of(snapshot.reports) + _clocks(snapshot)
-    if not tolerates and word != "unavailable":
-        message = "no failure is tolerated now: if one more peer fails, some data cannot be reached"
-        warnings.append({"code": "no_failures_tolerated", "message": message})
+    word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
+    warnings = warnings_of(snapshot.reports) + _clocks(snapshot) + intolerant(word, tolerates)
     return {
         "verdict": word,
         "reasons": reasons,
@@ -115,11 +105,11 @@ def verdict(snapshot: Snapshot, counts: dict[str, int], not_ready: Iterable[str]
     }
 
 
-def _down(snapshot: Snapshot) -> list[Sentence]:
+def _down(snapshot: Snapshot) -> list[Reason]:
     """Reasons for members that are dead, have left, or are unknown to gossip."""
     outlook = snapshot.healing(snapshot.me).get("outlook", {})
     me = next((member.name for member in snapshot.epoch.members if member.id == snapshot.me), "this peer")
-    found = []
+    found: list[Reason] = []
     for member in snapshot.epoch.members:
         state = snapshot.state(member.id)
         if state not in LIVING:
@@ -134,9 +124,9 @@ def _down(snapshot: Snapshot) -> list[Sentence]:
     return found
 
 
-def _outdated(snapshot: Snapshot) -> list[Sentence]:
+def _outdated(snapshot: Snapshot) -> list[Reason]:
     """Reasons for living members whose version cannot read the ring's format level."""
-    found = []
+    found: list[Reason] = []
     for member in snapshot.outdated:
         version = snapshot.views[member.id].version
         message = (
@@ -147,7 +137,7 @@ def _outdated(snapshot: Snapshot) -> list[Sentence]:
     return found
 
 
-def _no_quorum(snapshot: Snapshot, partitions: int) -> Sentence:
+def _no_quorum(snapshot: Snapshot, partitions: int) -> Reason:
     """The reason for partitions without a majority. It names `atoll recover epoch` only if some of the missing peers
     are known to have lost their data already, because that command gives up what only the missing peers have."""
     which = "1 partition has lost its" if partitions == 1 else f"{partitions:,} partitions have lost their"
@@ -158,11 +148,11 @@ def _no_quorum(snapshot: Snapshot, partitions: int) -> Sentence:
     return {"code": "no_quorum", "message": message}
 
 
-def moves(snapshot: Snapshot) -> list[Sentence]:
+def moves(snapshot: Snapshot) -> list[Reason]:
     """Reasons for data that new owners have still to copy: registers while the ring is being changed, and chunks, which
     may take longer. Only what living members reported is counted."""
     healing = [snapshot.healing(member.id) for member in snapshot.living]
-    found = []
+    found: list[Reason] = []
     if snapshot.epoch.kind == "joint":
         left = sum(info.get("merging", 0) for info in healing)
         message = (
@@ -176,10 +166,10 @@ def moves(snapshot: Snapshot) -> list[Sentence]:
     return found
 
 
-def _clocks(snapshot: Snapshot) -> list[Sentence]:
+def _clocks(snapshot: Snapshot) -> list[Reason]:
     """Warnings about clocks that differ from the median by more than SKEW_S."""
     names = {member.id: member.name for member in snapshot.epoch.members}
-    found = []
+    found: list[Reason] = []
     for member, skew_s in snapshot.skews.items():
         if abs(skew_s) > SKEW_S and member in names:
             message = f"{names[member]}: its clock is {skew_of(skew_s)}; synchronise it by NTP"
@@ -192,25 +182,25 @@ def skew_of(skew_s: float) -> str:
     return f"{abs(skew_s):.0f} s {'ahead of' if skew_s > 0 else 'behind'} the others"
 
 
-def unhealed(snapshot: Snapshot) -> list[Sentence]:
+def unhealed(snapshot: Snapshot) -> list[Reason]:
     """Reasons about living members that are silent or catching up, have damaged chunks or rows, have missed changes, or
     lack chunks that no owner could supply."""
     found = [_behind(member.name, member.id in snapshot.silent)
              for member in snapshot.living if member.id in snapshot.behind]  # fmt: skip
     for member in snapshot.living:
-        if count := snapshot.number(member.id, "damaged"):
+        if count := snapshot.healing(member.id).get("damaged"):
             message = (
                 f"{member.name} has lost {counted(count, 'chunk')}; copies are fetched from the other peers"
             )
             found.append({"code": "chunks_damaged", "message": message})
-        if count := snapshot.number(member.id, "damaged_rows"):
+        if count := snapshot.healing(member.id).get("damaged_rows"):
             rows = counted(count, "damaged row")
             message = f"{member.name} has {rows} of metadata; copies are fetched from the other peers"
             found.append({"code": "rows_damaged", "message": message})
     return found + _missed(snapshot, [snapshot.healing(member.id) for member in snapshot.living])
 
 
-def _behind(name: str, silent: bool) -> Sentence:
+def _behind(name: str, silent: bool) -> Reason:
     """The reason for a living peer that may lack copies, or did not answer."""
     if silent:
         return {"code": "silent", "node": name, "message": f"{name} did not answer just now"}
@@ -221,10 +211,10 @@ def _behind(name: str, silent: bool) -> Sentence:
     }
 
 
-def _missed(snapshot: Snapshot, healing: list[Mapping[str, Any]]) -> list[Sentence]:
+def _missed(snapshot: Snapshot, healing: list[HealingReport]) -> list[Reason]:
     """Reasons for hints that wait for a living owner, for hints that were dropped since some peer's last comparison,
     and for chunks that no owner could supply. `healing`: `Snapshot.healing` of each living member."""
-    found = []
+    found: list[Reason] = []
     waiting = sum(
         count for info in healing for owner, count in info.get("hints", {}).items() if snapshot.lives(owner)
     )
@@ -232,7 +222,7 @@ def _missed(snapshot: Snapshot, healing: list[Mapping[str, Any]]) -> list[Senten
         what = "1 change has" if waiting == 1 else f"{waiting:,} changes have"
         message = f"{what} not reached every owner yet; the owners that were away fetch what they missed"
         found.append({"code": "changes_missed", "message": message})
-    dropped = [info["dropped_s"] for info in healing if info.get("dropped_s") is not None]
+    dropped = [at_s for info in healing if (at_s := info.get("dropped_s")) is not None]
     compared = [info.get("compared_s") for info in healing]
     if dropped and any(at_s is None or at_s >= min(dropped) for at_s in compared):
         message = "a peer has missed more changes than the others could keep for it; all peers compare what they hold"

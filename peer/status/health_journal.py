@@ -8,22 +8,23 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from peer.base.failures import caught
 from peer.errors import AtollError
 from peer.replication.replica import Replica
+from peer.state.records import Health, Level
 from peer.status.cluster import ClusterView
 from peer.status.health import skew_of
 from peer.status.journal import CLOCK, ERROR, INFO, RING, WARNING, Journal
-from peer.status.members import SKEW_S, Snapshot
+from peer.status.members import Snapshot
+from peer.status.standing import SKEW_S
 
 log = logging.getLogger(__name__)
 
 EVERY_S = 5.0
 REASONS_MOST = 3
-LEVELS = {"healthy": INFO, "degraded": WARNING, "unavailable": ERROR}
+LEVELS: dict[str, Level] = {"healthy": INFO, "degraded": WARNING, "unavailable": ERROR}
 
 
 class HealthJournal:
@@ -60,7 +61,7 @@ class HealthJournal:
         self._verdict(self._cluster.verdict(snapshot))
         self._clocks(snapshot)
 
-    def _verdict(self, told: Mapping[str, Any]) -> None:
+    def _verdict(self, told: Health) -> None:
         """Write an entry if the verdict's word, such as "degraded", is not the one last written. The entry names the
         first REASONS_MOST reasons. A change of the reasons alone makes no entry."""
         before, self._word = self._word, told["verdict"]

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from peer.base.durations import REQUEST_S, quantile_s
 from peer.base.failures import caught
@@ -24,6 +24,8 @@ from peer.replication.env import Reply
 from peer.replication.messages import HISTORY, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
+from peer.state import records
+from peer.state.report import Report
 from peer.status.cluster import ClusterView
 from peer.status.members import in_order
 from peer.status.rates import errors_in, requests_in
@@ -39,7 +41,6 @@ ASK_S: Final = 2.0
 
 KINDS: Final = ("GET", "PUT")
 CLASSES: Final = len(REQUEST_S) + 1
-Info = Mapping[str, Any]
 
 
 class Sample(NamedTuple):
@@ -75,7 +76,7 @@ class Hour:
         self.samples: deque[Sample] = deque(maxlen=KEPT)
         self._before: dict[str, Counted] = {}
 
-    def add(self, slot: int, infos: Mapping[str, Info]) -> None:
+    def add(self, slot: int, infos: Mapping[str, Report]) -> None:
         """Append the sample for `slot`: the rates and latencies of all peers since the previous call. `infos` has what
         each peer reported just now.
 
@@ -159,7 +160,7 @@ class History:
 
     # --- telling
 
-    async def listed(self) -> dict[str, Any]:
+    async def listed(self) -> records.History:
         """The answer of /v1/cluster/history: the samples of the last hour, oldest first. `failed` names the living
         peers that did not report their state, and those whose version is too old to report durations. A peer that fails
         only to send its samples is not named."""
@@ -181,7 +182,7 @@ class History:
             "failed": [{"node": one.name, "message": why[one.id]} for one in living if one.id in why],
         }
 
-    async def news(self, infos: Mapping[str, Info]) -> dict[str, Any] | None:
+    async def news(self, infos: Mapping[str, Report]) -> records.HistorySample | None:
         """Fetch the sample of the newest settled slot (SETTLED_S) from the keepers, and return it in the form of the
         API. None if no keeper supplies it, or if an earlier call has asked for this slot. `infos` has what each peer
         reported just now."""
@@ -215,7 +216,7 @@ class History:
         reply((OK, [tuple(one) for one in self._hour.samples if one.slot > message.after]))
 
 
-def counters_of(info: Info) -> Counted:
+def counters_of(info: Report) -> Counted:
     """The counters in what a peer reports about itself."""
     requests = info["requests"]
     kinds = requests_in(requests)
@@ -239,7 +240,7 @@ def samples_in(told: object) -> Iterable[Sample]:
                 yield known
 
 
-def shown(one: Sample) -> dict[str, Any]:
+def shown(one: Sample) -> records.HistorySample:
     """A sample in the form of the API. `time` is the end of its slot."""
     return {
         "time": iso_time((one.slot + 1) * EVERY_S * 1_000_000),
@@ -251,7 +252,7 @@ def shown(one: Sample) -> dict[str, Any]:
     }
 
 
-def _times(info: Info) -> bool:
+def _times(info: Report) -> bool:
     """Whether a peer's version reports durations of requests, and keeps samples."""
     return "durations" in info
 

@@ -11,6 +11,7 @@ from peer.replication.env import Done
 from peer.replication.messages import INFO, OK
 from peer.replication.quorum import Poll, ask
 from peer.replication.replica import Replica
+from peer.state.report import Report
 
 EVERY_S = 0.25
 DEADLINE_S = 1.0
@@ -27,25 +28,23 @@ class Infos:
     is ahead of this peer's, for members whose last answer had the time.
     """
 
-    def __init__(
-        self, replica: Replica, own: Callable[[], dict[str, Any]], lives: Callable[[str], bool]
-    ) -> None:
+    def __init__(self, replica: Replica, own: Callable[[], Report], lives: Callable[[str], bool]) -> None:
         self._replica = replica
         self._own = own
         self._lives = lives
-        self._told: dict[str, dict[str, Any]] = {}
+        self._told: dict[str, Report] = {}
         self._asked_s = -1e9
         self._asking: asyncio.Future[None] | None = None
         self.answered: frozenset[str] = frozenset()
         self.silent: frozenset[str] = frozenset()
         self.offsets: dict[str, float] = {}
 
-    def of(self, member: str) -> dict[str, Any]:
+    def of(self, member: str) -> Report:
         """The last answer of a member; {} if it never answered. For this peer itself, a new report; that raises
         Unavailable before it has a ring."""
         return self._own() if member == self._replica.me else self._told.get(member, {})
 
-    async def asked(self, member: str) -> dict[str, Any] | None:
+    async def asked(self, member: str) -> Report | None:
         """Ask this member now, and keep and return its answer; None if it refuses, or does not answer within twice
         DEADLINE_S. `answered`, `silent` and `offsets` are not updated."""
         if member == self._replica.me:

@@ -12,6 +12,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from peer.state.records import Network
 from ring.members import Member
 
 SIOCGIFADDR: Final = 0x8915
@@ -30,8 +31,8 @@ class Interface(NamedTuple):
     mac: str | None
 
 
-def interface_of(member: Member | None) -> dict[str, str | None] | None:
-    """{"ip", "mac"} of the interface that has the address in `member`, this peer's entry in the ring. None if `member`
+def interface_of(member: Member | None) -> Network | None:
+    """The interface that has the address in `member`, this peer's entry in the ring. None if `member`
     is None or no interface is found. Cached for KEPT_S at most.
 
     If `interfaces` does not list that address, as with a host name, a secondary IPv4 address or behind a NAT, the first
@@ -40,7 +41,7 @@ def interface_of(member: Member | None) -> dict[str, str | None] | None:
     if member is None:
         return None
     found = _chosen(member.host, int(time.monotonic() / KEPT_S))
-    return found._asdict() if found is not None else None
+    return {"ip": found.ip, "mac": found.mac} if found is not None else None
 
 
 @lru_cache(maxsize=1)

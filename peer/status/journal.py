@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import Final, NamedTuple
 
 from peer.base.times import iso_time
 from peer.replication import messages
@@ -18,6 +18,8 @@ from peer.replication.env import Reply
 from peer.replication.messages import LOG, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
+from peer.state.records import Level, Log, LogEntry, LogKind
+from peer.state.report import Report
 from peer.status.members import in_order
 from ring.members import Member
 
@@ -27,10 +29,19 @@ MESSAGE_MOST = 500
 """Longest message, in characters."""
 ABOUT_MOST = 8
 
-INFO, WARNING, ERROR = "info", "warning", "error"
-MEMBERSHIP, RING, REPAIR, DISK, DAMAGE, PROCESS, CLOCK, ADMIN = (
-    "membership", "ring", "repair", "disk", "damage", "process", "clock", "admin",
-)  # fmt: skip
+INFO: Final = "info"
+WARNING: Final = "warning"
+ERROR: Final = "error"
+
+MEMBERSHIP: Final = "membership"
+RING: Final = "ring"
+REPAIR: Final = "repair"
+DISK: Final = "disk"
+DAMAGE: Final = "damage"
+PROCESS: Final = "process"
+CLOCK: Final = "clock"
+ADMIN: Final = "admin"
+
 MAIL = "mail"
 """The code of entries that hold a whole mail. A peer that is told to show mails, as by `atoll dev`, writes them here
 instead of sending them. Their links and codes sign users in, so only operators may read these entries."""
@@ -53,8 +64,8 @@ class Entry(NamedTuple):
     boot: int
     number: int
     time_us: int
-    level: str
-    kind: str
+    level: Level
+    kind: LogKind
     code: str
     message: str
     about: tuple[str, ...] = ()
@@ -83,7 +94,7 @@ class Journal:
         """The mark of the last entry; number 0 before there is one."""
         return self._boot, self._number
 
-    def note(self, level: str, kind: str, code: str, message: str, about: Sequence[str] = ()) -> None:
+    def note(self, level: Level, kind: LogKind, code: str, message: str, about: Sequence[str] = ()) -> None:
         """Write an entry; beyond KEPT, the oldest is dropped. A message longer than MESSAGE_MOST is cut. `about`: the
         name of the member that the entry is about, or the changes of the ring, such as "peer-4 joins"; the first
         ABOUT_MOST are kept."""
@@ -115,13 +126,12 @@ class ClusterJournal:
         self._lives = lives
         self._journal = journal
         self._seen: dict[str, Mark] = {}
-        self.recent: deque[dict[str, Any]] = deque(maxlen=FIRST)
+        self.recent: deque[LogEntry] = deque(maxlen=FIRST)
         """The last FIRST entries that `news` has returned."""
         replica.serve(messages.Log, self._on_log, votes=False)
 
-    async def listed(self, limit: int) -> dict[str, Any]:
-        """{"events": the newest `limit` entries of all peers together, oldest first; "failed": the members that are not
-        living or gave no usable answer}. Entries that hold mails (MAIL) are included.
+    async def listed(self, limit: int) -> Log:
+        """The newest `limit` entries of all peers together, including those that hold mails (MAIL).
 
         Each living peer is first asked for a part of `limit`. Only those that may have more of the newest entries are
         asked again, so with 300 peers a thousand entries are not sent 300 times. A peer that fails only the second time
@@ -152,7 +162,7 @@ class ClusterJournal:
         self._seen.clear()
         self.recent.clear()
 
-    async def news(self, infos: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
+    async def news(self, infos: Mapping[str, Report]) -> list[LogEntry]:
         """The entries of all peers that no earlier call has fetched, oldest first, mails included. They are also
         appended to `recent`.
 
@@ -208,7 +218,7 @@ class ClusterJournal:
         merged.sort(key=lambda one: (one[1].time_us, one[0], one[1].mark))
         return merged[max(0, len(merged) - limit) :]
 
-    def _shown(self, member: str, entry: Entry) -> dict[str, Any]:
+    def _shown(self, member: str, entry: Entry) -> LogEntry:
         """An entry of this member's journal in the JSON of the API. A member that has left the ring is named by the
         start of its id."""
         return {

@@ -7,7 +7,6 @@ or has a version that does not know the message, its `holds` is null, for unknow
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
 
 from peer.errors import Invalid, NotFound
 from peer.objects.heads import Head
@@ -20,6 +19,7 @@ from peer.replication.keys import partition_in
 from peer.replication.messages import BALLOT, HOLDS, OK
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
+from peer.state import records
 from peer.status.members import Snapshot
 from ring.hashing import partition_of
 
@@ -38,7 +38,7 @@ class Lookup:
         self._snapshot = snapshot
         replica.serve(messages.Holds, self._on_holds, votes=False)
 
-    async def find(self, bucket: str, key: bytes | None, chunks_from: int | None = None) -> dict[str, Any]:
+    async def find(self, bucket: str, key: bytes | None, chunks_from: int | None = None) -> records.Lookup:
         """The answer of /v1/cluster/ring/lookup: the members that own a key's head; without a key, the owners of the
         bucket's shard 0. While the ring is being changed, these are the new owners.
 
@@ -57,7 +57,7 @@ class Lookup:
         row = space.row_key(key) if key is not None else space.prefix(0)
         members = {member.id: member for member in epoch.members}
         ids = [owner for owner in self._replica.owners_of_row(row).sets[-1] if owner in members]
-        owners: list[dict[str, Any]] = [
+        owners: list[records.Owner] = [
             {
                 "id": owner,
                 "name": members[owner].name,
@@ -66,7 +66,7 @@ class Lookup:
             }
             for owner in ids
         ]
-        told = {
+        told: records.Lookup = {
             "bucket": bucket,
             "key": None if key is None else key.decode(),
             "partition": partition_in(row),
@@ -96,7 +96,7 @@ class Lookup:
             return dict.fromkeys(owners)
         return {owner: ballots[owner] == newest if owner in ballots else None for owner in owners}
 
-    async def _object(self, bucket: str, key: bytes, first: int) -> dict[str, Any] | None:
+    async def _object(self, bucket: str, key: bytes, first: int) -> records.ObjectChunks | None:
         """Size, ETag and at most CHUNKS_MOST chunks from number `first` on, each with its owners and other holders;
         None if there is no such object. Raises the errors of a read."""
         try:
@@ -112,7 +112,7 @@ class Lookup:
         snapshot = self._snapshot()
         members = {member.id: member.name for member in snapshot.epoch.everybody}
         power = snapshot.epoch.partition_power
-        chunks = []
+        chunks: list[records.Chunk] = []
         for piece in pieces:
             name = piece.name
             partition = partition_of(name, power)

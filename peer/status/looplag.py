@@ -16,9 +16,9 @@ import time
 import traceback
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
 from peer.base.durations import LAG_S, Durations
+from peer.state import records
 
 log = logging.getLogger(__name__)
 
@@ -76,9 +76,8 @@ class LoopLag:
         last = self._last
         return last if last is not None and self._now() - last.ended_s < TOLD_FOR_S else None
 
-    def info(self) -> dict[str, Any] | None:
-        """The result of `recent` for other peers: `lasted_s`, `ago_s` (seconds since its end) and `stopped`. None if
-        there is none."""
+    def info(self) -> records.Standstill | None:
+        """The result of `recent`, for other peers."""
         last = self.recent()
         if last is None:
             return None

@@ -12,22 +12,21 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import cached_property
 from statistics import median_low
-from typing import Any
+from typing import cast
 
 from peer.base.addresses import address_text
 from peer.membership.service import MemberView
 from peer.replication.agreement.levels import READS
+from peer.state.records import Addresses, State
+from peer.state.report import HealingReport, Report
 from peer.status import reasons
+from peer.status.standing import LIVING
 from ring.epoch import Epoch
 from ring.members import Member
 
-Info = Mapping[str, Any]
-LIVING = ("alive", "suspect")
 TLS = "tls"
 """The gossip flag of a peer whose S3 and API ports speak TLS. Each peer sets it for itself. Peers of older versions,
 which do not know the flag, pass it on."""
-SKEW_S = 5.0
-"""If a clock differs from the others by more than this many seconds, the verdict has a warning."""
 
 
 class Snapshot:
@@ -39,7 +38,7 @@ class Snapshot:
     """
 
     def __init__(
-        self, epoch: Epoch, me: str, views: Mapping[str, MemberView], infos: Mapping[str, Info], answered: Collection[str],
+        self, epoch: Epoch, me: str, views: Mapping[str, MemberView], infos: Mapping[str, Report], answered: Collection[str],
         silent: Collection[str], offsets: Mapping[str, float],
     ) -> None:  # fmt: skip
         self.epoch = epoch
@@ -52,13 +51,13 @@ class Snapshot:
 
     # --- one member
 
-    def state(self, member: str) -> str:
+    def state(self, member: str) -> State:
         """The member's state in gossip; "unknown" if gossip has not heard of it since this peer started, or has
         forgotten it. This peer itself is always "alive"."""
         if member == self.me:
             return "alive"
         view = self.views.get(member)
-        return view.state if view is not None else "unknown"
+        return cast(State, view.state) if view is not None else "unknown"
 
     def lives(self, member: str) -> bool:
         """Whether the member's state in gossip is "alive" or "suspect"."""
@@ -71,26 +70,20 @@ class Snapshot:
         view = self.views.get(member)
         return view.format_level if view is not None else 0
 
-    def info(self, member: str) -> Info:
+    def info(self, member: str) -> Report:
         """What the member last reported about itself, which may be long ago; {} if it never answered."""
         return self.infos.get(member, {})
 
-    def healing(self, member: str) -> Info:
-        """The part of the member's `info` about damage, missing copies and repairs."""
-        healing: Info = self.info(member).get("healing", {})
-        return healing
-
-    def number(self, member: str, count: str) -> int:
-        """The counter named `count` in the member's `healing`; 0 if it is missing."""
-        return int(self.healing(member).get(count, 0))
+    def healing(self, member: str) -> HealingReport:
+        return self.info(member).get("healing", {})
 
     def called_at(self, member: str) -> tuple[str, int] | None:
         """Host and peer port where this peer tries to reach a member that it does not believe alive; None if not known."""
         host, port = self.info(self.me).get("called_at", {}).get(member) or ("", 0)
         return (host, port) if host else None
 
-    def addresses(self, member: Member) -> dict[str, str]:
-        """{"host", "s3_url", "api_url", "peer_address"} of a member.
+    def addresses(self, member: Member) -> Addresses:
+        """The addresses of a member.
 
         They come from gossip. If gossip does not know the member, the host and peer port are those where this peer
         tries to reach it, the other ports are those in the ring, and TLS is assumed if this peer has it.
@@ -142,7 +135,7 @@ class Snapshot:
         """Members that the verdict counts as not voting: dead ones, suspects that did not answer when asked last, and
         those that still merge the data of the survivors after `atoll recover epoch`. Such suspects are included because
         with few peers left it takes half a minute until a suspect is declared dead."""
-        recovering = {m.id for m in self.epoch.members if self.number(m.id, "recovering")}
+        recovering = {m.id for m in self.epoch.members if self.healing(m.id).get("recovering")}
         dying = {member for member in self.silent if self.state(member) == "suspect"}
         return self.dead | recovering | dying
 
@@ -155,7 +148,9 @@ class Snapshot:
     def damaged(self) -> frozenset[str]:
         """Living members whose last report shows damaged or lost chunks or rows of metadata."""
         return frozenset(
-            m.id for m in self.living if self.number(m.id, "damaged") or self.number(m.id, "damaged_rows")
+            m.id
+            for m in self.living
+            if self.healing(m.id).get("damaged") or self.healing(m.id).get("damaged_rows")
         )
 
     @cached_property
@@ -176,6 +171,12 @@ class Snapshot:
         return tuple(member for member in self.living if self.reads(member.id) < self.epoch.format_level)
 
     # --- all of them
+
+    @cached_property
+    def paused(self) -> bool:
+        """Whether an operator has paused a worker of a member that answers."""
+        workers = (one for member in self.answering for one in self.healing(member.id).get("workers", ()))
+        return any(one["state"] == "paused" for one in workers)
 
     @cached_property
     def upgrade_to(self) -> int | None:
@@ -199,12 +200,12 @@ class Snapshot:
         return {member: round(offset - middle, 3) for member, offset in offsets.items()}
 
     @cached_property
-    def reports(self) -> list[reasons.Report]:
+    def reports(self) -> list[reasons.Reported]:
         """What the living members report about themselves, for `reasons`. For a silent one, only its flags in gossip."""
-        found: list[reasons.Report] = []
+        found: list[reasons.Reported] = []
         for member in self.living:
             view = self.views.get(member.id)
-            info = {} if member.id in self.silent else self.info(member.id)
+            info: Report = {} if member.id in self.silent else self.info(member.id)
             found.append((member.name, info, view.flags if view is not None else ()))
         return found
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+
+from peer.state.records import Node, NodeRates, RequestsEvent
+from peer.state.report import Report
 
 NO_REQUESTS = ("status ", "clients_gone", "idle_bodies", "events")
 """Counters whose names begin with one of these do not count requests of clients."""
 REPAIR = ("hints", "anti-entropy", "recovery", "transition", "adoption", "scrub")
 """Workers that restore or move copies. The other workers remove garbage."""
-BYTES = ("bytes_in", "bytes_out")
 
 
 def requests_in(counts: Mapping[str, int]) -> dict[str, int]:
@@ -32,48 +33,57 @@ class Rates:
         """Forget all counters, so that the next rates are 0."""
         self._counted.clear()
 
-    def event(
-        self, nodes: Iterable[Mapping[str, Any]], infos: Mapping[str, Mapping[str, Any]]
-    ) -> dict[str, Any]:
-        """The event `requests` without its time: the rates of each peer since the previous call, their sums, and
-        `backlog`. The counters are kept for the next call.
-
-        `nodes` is the list in the overview. `infos` has the reports of the peers that answered just now. The rates of
-        other peers are null, and so are the bytes of a peer whose version does not count them. `backlog` is the number
-        of items that wait for the repair workers of the peers in `infos`.
-        """
+    def event(self, time: str, nodes: Iterable[Node], infos: Mapping[str, Report]) -> RequestsEvent:
+        """The rates since the previous call. `infos` has the reports of the peers that answered just now."""
         shown = [self._of(node, infos.get(node["id"])) for node in nodes]
         for gone in self._counted.keys() - {node["id"] for node in shown}:
             del self._counted[gone]
-        sums = {key: _sum(node[key] for node in shown) for key in ("all", "errors", *BYTES)}
-        return {"nodes": shown, **sums, "backlog": sum(map(_backlog, infos.values()))}
+        return {
+            "time": time,
+            "nodes": shown,
+            "all": _sum(node["all"] for node in shown),
+            "errors": _sum(node["errors"] for node in shown),
+            "bytes_in": _sum(node["bytes_in"] for node in shown),
+            "bytes_out": _sum(node["bytes_out"] for node in shown),
+            "backlog": sum(map(_backlog, infos.values())),
+        }
 
-    def _of(self, node: Mapping[str, Any], info: Mapping[str, Any] | None) -> dict[str, Any]:
-        """The rates of one peer since the previous call; its counters are kept for the next. Without earlier counters
-        the rates are 0. If its uptime has fallen, they cover the time since its restart. If `info` is None, because the
-        peer did not answer, the rates are null and its counters are forgotten."""
-        one = {key: node[key] for key in ("id", "name", "used_bytes", "last_heard_s")}
+    def _of(self, node: Node, info: Report | None) -> NodeRates:
         if info is None:
             self._counted.pop(node["id"], None)
-            return one | {"per_second": {}} | dict.fromkeys(("all", "errors", *BYTES))
+        rates = self._rates(node["id"], info) if info is not None else {}
+        kinds = (
+            {kind: rates[kind] for kind in requests_in(info["requests"]) if rates[kind] > 0} if info else {}
+        )
+        return {
+            "id": node["id"],
+            "name": node["name"],
+            "used_bytes": node["used_bytes"],
+            "last_heard_s": node["last_heard_s"],
+            "per_second": kinds,
+            "all": _sum(kinds.values()) if rates else None,
+            "errors": rates.get("errors"),
+            "bytes_in": rates.get("bytes_in"),
+            "bytes_out": rates.get("bytes_out"),
+        }
+
+    def _rates(self, member: str, info: Report) -> dict[str, float]:
+        """The rates of a peer's counters since the previous call, or since its restart; 0 at the first call."""
         uptime_s = info["process"]["uptime_s"]
         requests = requests_in(info["requests"])
         counts = requests | {"errors": errors_in(info["requests"])} | dict(info.get("traffic", {}))
-        before_s, before = self._counted.get(node["id"], (uptime_s, counts))
+        before_s, before = self._counted.get(member, (uptime_s, counts))
         if uptime_s < before_s:  # it was restarted
             before_s, before = 0.0, {}
-        self._counted[node["id"]] = uptime_s, counts
+        self._counted[member] = uptime_s, counts
         passed_s = max(uptime_s - before_s, 0.001)
-        rates = {k: round((count - before.get(k, 0)) / passed_s, 1) for k, count in counts.items()}
-        kinds = {kind: rates[kind] for kind in requests if rates[kind] > 0}
-        told = {"per_second": kinds, "all": _sum(kinds.values()), "errors": rates["errors"]}
-        return one | told | {key: rates.get(key) for key in BYTES}
+        return {k: round((count - before.get(k, 0)) / passed_s, 1) for k, count in counts.items()}
 
 
-def _backlog(info: Mapping[str, Any]) -> int:
+def _backlog(info: Report) -> int:
     """The number of items that wait for a peer's repair workers."""
     workers = info.get("healing", {}).get("workers", ())
-    return sum(int(worker["queue"]) for worker in workers if worker["name"] in REPAIR)
+    return sum(worker["queue"] for worker in workers if worker["name"] in REPAIR)
 
 
 def _sum(rates: Iterable[float | None]) -> float:

@@ -8,14 +8,14 @@ software is a warning, too. If it makes copies go missing or requests fail, a re
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Sequence
 
 from peer.base.times import iso_time
+from peer.state.records import Certificate, Reason
+from peer.state.report import Backlog, Fault, Report
 
-Report = tuple[str, Mapping[str, Any], Iterable[str]]
+Reported = tuple[str, Report, Iterable[str]]
 """A peer's name, what it reports about itself ({} if it did not answer just now), and its flags in gossip."""
-Sentence = dict[str, str]
 
 LEAST_TOLD_S = 1.0
 REFUSES_LONG_S = 300.0
@@ -25,7 +25,7 @@ EXPIRES_SOON_S = 14 * 86_400
 operator has to act."""
 
 
-def reasons_of(reports: Iterable[Report]) -> list[Sentence]:
+def reasons_of(reports: Iterable[Reported]) -> list[Reason]:
     """Reasons for peers that are recovering, or have a damaged database, or a full or read-only disk."""
     found = []
     for name, info, flags in reports:
@@ -52,7 +52,7 @@ def reasons_of(reports: Iterable[Report]) -> list[Sentence]:
     return found
 
 
-def warnings_of(reports: Iterable[Report]) -> list[Sentence]:
+def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
     """Warnings for peers with a slow disk, a blocked event loop, failing software, a TLS certificate that needs
     attention or a missing master key, and for notification targets that have refused events for long."""
     reports = list(reports)
@@ -75,17 +75,17 @@ def warnings_of(reports: Iterable[Report]) -> list[Sentence]:
             found.append(_sentence("loop_blocked", name, message))
         if why := _failing(info.get("failing") or ()):
             found.append(_sentence("software_failing", name, f"{name}: {why}"))
-        if why := _certificate(info.get("tls") or {}):
+        if why := _certificate(info.get("tls")):
             found.append(_sentence("tls_certificate", name, f"{name}: {why}"))
         if why := lacks_master(info):
             found.append(_sentence("encryption_key", name, f"{name}: {why}"))
     return found + _refusing(reports)
 
 
-def _refusing(reports: Iterable[Report]) -> list[Sentence]:
+def _refusing(reports: Iterable[Reported]) -> list[Reason]:
     """One warning for each target that has refused some peer's notifications for more than REFUSES_LONG_S. Each peer
     sends a part of every target's events; the waiting events are summed over the peers that were refused so long."""
-    parts: dict[str, list[tuple[str, Mapping[str, Any]]]] = {}
+    parts: dict[str, list[tuple[str, Backlog]]] = {}
     for name, info, _ in reports:
         for target, part in (info.get("notifications") or {}).items():
             since_us = part["refuses_since_us"]
@@ -103,10 +103,11 @@ def _refusing(reports: Iterable[Report]) -> list[Sentence]:
     return found
 
 
-def lacks_master(info: Mapping[str, Any]) -> str:
+def lacks_master(info: Report) -> str:
     """Why a peer cannot serve encrypted buckets: it can read no master key, or lacks one that is needed. "" if its
     report `info` shows neither."""
-    told = info.get("encryption") or {}
+    if not (told := info.get("encryption")):
+        return ""
     if (problem := told.get("problem")) and not told.get("masters"):
         return f"its master keys cannot be read: {problem}"
     if lacking := told.get("lacking"):
@@ -114,7 +115,7 @@ def lacks_master(info: Mapping[str, Any]) -> str:
     return ""
 
 
-def _failing(places: Sequence[Mapping[str, Any]]) -> str:
+def _failing(places: Sequence[Fault]) -> str:
     """The latest fault of a peer's software in the last minutes, in words; "" if there was none. `places` is `failing`
     in its report (`Failures.latest`)."""
     if not places:
@@ -126,12 +127,11 @@ def _failing(places: Sequence[Mapping[str, Any]]) -> str:
     return f"its software fails: {last['error']} at {last['at']}, {times} since {since}Z{more}; its log has the traceback"
 
 
-def _certificate(told: Mapping[str, Any]) -> str:
-    """What is wrong with a peer's TLS certificate, or soon will be; "" if nothing is. `told` is `tls` in its report, {}
-    without TLS."""
+def _certificate(told: Certificate | None) -> str:
+    """What is wrong with a peer's TLS certificate, or soon will be; "" if nothing is."""
     if not told:
         return ""
-    day, left_s = str(told["not_after"])[:10], told["expires_in_s"]
+    day, left_s = told["not_after"][:10], told["expires_in_s"]
     until = f"its TLS certificate has expired on {day}" if left_s <= 0 else f"the old one expires on {day}"
     if why := told["problem"]:
         return f"its new TLS certificate cannot be used: {why}; {until}"
@@ -142,7 +142,7 @@ def _certificate(told: Mapping[str, Any]) -> str:
     return ""
 
 
-def read_only(info: Mapping[str, Any], flags: Iterable[str] = ()) -> str:
+def read_only(info: Report, flags: Iterable[str] = ()) -> str:
     """Why a peer's disk is read-only, by its report `info` or its gossip `flags`; "" if neither says so. A full disk
     does not count."""
     return info.get("condition", {}).get("read_only") or _gossip("read-only", flags)
@@ -159,6 +159,5 @@ def counted(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def _sentence(code: str, node: str, message: str) -> Sentence:
-    """One reason or warning: its health `code`, the name of the peer concerned, and its text."""
+def _sentence(code: str, node: str, message: str) -> Reason:
     return {"code": code, "node": node, "message": message}

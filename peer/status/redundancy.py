@@ -9,13 +9,13 @@ time is given only while data moves.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Any
+from typing import Literal
 
 from peer.base.remedies import listed
+from peer.state import records
+from peer.state.report import HealingReport, Report, WorkerReport
 from peer.status.reasons import read_only
 from ring.epoch import Epoch
-
-Info = Mapping[str, Any]
 
 CATCHING_UP = ("hints", "anti-entropy", "recovery")
 MOVING = ("transition", "anti-entropy")
@@ -29,7 +29,7 @@ class Redundancy:
     """Compares the copies that the ring requires with what the living peers report."""
 
     def __init__(
-        self, epoch: Epoch, dead: Collection[str], behind: Collection[str], infos: Mapping[str, Info], unhealed: bool,
+        self, epoch: Epoch, dead: Collection[str], behind: Collection[str], infos: Mapping[str, Report], unhealed: bool,
         silent: Collection[str] = (),
     ) -> None:  # fmt: skip
         """Members are given by id. `behind`: living members that may lack data. `silent`: living members that did not
@@ -41,19 +41,14 @@ class Redundancy:
         self._infos = infos
         self._unhealed = unhealed
         self._silent = self._behind.intersection(silent)
-        self._told = {member: info.get("healing", {}) for member, info in infos.items()}
+        self._told: dict[str, HealingReport] = {
+            member: info.get("healing", {}) for member, info in infos.items()
+        }
         self._partitions = 1 << epoch.partition_power
         self._per_partition = self._mean()
         self.objects = round(self._per_partition * self._partitions)
 
-    def to_map(self) -> dict[str, Any]:
-        """The field `redundancy` of /v1/cluster. It describes the worst cause of missing copies only.
-
-        `whole` says whether all copies are there. `objects` estimates the number of all objects; 0 until a peer has
-        counted its own. `lacking` estimates how many lack a copy; 0 if unknown. For damage it counts chunks or rows
-        instead. `left_s` is the seconds until they have their copies; None if unknown or `whole`. `message` says it in
-        a sentence.
-        """
+    def to_map(self) -> records.Redundancy:
         lacking, left_s, message = self._judge()
         copies = "copy" if self._epoch.replicas == 1 else f"{self._epoch.replicas} copies"
         return {
@@ -172,8 +167,9 @@ class Redundancy:
         counted = self._sum("counted")
         return self._sum("objects") / counted if counted else 0.0
 
-    def _sum(self, what: str) -> int:
-        """The sum of the counter named `what` over the `healing` reports of all living peers."""
+    def _sum(
+        self, what: Literal["merging", "fetching", "missing", "damaged", "damaged_rows", "objects", "counted"]
+    ) -> int:
         return sum(told.get(what, 0) for told in self._told.values())
 
     def _owners(self, partition: int) -> tuple[str, ...]:
@@ -196,7 +192,7 @@ class Redundancy:
                     found[target] = found.get(target, 0) + count
         return found
 
-    def _workers(self, member: str, names: Collection[str]) -> list[Info]:
+    def _workers(self, member: str, names: Collection[str]) -> list[WorkerReport]:
         """The reported status of each of a member's workers that has one of these names."""
         return [one for one in self._told.get(member, {}).get("workers", ()) if one.get("name") in names]
 
@@ -215,7 +211,7 @@ class Redundancy:
             if self._stuck(member):
                 return None
             workers = self._workers(member, CATCHING_UP)
-            told = [one["left_s"] for one in workers if one.get("left_s") is not None]
+            told = [left_s for one in workers if (left_s := one.get("left_s")) is not None]
             rate = max((one.get("rate", 0.0) for one in workers if one.get("name") == "hints"), default=0.0)
             if waiting.get(member) and rate > 0:
                 told.append(waiting[member] / rate)

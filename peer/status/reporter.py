@@ -7,22 +7,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from peer.base.addresses import address_text
 from peer.base.failures import caught
 from peer.membership.service import MemberView
+from peer.state.records import Certificate, Condition, Level
+from peer.state.report import Report, WorkerReport
 from peer.status.journal import DAMAGE, DISK, ERROR, INFO, MEMBERSHIP, PROCESS, REPAIR, RING, WARNING, Journal
 from peer.status.reasons import counted
 from ring.epoch import Epoch
 
 LOOK_S = 1.0
 KNOWN_MOST = 4096
-LEVELS = {"alive": INFO, "suspect": WARNING, "dead": ERROR, "left": INFO}
+LEVELS: dict[str, Level] = {"alive": INFO, "suspect": WARNING, "dead": ERROR, "left": INFO}
 ENDED = {"slow": "is as fast as before", "full": "has space again", "read-only": "accepts writes again"}
 UNITS = {"chunks": ("chunk", "chunks"), "rows": ("row of metadata", "rows of metadata")}
 BAD_ROWS = ("bad_rows", "bad_references")
-Info = Mapping[str, Any]
 
 
 class Reporter:
@@ -34,14 +35,14 @@ class Reporter:
         self._states: dict[str, tuple[str, int]] = {}  # member -> the state and start last written
         self._epoch: Epoch | None = None
         self._flags: frozenset[str] = frozenset()
-        self._last: Info = {}
+        self._last: Report = {}
         self._failing: dict[str, int] = {}  # worker -> items done when it failed
         # "chunks" or "rows", while some are damaged -> the number in the last entry about them
         self._bad: dict[str, int] = {}
 
     # --- news
 
-    def process(self, code: str, message: str, level: str = INFO) -> None:
+    def process(self, code: str, message: str, level: Level = INFO) -> None:
         """Write an entry about this process."""
         self._journal.note(level, PROCESS, code, message)
 
@@ -79,13 +80,14 @@ class Reporter:
         message += f": {'; '.join(what)}" if what else ""
         self._journal.note(INFO, RING, f"ring_{epoch.kind}", message, what)
 
-    def flags(self, flags: frozenset[str], info: Info) -> None:
+    def flags(self, flags: frozenset[str], info: Report) -> None:
         """Write an entry for each flag of this peer's disk (slow, full, read-only) that was set or cleared since the
         last call. `info` is what this peer reports about itself now (`about`), and supplies the causes."""
         raised, lowered, self._flags = flags - self._flags, self._flags - flags, flags
-        condition: Info = info["condition"]
+        condition = info["condition"]
         for flag in sorted(raised & ENDED.keys()):
-            level, message = ERROR, f"the disk is {flag}"
+            level: Level = ERROR
+            message = f"the disk is {flag}"
             if flag == "slow":
                 level, slow = WARNING, condition["slow"]
                 message += f": one {slow['operation']} took {slow['took_s']:g} s" if slow else ""
@@ -97,7 +99,7 @@ class Reporter:
 
     # --- changes in what the peer says of itself
 
-    async def watch(self, info: Callable[[], Info]) -> NoReturn:
+    async def watch(self, info: Callable[[], Report]) -> NoReturn:
         """Run `check` every LOOK_S, until cancelled. Errors go to `failures.caught`. `info()` returns what this peer
         reports about itself (`about`)."""
         while True:
@@ -107,23 +109,23 @@ class Reporter:
                 caught("a look for the journal failed", error)
             await asyncio.sleep(LOOK_S)
 
-    def check(self, info: Info) -> None:
+    def check(self, info: Report) -> None:
         """Write entries about failing workers, standstills, damage, missing chunks, the certificate and evictions since
         the last call. `info` is what this peer reports about itself now (`about`)."""
         before, self._last = self._last, info
         for worker in info["healing"]["workers"]:
             self._worker(worker)
-        self._standstills(before.get("condition", {}), info["condition"])
+        self._standstills(before.get("condition", {}).get("standstills", 0), info["condition"])
         told, counts = info["healing"], info["replication"]
-        earlier: Info = before.get("replication", {})
+        earlier = before.get("replication", {})
         self._damage("chunks", told["damaged"], _growth(earlier, counts, "quarantined", "lost"))
         rows = sum(_detail(info, "scrub", one) - _detail(before, "scrub", one) for one in BAD_ROWS if before)
         self._damage("rows", told["damaged_rows"], rows)
         self._missing(before.get("healing", {}).get("missing", 0), told["missing"])
-        self._certificate(before.get("tls") or {}, info.get("tls") or {})
+        self._certificate(before.get("tls"), info.get("tls"))
         self._evicted(_detail(before, "eviction", "removed"), _detail(info, "eviction", "removed"))
 
-    def _worker(self, worker: Info) -> None:
+    def _worker(self, worker: WorkerReport) -> None:
         """Write an entry when a worker begins to fail, and one when it is idle again or has finished an item. `worker`
         is its reported status."""
         name, state = worker["name"], worker["state"]
@@ -136,10 +138,9 @@ class Reporter:
             del self._failing[name]
             self._journal.note(INFO, REPAIR, "worker_works", f"{name} works again")
 
-    def _standstills(self, before: Info, now: Info) -> None:
-        """Write an entry about the last standstill of the event loop, if there was one between these two results of
-        `Vitals.info` and `now` still reports it (`LoopLag.recent`)."""
-        if now.get("standstills", 0) > before.get("standstills", 0) and (blocked := now.get("blocked")):
+    def _standstills(self, before: int, now: Condition) -> None:
+        """Write an entry about the last standstill of the event loop, if their number has grown and it is still recent."""
+        if now.get("standstills", 0) > before and (blocked := now.get("blocked")):
             what = "the process was stopped" if blocked["stopped"] else "the event loop was blocked"
             self.process("standstill", f"{what} for {blocked['lasted_s']:g} s", WARNING)
 
@@ -173,14 +174,13 @@ class Reporter:
         elif before and not now:
             self._journal.note(INFO, DAMAGE, "chunks_found", "no chunk is missing any more")
 
-    def _certificate(self, before: Info, now: Info) -> None:
-        """Write an entry if the TLS certificate was replaced, and one if there is a new reason why one cannot be used.
-        `before` and `now` are results of `Certificates.info`, or empty without one."""
+    def _certificate(self, before: Certificate | None, now: Certificate | None) -> None:
+        """Write an entry if the TLS certificate was replaced, and one if there is a new reason why one cannot be used."""
         if before and now and before["fingerprint"] != now["fingerprint"]:
             self.process(
                 "certificate_changed", f"a new TLS certificate is in use, valid until {now['not_after']}"
             )
-        if now and now["problem"] not in ("", before.get("problem", "")):
+        if now and now["problem"] not in ("", before["problem"] if before else ""):
             message = f"a new TLS certificate cannot be used: {now['problem']}"
             self.process("certificate_unusable", message, WARNING)
 
@@ -216,12 +216,12 @@ def _code(flag: str) -> str:
     return f"disk_{flag.replace('-', '_')}"
 
 
-def _growth(before: Info, now: Info, *names: str) -> int:
+def _growth(before: Mapping[str, int], now: Mapping[str, int], *names: str) -> int:
     """By how much the counters `names` together have grown from `before` to `now`. One that `before` lacks adds 0."""
     return sum(now.get(name, 0) - before.get(name, now.get(name, 0)) for name in names)
 
 
-def _detail(info: Info, worker: str, name: str) -> int:
+def _detail(info: Report, worker: str, name: str) -> int:
     """A counter in the details of a worker; 0 if there is none."""
     workers = info.get("healing", {}).get("workers", ())
     return sum(int(one["detail"].get(name, 0)) for one in workers if one["name"] == worker)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Iterable
-from typing import Any
 
 from peer.replication.agreement.epochs import tag_of
-from peer.status.members import Info, Snapshot
+from peer.state import records
+from peer.status.members import Snapshot
 from ring.changes import differing
 from ring.epoch import Epoch
 from ring.table import Table
@@ -25,16 +25,13 @@ class RingView:
     """Makes the answer, and keeps the parts that are the same for a whole epoch."""
 
     def __init__(self) -> None:
-        """Start with no epoch cached."""
         self._epoch: Epoch | None = None
-        self._fixed: dict[str, Any] = {}
+        self._fixed: records.Ring | None = None
         self._new_partitions: dict[str, bytearray] = {}
 
-    def to_map(self, snapshot: Snapshot) -> dict[str, Any]:
-        """The answer of /v1/cluster/ring. It has `pending` (a bitmap in Base64) while data moves. In a joint epoch it
-        always has `pending`, and `before` (the former owners)."""
+    def to_map(self, snapshot: Snapshot) -> records.Ring:
         epoch = snapshot.epoch
-        if self._epoch is not epoch:
+        if self._fixed is None or self._epoch is not epoch:
             self._fixed, self._new_partitions = _fixed(epoch), _new_partitions(epoch)
             self._epoch = epoch
         bits = self._pending(snapshot)
@@ -54,9 +51,10 @@ class RingView:
             info = snapshot.info(member.id)
             said = info.get("pending")
             answers = snapshot.lives(member.id) and member.id not in snapshot.silent
-            if epoch.kind == "joint" and not (answers and _epoch_of(info) == tag_of(epoch)):
+            current = info.get("replication", {}).get("epoch_tag") == tag_of(epoch)
+            if epoch.kind == "joint" and not (answers and current):
                 said = None  # there is no answer, or none about this epoch
-            elif said is None and not snapshot.number(member.id, "merging"):
+            elif said is None and not snapshot.healing(member.id).get("merging"):
                 continue
             bits = self._new_partitions.get(member.id, b"") if said is None else said
             found |= int.from_bytes(bits, "little")
@@ -64,21 +62,19 @@ class RingView:
         return bytearray((found & ((1 << (8 * size)) - 1)).to_bytes(size, "little"))
 
 
-def _epoch_of(info: Info) -> int | None:
-    """The tag of the epoch in which a member made its report; None if the report does not say it."""
-    tag: int | None = info.get("replication", {}).get("epoch_tag")
-    return tag
+def epoch_of(epoch: Epoch) -> records.Epoch:
+    return {"generation": epoch.generation, "number": epoch.number, "kind": epoch.kind}
 
 
-def _fixed(epoch: Epoch) -> dict[str, Any]:
-    """The fields of /v1/cluster/ring that are the same for a whole epoch: its settings, the members, each partition's
-    `owners` and, in a joint epoch, its former ones (`before`)."""
+def _fixed(epoch: Epoch) -> records.Ring:
+    """The answer without what changes within an epoch: `upgrade_to` and `pending`."""
     table, before = epoch.table, epoch.previous
     names = {member.id: member.name for member in epoch.everybody}
     ids = table.member_ids if before is None else tuple(sorted({*table.member_ids, *before.member_ids}))
-    told: dict[str, Any] = {
-        "epoch": {"generation": epoch.generation, "number": epoch.number, "kind": epoch.kind},
+    told: records.Ring = {
+        "epoch": epoch_of(epoch),
         "format_level": epoch.format_level,
+        "upgrade_to": None,
         "partition_power": epoch.partition_power,
         "replicas": epoch.replicas,
         "members": [{"id": member, "name": names.get(member, member[:8])} for member in ids],

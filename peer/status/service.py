@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Literal
 
 from peer.base.buffers import BufferStats
 from peer.base.remedies import listed
-from peer.status.reasons import Report, Sentence
+from peer.state.records import Reason
+from peer.state.report import Report, ServiceReport
+from peer.status.reasons import Reported
 
 REPEATS = 3
 WITHIN_S = 900.0
@@ -22,8 +24,6 @@ QUIET_S = 60.0
 STUCK_S = 10.0
 """A pool is stuck if all its buffers are lent, and none has come back this long after one was asked for."""
 CLIENT_POOL = "client"
-
-Info = Mapping[str, Any]
 
 
 class _Series:
@@ -83,14 +83,8 @@ class Service:
         failed: Mapping[str, int],
         refused: Mapping[str, int],
         pools: Iterable[BufferStats],
-    ) -> dict[str, list[str]]:
-        """Take the counts of answers with 500 and 503 by operation, and the pools' figures. Return what lasts now:
-
-        failed    operations that keep ending with 500
-        refused   operations that keep ending with 503, for whatever reason
-        stuck     pools whose buffers do not come back
-        short     pools in which waits for a buffer keep timing out
-        """
+    ) -> ServiceReport:
+        """Take the counts of answers with 500 and 503 by operation, and the pools' figures. Return what lasts now."""
         pools = list(pools)
         return {
             "failed": self._failed.look(now_s, failed),
@@ -102,7 +96,7 @@ class Service:
         }
 
 
-def failing_requests(reports: Iterable[Report]) -> list[Sentence]:
+def failing_requests(reports: Iterable[Reported]) -> list[Reason]:
     """One reason for each peer by whose fault requests keep failing or hanging.
 
     A 503 has many causes with reasons of their own, such as dead peers. It counts here only while some peer's software or
@@ -110,7 +104,7 @@ def failing_requests(reports: Iterable[Report]) -> list[Sentence]:
     """
     infos = {name: info for name, info, _ in reports}
     refused = sorted({one for info in infos.values() for one in _told(info, "refused")})
-    found = []
+    found: list[Reason] = []
     for name, info in infos.items():
         fault, pools = _fault(info), sorted({*_told(info, "stuck"), *_told(info, "short")})
         if failed := _told(info, "failed"):
@@ -131,12 +125,12 @@ def failing_requests(reports: Iterable[Report]) -> list[Sentence]:
     return found
 
 
-def _told(info: Info, what: str) -> list[str]:
+def _told(info: Report, what: Literal["failed", "refused", "stuck", "short"]) -> list[str]:
     """One list of `Service.look` from a peer's report; [] if it has none."""
     return list(info.get("service", {}).get(what, ()))
 
 
-def _fault(info: Info) -> str:
+def _fault(info: Report) -> str:
     """The latest fault of a peer's software that recurs and lasts, as "KeyError at peer/x.py:12"; "" if there is none."""
     places = (one for one in info.get("failing") or () if one["count"] >= REPEATS and one["ago_s"] < QUIET_S)
     return next((f"{one['error']} at {one['at']}" for one in places), "")

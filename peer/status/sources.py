@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Protocol
 
 from peer.base.buffers import BufferPool
 from peer.membership.service import Membership
@@ -13,6 +13,7 @@ from peer.objects.bucketkeys import BucketKeys
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.healing.service import Healing
 from peer.replication.replica import Replica
+from peer.state.report import Backlog
 from peer.status.journal import Journal
 from peer.status.service import Service
 from peer.status.vitals import Vitals
@@ -51,7 +52,7 @@ class Running:
     """What is wrong with the structure of the metadata database; "" if nothing is known to be."""
     keys: BucketKeys | None = None
     """The keys of encrypted buckets."""
-    notifications: Callable[[], dict[str, dict[str, Any]]] = dict
+    notifications: Callable[[], dict[str, Backlog]] = dict
     """Returns, by target of notifications, how many events wait here and since when the target refuses them."""
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted anew."""

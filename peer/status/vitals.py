@@ -11,8 +11,9 @@ import logging
 import time
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, NoReturn, Protocol
+from typing import NoReturn, Protocol
 
+from peer.state.records import Condition, SlowDisk
 from peer.status.looplag import LoopLag
 from peer.storage.monitor import DiskMonitor
 
@@ -129,25 +130,19 @@ class Vitals:
         monitors = [disk.monitor for disk in self._disks if disk.monitor.read_only]
         return "; ".join(f"{one.place}: {one.read_only}" if one.place else one.read_only for one in monitors)
 
-    def _slow(self) -> dict[str, Any] | None:
+    def _slow(self) -> SlowDisk | None:
         """The slowest recent operation of the slowest disk, and for how long that disk has hung (`DiskMonitor.silent`),
         if it does; None if no disk is slow."""
         slow = [(*disk.slow, disk.monitor) for disk in self._disks if disk.slow is not None]
         if not slow:
             return None
         operation, took_s, monitor = max(slow, key=lambda one: one[1])
-        told: dict[str, Any] = {"operation": operation, "took_s": round(took_s, 1), "disk": monitor.place}
+        told: SlowDisk = {"operation": operation, "took_s": round(took_s, 1), "disk": monitor.place}
         if silent_s := monitor.silent():
             told["silent_s"] = round(silent_s, 1)
         return told
 
-    def info(self) -> dict[str, Any]:
-        """The peer's condition in detail, for `about`.
-
-        `slow` is the result of `_slow`. `read_only` says why a disk takes no writes; "" if all do. `sync_s` is the
-        median time of recent syncs on the slowest disk; None before the first. `blocked` is a recent standstill of the
-        event loop, or None. `standstills` and `longest_standstill_s` cover all standstills since the start.
-        """
+    def info(self) -> Condition:
         synced = [took_s for disk in self._disks if (took_s := disk.monitor.sync_s()) is not None]
         return {
             "slow": self._slow(),

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Any
+from typing import cast
 
 from peer.errors import AtollError, NotFound
 from peer.replication import messages
@@ -17,6 +17,8 @@ from peer.replication.messages import FAILED, OK, WORKERS
 from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.replication.workers import Workers
+from peer.state import records
+from peer.state.report import Report, WorkerReport
 from peer.status.cluster import ClusterView
 from peer.status.members import in_order
 from ring.members import Member
@@ -36,26 +38,24 @@ class WorkersView:
         self._peers = peers
         replica.serve(messages.Workers, self._on_command, votes=False)
 
-    async def listed(self) -> dict[str, Any]:
-        """{"workers": the workers of the members that answered, "failed": the other members}. Only living members are
-        asked, and their answers may be a second old."""
+    async def listed(self) -> records.Workers:
+        """The workers of the members that answer. Only living members are asked, and their answers may be a second old."""
         return self.listed_of(await self._peers.infos())
 
-    def listed_of(self, infos: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
-        """{"workers": the workers of the members in `infos`, "failed": the other members}. `infos` has what each peer
-        reports about itself, by member id. No peer is asked."""
-        workers: list[dict[str, Any]] = []
+    def listed_of(self, infos: Mapping[str, Report]) -> records.Workers:
+        """The workers of the members in `infos`, which has their reports by id. No peer is asked."""
+        workers: list[records.Worker] = []
         for member in self._members():
             if member.id in infos:
                 workers += self._shown(member, infos[member.id].get("healing", {}).get("workers", []))
-        failed = [
+        failed: list[records.Failure] = [
             {"node": one.name, "message": "it did not answer"}
             for one in self._members()
             if one.id not in infos
         ]
         return {"workers": workers, "failed": failed}
 
-    async def command(self, verb: str, worker: str, node: str | None, value: float) -> dict[str, Any]:
+    async def command(self, verb: str, worker: str, node: str | None, value: float) -> records.Workers:
         """Send a command (VERBS) for one worker, or for ALL, to one node, or to all members if `node` is None. `value`
         is for `throttle`: items a second, 0 for no limit.
 
@@ -83,7 +83,9 @@ class WorkersView:
         why = dict.fromkeys(ids, "it did not answer; perhaps nothing has changed there")
         for refuser, reply in poll.refusals:
             why[refuser] = reply[2] if reply[0] == FAILED else "it refused the command"
-        failed = [{"node": one.name, "message": why[one.id]} for one in members if one.id not in told]
+        failed: list[records.Failure] = [
+            {"node": one.name, "message": why[one.id]} for one in members if one.id not in told
+        ]
         return {"workers": workers, "failed": failed}
 
     def _members(self) -> list[Member]:
@@ -91,11 +93,14 @@ class WorkersView:
         return in_order(self._replica.epoch.members)
 
     @staticmethod
-    def _shown(member: Member, statuses: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    def _shown(member: Member, statuses: list[WorkerReport]) -> list[records.Worker]:
         """The workers of one member in the JSON of the API."""
         node = {"id": member.id, "name": member.name}
         return [
-            {"worker": status["name"], "node": node} | {k: v for k, v in status.items() if k != "name"}
+            cast(
+                records.Worker,
+                {"worker": status["name"], "node": node} | {k: v for k, v in status.items() if k != "name"},
+            )
             for status in statuses
         ]
 

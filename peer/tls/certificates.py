@@ -20,7 +20,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, NoReturn, Protocol
+from typing import NoReturn, Protocol
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
@@ -28,6 +28,7 @@ from cryptography.hazmat.primitives import serialization
 from peer.base import system
 from peer.base.textfile import plain_bytes
 from peer.errors import Invalid, StartupError
+from peer.state import records
 
 log = logging.getLogger(__name__)
 
@@ -147,7 +148,7 @@ class Certificates:
         """When the certificate in use expires, in seconds since 1970."""
         return self._leaf.not_valid_after_utc.timestamp()
 
-    def info(self) -> dict[str, Any]:
+    def info(self) -> records.Certificate:
         """The fields that the cluster's status shows. `expires_in_s` is by this peer's clock."""
         authority = self._source.authority
         return {

@@ -93,6 +93,7 @@ class FakeCluster:
         self.pending: str | None = None
         self.believes: dict[str, str] | None = {}
         self.last_heard_s = 0.5
+        self.space = "fine"
         self.log = FakeLog()
         self.history: Any = FakeHistory()
 
@@ -116,7 +117,7 @@ class FakeCluster:
     def overview_of(self, snapshot: Any) -> dict[str, Any]:
         node = {
             "id": ID, "name": "p1", "state": "alive", "whole": True, "ring": "active", "flags": [],
-            "used_bytes": self.looks, "last_heard_s": self.last_heard_s,
+            "used_bytes": self.looks, "last_heard_s": self.last_heard_s, "standing": {"space": self.space},
         }  # fmt: skip
         peer = {"uptime_s": self.looks}
         return {"verdict": self.verdict, "time": self.time(), "peer": peer, "nodes": [node]}

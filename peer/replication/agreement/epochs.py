@@ -30,7 +30,7 @@ import contextlib
 import zlib
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import msgpack
 
@@ -42,6 +42,7 @@ from peer.replication.ballot import NONE
 from peer.replication.env import Env, Reply, RowStore, Write, durable
 from peer.replication.messages import CONFLICT, EPOCH_GET, FAILED, OK, status_of
 from peer.replication.quorum import Send, ask
+from peer.state.records import PastEpoch
 from ring.epoch import Epoch
 
 HISTORY_KEPT = 1000
@@ -277,12 +278,12 @@ class Epochs:
         Full, ReadOnly, Unavailable or Refused; nothing changed then."""
         await durable(self._env, partial(self.begin_install, epoch))
 
-    def history(self) -> list[dict[str, Any]]:
+    def history(self) -> list[PastEpoch]:
         """Summaries of the last HISTORY_KEPT epochs that this peer has used, oldest first. They are kept over restarts.
         Raises Corrupt if one is damaged."""
         rows = meta.scan(self._rows, _HISTORY, 2 * HISTORY_KEPT)[-HISTORY_KEPT:]
         fields = ("generation", "number", "kind", "members", "replicas")
-        return [dict(zip(fields, msgpack.unpackb(value), strict=True)) for value in rows]
+        return [cast(PastEpoch, dict(zip(fields, msgpack.unpackb(value), strict=True))) for value in rows]
 
     async def catch_up(self, tag: int, first: str = "") -> None:
         """Fetch and install the epoch `tag` or a newer one. Ask the member `first`, then the others in turn until one

@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from typing import Any
 
 from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
@@ -25,6 +24,7 @@ from peer.replication.healing.transition import Transition
 from peer.replication.messages import CHUNKS
 from peer.replication.replica import Replica
 from peer.replication.workers import Workers
+from peer.state.report import HealingReport
 from ring.epoch import Epoch
 from ring.eviction import EVICT_AFTER_S
 from ring.hashing import partition_of
@@ -210,24 +210,8 @@ class Healing:
         """The partitions that this peer still has to merge, or whose chunks it still has to fetch."""
         return self.anti_entropy.pending.union(self.transition.pending)
 
-    def info(self) -> dict[str, Any]:
-        """Return what the cluster's view shows of this peer's workers and data:
-
-        behind          whether this peer may lack writes it missed
-        recovering      whether it does not vote yet, after an operator's override
-        merging         the number of partitions whose registers it still has to merge
-        fetching        the estimated number of partitions whose chunks it still has to fetch
-        compared_s      age of the last comparison with all living members; None while one was never compared
-        hints           member -> the number of hints kept for it
-        dropped_s       seconds since a hint was last dropped, or None; a comparison begun later finds what was missed
-        missing         the number of chunks that no member could send
-        damaged         the number of chunks whose bytes are lost or quarantined here
-        damaged_rows    the number of damaged rows
-        objects         the number of its rows of objects, tombstones included, in the partitions that are counted
-        counted         the number of those partitions: the ones with a digest, or a part of one
-        outlook         dead member -> whether and when it will be removed from the ring
-        workers         what each worker does
-        """
+    def info(self) -> HealingReport:
+        """What the cluster's view shows of this peer's workers and data."""
         digests, dropped_at_s = self._replica.register_dataset.digests, self._chunks.hints.dropped_at_s
         return {
             "behind": self.behind,

@@ -274,6 +274,8 @@ def test_a_state_is_sent_again_only_after_a_significant_change() -> None:
         assert await told() == ["ring", "requests"]
         fake.believes = {"b": "suspect"}
         assert await told() == ["views", "requests"]
+        fake.space = "mind"
+        assert await told() == ["cluster", "requests"]
         fake.last_heard_s = 9.0
         assert await told() == ["requests"]
         fake.history.coming = {"time": fake.time()}

@@ -8,10 +8,12 @@ from typing import Any
 
 import pytest
 
+from peer.api.cluster import overview
 from peer.errors import NotFound, Unavailable
 from peer.metrics.cluster import families
 from peer.replication.messages import FAILED, INFO, OK, STALE
 from peer.replication.quorum import Owners
+from peer.status.answers import PAUSED
 from peer.status.cluster import ClusterView
 from peer.status.endpoints import Endpoints
 from peer.status.infos import offset_s
@@ -39,7 +41,7 @@ class Peers:
         self.now_s = 0.0
         epoch = SimpleNamespace(members=members, replicas=3, partition_power=2, table=table, order=(0, 3))
         epoch.generation, epoch.number, epoch.kind, epoch.everybody = 0, 3, "final", members
-        epoch.format_level = 2
+        epoch.format_level, epoch.cluster_id, epoch.chunk_bytes, epoch.previous = 2, "c", 1, None
         replica: Any = SimpleNamespace(
             me="one", epoch=epoch, owners_of=lambda partition: OWNERS, epochs=SimpleNamespace(current=epoch, fenced=False),
             identity=SimpleNamespace(confirmed=True, boot=1), is_member=True, serve=lambda *_, **__: None,
@@ -490,3 +492,33 @@ def test_a_command_to_workers_says_why_it_failed_on_a_peer(reply: Any, message: 
     workers: Any = SimpleNamespace(names=["scrub"])
     told = asyncio.run(WorkersView(peers.replica, workers, peers.view).command("pause", "scrub", None, 0.0))
     assert told["failed"] == [{"node": "two", "message": message}]
+
+
+def test_the_overview_carries_the_judgements_that_clients_show() -> None:
+    peers = Peers()
+    peers.infos["two"]["healing"] = {"workers": [{"name": "scrub", "state": "paused"}]}
+    peers.flags["three"] = frozenset({"slow"})
+    told = asyncio.run(peers.view.overview())
+    assert [one["standing"]["word"] for one in told["nodes"]] == ["alive", "alive", "slow disk"]
+    assert (told["summary"]["tolerance"], told["summary"]["advice"][-1]) == (
+        "tolerates 1 failure now",
+        PAUSED,
+    )
+    peers.states["two"] = "dead"
+    assert PAUSED not in asyncio.run(peers.view.overview())["summary"]["advice"], "its report is outdated"
+
+
+def test_only_operators_are_told_the_buckets_whose_deny_binds_more() -> None:
+    peers = Peers()
+
+    def told(operator: bool) -> Any:
+        call: Any = SimpleNamespace(
+            principal=SimpleNamespace(operator=operator), context=SimpleNamespace(cluster=peers.view)
+        )
+        return asyncio.run(overview(call))
+
+    assert "notes" not in told(True)
+    peers.view.widened = lambda: ["photos", "taxes"]
+    (note,) = told(True)["notes"]
+    assert note["code"] == "deny_widened" and ": photos, taxes." in note["message"]
+    assert told(True)["verdict"] == "healthy" and "photos" not in str(told(False))

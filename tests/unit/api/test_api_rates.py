@@ -18,9 +18,9 @@ def info(uptime_s: float, got: int) -> dict[str, Any]:
 def test_a_rate_covers_the_time_since_the_last_sample_or_restart() -> None:
     """Goal: a rate covers the time since the last look, or since the peer's start if it was restarted."""
     rates = Rates()
-    assert rates.event([node("a")], {"a": info(10.0, 100)})["all"] == 0
-    assert rates.event([node("a")], {"a": info(12.0, 140)})["all"] == 20
-    assert rates.event([node("a")], {"a": info(2.0, 10)})["all"] == 5
+    assert rates.event("", [node("a")], {"a": info(10.0, 100)})["all"] == 0
+    assert rates.event("", [node("a")], {"a": info(12.0, 140)})["all"] == 20
+    assert rates.event("", [node("a")], {"a": info(2.0, 10)})["all"] == 5
 
 
 def test_counts_of_former_members_are_dropped() -> None:
@@ -28,5 +28,5 @@ def test_counts_of_former_members_are_dropped() -> None:
     rates = Rates()
     for number in range(100):
         one = f"id-{number}"
-        rates.event([node(one)], {one: info(10.0, 100)})
+        rates.event("", [node(one)], {one: info(10.0, 100)})
     assert list(rates._counted) == ["id-99"]

@@ -7,8 +7,7 @@ from typing import Any
 import pytest
 
 from peer.base.remedies import REMEDIES, names, remedy
-from peer.status.answers import answers_of
-from peer.status.health import CALLED_AT
+from peer.status.answers import BY_ITSELF, CALLED_AT, PAUSED, answers_of, judged
 
 WHOLE = "Every object has its 3 copies."
 
@@ -183,3 +182,44 @@ def test_only_peers_that_are_down_are_to_be_started(state: str, replicas: int, w
     warnings = [{"code": "no_failures_tolerated", "message": "no failure is tolerated"}]
     told = answers_of(cluster(node(1), node(2), node(3, state), warnings=warnings, replicas=replicas))
     assert words in told["todo"]["remedy"]
+
+
+@pytest.mark.parametrize(
+    ("codes", "paused", "advice"),
+    [
+        ((), False, []),
+        ((), True, [PAUSED]),
+        (("catching_up",), False, [BY_ITSELF]),
+        (("catching_up",), True, [PAUSED]),
+        (("catching_up", "disk_full"), False, [remedy("disk_full", ["peer-2"])]),
+        (("disk_full",), True, [remedy("disk_full", ["peer-2"]), PAUSED]),
+    ],
+)
+def test_it_heals_by_itself_only_if_no_reason_has_a_remedy_and_nothing_is_paused(
+    codes: tuple[str, ...], paused: bool, advice: list[str]
+) -> None:
+    facts = cluster(codes=tuple((code, "peer-2") for code in codes), tolerates=1)
+    assert judged(facts, paused=paused)["summary"]["advice"] == advice
+
+
+def test_the_answer_of_an_older_peer_gets_the_judgements_that_it_lacks() -> None:
+    old = cluster(node(1), node(2, "dead"), node(3), codes=(("peer_down", "peer-2"),))
+    told = judged(old)
+    assert [one["code"] for one in told["warnings"]] == ["no_failures_tolerated"] and old["warnings"] == []
+    assert [one["standing"]["down"] for one in told["nodes"]] == [False, True, False]
+    assert told["summary"]["title"] == "Working, with one peer down"
+    assert told["summary"]["tolerance"] == "tolerates no further failure now"
+    assert judged(told) == told
+
+
+def test_what_a_peer_has_judged_is_not_judged_again() -> None:
+    sent = {"title": "Its own", "remedies": [{"code": "new", "remedy": "Do this."}], "further": 1}
+    told = judged(cluster(summary=sent))["summary"]
+    assert told.items() >= sent.items() and told["advice"] == ["Do this."]
+    assert told["tolerance"] == "tolerates 1 failure now"
+
+
+def test_an_unknown_tolerance_is_not_taken_for_one() -> None:
+    told = judged(cluster(tolerates=None))
+    assert told["summary"]["tolerance"] == "how many failures it tolerates is not known"
+    assert (told["summary"]["answers"][2]["answer"], told["warnings"]) == ("Not known", [])
