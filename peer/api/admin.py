@@ -2,81 +2,133 @@
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
+from typing import Annotated
 
-from aiohttp import web
+from msgspec import Meta, Struct
 
-from peer.api.arguments import read_json, truth
+from peer.api.arguments import read_json
+from peer.api.cluster import NodeName
 from peer.api.context import Call
+from peer.api.declare import OPERATOR, Answer, Later, route
+from peer.base.shapes import about
 from peer.errors import AtollError, Invalid, Unavailable
-from peer.http.urls import decode_name
+from peer.state.records import RingChange, Workers
 from peer.status.journal import ADMIN, INFO, WARNING
+from peer.status.workers import VERBS
+from ring.members import MAX_TEXT_BYTES, MAX_WEIGHT
+from ring.table import MAX_REPLICAS
+
+Plan = Annotated[bool, about("Only say what would move.")]
+REFUSED = (
+    409,
+    "The ring does not allow it; nothing changed. ChangeUnderWay: another change is on its way. TooFewPeers: too few would"
+    " be left for the replicas, or too few live. MajorityLost: what the dead peer held cannot be copied. NoChangeUnderWay.",
+)
+ring_route = partial(
+    route, operation="change_cluster", who=OPERATOR, errors=[REFUSED, 413],
+    answers=[Answer(200, "What moves, and the epoch in force. The answer does not wait for data to move.")],
+)  # fmt: skip
 
 
-async def change_node(call: Call, name: str, action: str) -> web.StreamResponse:
-    """POST /v1/cluster/nodes/{node}/{action}: drain, undrain or remove a node, or set its capacity or zone; a dry run
-    with `plan=true`. The answer does not wait for data to move."""
-    plan = _plan(call)
-    ring = call.context.ring
-    wanted = await read_json(call)
-    with _noted(call, action, plan):
-        if action == "set":
-            return web.json_response(await ring.change_member(name, wanted, plan=plan))
-        if wanted:
-            raise Invalid(f"{action} takes no body", code="InvalidArgument")
-        change = {"drain": ring.drain, "undrain": ring.undrain, "remove": ring.remove}[action]
-        return web.json_response(await change(name, plan=plan))
+class NodeChange(Struct):
+    capacity_bytes: Annotated[int, Meta(ge=1, le=MAX_WEIGHT)] | None = None
+    zone: Annotated[str, about(minLength=1)] | None = None
+
+    def __post_init__(self) -> None:
+        if self.capacity_bytes is None and self.zone is None:
+            raise Invalid("give capacity_bytes, zone or both", code="InvalidArgument")
+        if self.zone is not None and not 1 <= len(self.zone.encode()) <= MAX_TEXT_BYTES:
+            raise Invalid(f"a zone is text of 1 to {MAX_TEXT_BYTES} bytes", code="InvalidArgument")
 
 
-async def set_replicas(call: Call) -> web.StreamResponse:
-    """Change the number of copies that the cluster keeps; a dry run with `plan=true`. The answer does not wait for data
-    to move."""
-    plan = _plan(call)
-    wanted = await read_json(call)
+class Replicas(Struct):
+    replicas: Annotated[int, about(minimum=1, maximum=MAX_REPLICAS)]
+
+
+@ring_route("POST /v1/cluster/nodes/{node}/drain")
+async def drain_node(call: Call, node: NodeName, *, plan: Plan = False) -> RingChange:
+    """Move everything off a peer; it stays a member, and may be given its share again."""
+    return await _without_body(call, "drain", call.context.ring.drain, node, plan)
+
+
+@ring_route("POST /v1/cluster/nodes/{node}/undrain")
+async def undrain_node(call: Call, node: NodeName, *, plan: Plan = False) -> RingChange:
+    """Give a draining or leaving peer its share again."""
+    return await _without_body(call, "undrain", call.context.ring.undrain, node, plan)
+
+
+@ring_route("POST /v1/cluster/nodes/{node}/remove")
+async def remove_node(call: Call, node: NodeName, *, plan: Plan = False) -> RingChange:
+    """Have a peer leave the ring: a living one once it has given away what it has, a dead one at once."""
+    return await _without_body(call, "remove", call.context.ring.remove, node, plan)
+
+
+@ring_route("POST /v1/cluster/nodes/{node}/set")
+async def set_node(call: Call, node: NodeName, body: Later[NodeChange], *, plan: Plan = False) -> RingChange:
+    """Give a peer another capacity or zone."""
+    with _noted(call, "set", plan):
+        wanted = await body()
+        return await call.context.ring.change_member(node, wanted.capacity_bytes, wanted.zone, plan=plan)
+
+
+@ring_route("POST /v1/cluster/ring/replicas")
+async def set_replicas(call: Call, body: Later[Replicas], *, plan: Plan = False) -> RingChange:
+    """Keep another number of copies of everything."""
     with _noted(call, "replicas", plan):
-        return web.json_response(await call.context.ring.set_replicas(wanted, plan=plan))
+        return await call.context.ring.set_replicas((await body()).replicas, plan=plan)
 
 
-async def upgrade(call: Call) -> web.StreamResponse:
-    """Raise the ring's format level to the highest that this peer reads, which cannot be undone; a dry run with
-    `plan=true`. It is refused unless every member is known to read that level."""
-    plan = _plan(call)
+@ring_route("POST /v1/cluster/ring/upgrade", id="upgradeRing", errors=[REFUSED])
+async def upgrade(call: Call, *, plan: Plan = False) -> RingChange:
+    """Raise the format level to the highest that the peer reads.
+
+    Refused (409 OldVersion) unless every member reads it. No peer can go back to an earlier version after that.
+    """
     with _noted(call, "upgrade", plan):
-        return web.json_response(await call.context.ring.upgrade(plan=plan))
+        return await call.context.ring.upgrade(plan=plan)
 
 
-async def abort(call: Call) -> web.StreamResponse:
-    """Give up the change of the ring that is under way."""
-    call.only()
+@ring_route("POST /v1/cluster/ring/abort", id="abortChange", errors=[REFUSED])
+async def abort(call: Call) -> RingChange:
+    """Give up the change that is under way, so that the ring is as before."""
     with _noted(call, "abort"):
-        return web.json_response(await call.context.ring.abort())
+        return await call.context.ring.abort()
 
 
-async def command_workers(call: Call, rest: str) -> web.StreamResponse:
-    """Pause, resume, start or throttle a background worker on all members, or on the one in the parameter `node`.
-    `rest` is the end of the path, `{worker}/{verb}`, not decoded; the worker `all` stands for every one. The status is
-    200 even if members fail: the answer names them."""
-    worker, _, verb = rest.partition("/")
-    call.only(*(("node", "per_second") if verb == "throttle" else ("node",)))
-    value = 0.0
-    if verb == "throttle":
-        try:
-            value = float(call.argument("per_second"))
-        except ValueError:
-            value = math.nan
-        if not 0 <= value < math.inf:
-            raise Invalid("per_second is a number of items, 0 for no limit", code="InvalidArgument")
+@route(
+    "POST /v1/cluster/workers/{worker}/{verb}", "change_cluster", OPERATOR,
+    answers=[Answer(200, "The workers concerned, as they are now; `failed` names the peers that did not confirm.")],
+)  # fmt: skip
+async def command_workers(
+    call: Call,
+    worker: Annotated[str, about("A worker's name, or all.")],
+    verb: Annotated[str, about(enum=list(VERBS))],
+    *,
+    node: Annotated[str | None, about("Only this peer, by id or name; without it, all.")] = None,
+    per_second: Annotated[
+        float | None, Meta(ge=0), about("With throttle: items a second, 0 for no limit.")
+    ] = None,
+) -> Workers:
+    """Pause, resume, start or throttle workers; durable on every peer that answers."""
+    if verb != "throttle":
+        call.only("node")
+    elif per_second is None:
+        raise Invalid("per_second is a number of items, 0 for no limit", code="InvalidArgument")
     with _noted(call, verb):
-        told = await call.context.workers.command(verb, decode_name(worker), call.query.get("node"), value)
-    return web.json_response(told)
+        return await call.context.workers.command(verb, worker, node, per_second or 0.0)
 
 
-def _plan(call: Call) -> bool:
-    """Whether the query asks for a dry run (`plan=true`). Raises Invalid for any other parameter."""
-    call.only("plan")
-    return truth(call, "plan")
+async def _without_body(
+    call: Call, action: str, change: Callable[..., Awaitable[RingChange]], node: str, plan: bool
+) -> RingChange:
+    body = await read_json(call)
+    with _noted(call, action, plan):
+        if body:
+            raise Invalid(f"{action} takes no body", code="InvalidArgument")
+        return await change(node, plan=plan)
 
 
 @contextmanager

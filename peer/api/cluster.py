@@ -2,92 +2,110 @@
 
 from __future__ import annotations
 
-from aiohttp import web
+from typing import Annotated
 
-from peer.api.arguments import truth
+from aiohttp import web
+from msgspec import Meta
+
 from peer.api.context import Call
+from peer.api.declare import OPERATOR, VIEWER, Answer, route
+from peer.base.shapes import about
 from peer.errors import Invalid
-from peer.http.urls import parse_int
 from peer.objects.callers import unrestricted
 from peer.objects.names import check_key
+from peer.state import records
 from peer.status.journal import KEPT, MAIL
 
 MOST_CHUNKS = 1 << 40
+NodeName = Annotated[str, about("A peer's id or name, or self.")]
 
 
-async def overview(call: Call) -> web.StreamResponse:
-    """Answer with the cluster's health, redundancy and members, as this peer sees them."""
-    call.only()
+@route("GET /v1/cluster", "view_cluster", VIEWER, id="cluster")
+async def overview(call: Call) -> records.Cluster:
+    """The cluster as this peer sees it: verdict, epoch and peers."""
     told = await call.context.cluster.overview()
     if call.principal.operator and (notes := call.context.cluster.notes()):
         told["notes"] = notes
-    return web.json_response(told)
+    return told
 
 
-async def nodes(call: Call) -> web.StreamResponse:
-    """List all members of the ring with their state, as this peer sees them."""
-    call.only()
-    return web.json_response({"nodes": await call.context.cluster.nodes()})
+@route("GET /v1/cluster/nodes", "view_cluster", VIEWER)
+async def nodes(call: Call) -> records.Nodes:
+    """All peers."""
+    return {"nodes": await call.context.cluster.nodes()}
 
 
-async def node(call: Call, name: str) -> web.StreamResponse:
-    """Answer with one member and the details that it reports. `name`: its name or id, or "self"."""
-    call.only()
-    return web.json_response(await call.context.cluster.node(name))
+@route("GET /v1/cluster/nodes/{node+}", "view_cluster", VIEWER)
+async def node(call: Call, node: NodeName) -> records.NodeInFull:
+    """One peer, with the details that it reports itself."""
+    return await call.context.cluster.node(node)
 
 
-async def ring(call: Call) -> web.StreamResponse:
-    """Answer with this peer's ring: the owners of the partitions, and which partitions still have data to move."""
-    call.only()
-    return web.json_response(await call.context.cluster.ring())
+@route("GET /v1/cluster/ring", "view_cluster", VIEWER)
+async def ring(call: Call) -> records.Ring:
+    """Who owns which partition, and which partitions still have data to move."""
+    return await call.context.cluster.ring()
 
 
-async def lookup(call: Call) -> web.StreamResponse:
-    """Answer with the owners of a key; without a key, with those of the bucket's shard 0. With a key and `chunks=true`,
-    also say where a page of its chunks is, beginning with number `from`. The bucket may belong to any tenant."""
-    call.only("bucket", "key", "chunks", "from")
-    key = check_key(call.query["key"].encode()) if "key" in call.query else None
-    chunks, first = truth(call, "chunks"), parse_int(call.argument("from", "0"), "from", 0, MOST_CHUNKS)
+@route(
+    "GET /v1/cluster/ring/lookup", "view_cluster", OPERATOR, errors=[404],
+    answers=[Answer(200, "Where the key lies, whether it exists or not.")],
+)  # fmt: skip
+async def lookup(
+    call: Call,
+    *,
+    bucket: Annotated[str, about("Of any tenant.")],
+    key: Annotated[bytes | None, about("Without it: the bucket's first shard.")] = None,
+    chunks: Annotated[bool, about("Also tell who holds a copy of the object and of its chunks.")] = False,
+    from_: Annotated[int, Meta(ge=0, le=MOST_CHUNKS), about("The number of the first chunk to tell of.")] = 0,
+) -> records.Lookup:
+    """The owners of a key."""
+    if key is not None:
+        check_key(key)
     if "from" in call.query and not chunks:
         raise Invalid("from is the number of a chunk; give chunks=true with it", code="InvalidArgument")
-    with unrestricted():  # operators may see where objects of all tenants are
-        told = await call.context.lookup.find(call.argument("bucket"), key, first if chunks else None)
-    return web.json_response(told)
+    with unrestricted():
+        return await call.context.lookup.find(bucket, key, from_ if chunks else None)
 
 
-async def views(call: Call) -> web.StreamResponse:
-    """Answer with each peer's view in gossip: the members that it does not believe alive. The view is null for a peer
-    that does not answer."""
-    call.only()
-    return web.json_response(await call.context.cluster.views())
+@route("GET /v1/cluster/views", "view_cluster", VIEWER)
+async def views(call: Call) -> records.Views:
+    """Who believes whom to be alive."""
+    return await call.context.cluster.views()
 
 
-async def log(call: Call) -> web.StreamResponse:
-    """List the newest entries of the journals of the peers that answer, oldest first. Only operators see those about
-    mails."""
-    call.only("limit")
-    limit = parse_int(call.argument("limit", str(KEPT)), "limit", 1, KEPT)
+@route("GET /v1/cluster/log", "view_cluster", VIEWER)
+async def log(call: Call, *, limit: Annotated[int, Meta(ge=1, le=KEPT)] = KEPT) -> records.Log:
+    """What happened, as the peers wrote it down.
+
+    The newest entries of the journals of all peers that answer, merged by time. Each peer keeps its last 1,000 in memory,
+    since it was started. Only operators see the entries that hold mails.
+    """
     told = await call.context.cluster_journal.listed(limit)
     if not call.principal.operator:
         told["events"] = [one for one in told["events"] if one["code"] != MAIL]
-    return web.json_response(told)
+    return told
 
 
+@route("GET /v1/cluster/history", "view_cluster", VIEWER, returns=records.History)
 async def history(call: Call) -> web.StreamResponse:
-    """Answer with the request rates and latencies of the last hour: 60 KB, which compression reduces to a tenth."""
-    call.only()
+    """The last hour of clients' requests: rates, errors and latencies of the whole cluster.
+
+    A sample every 10 s, for as long as the peers have run. Several peers keep the samples in memory, so the hour outlives
+    any of them. The event `history` tells each new sample.
+    """
     answer = web.json_response(await call.context.history.listed())
-    answer.enable_compression()
+    answer.enable_compression()  # 60 KB become 6
     return answer
 
 
-async def epochs(call: Call) -> web.StreamResponse:
-    """List the epochs that this peer remembers."""
-    call.only()
-    return web.json_response({"epochs": call.context.cluster.epochs()})
+@route("GET /v1/cluster/epochs", "view_cluster", VIEWER)
+async def epochs(call: Call) -> records.Epochs:
+    """The ring's history, as far as this peer has seen it."""
+    return {"epochs": call.context.cluster.epochs()}
 
 
-async def workers(call: Call) -> web.StreamResponse:
-    """List the background workers of all members, and the members that did not answer."""
-    call.only()
-    return web.json_response(await call.context.workers.listed())
+@route("GET /v1/cluster/workers", "view_cluster", VIEWER)
+async def workers(call: Call) -> records.Workers:
+    """The background workers of every peer that answers."""
+    return await call.context.workers.listed()

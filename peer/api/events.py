@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Annotated
 
 from aiohttp import web
 
 from peer.api.access import VIEW
 from peer.api.context import Call
+from peer.api.declare import VIEWER, Answer, route
+from peer.base.shapes import about
 from peer.errors import AtollError, Denied, Invalid
+from peer.http.accounting import STREAMS
 from peer.http.bodies import Transfer
+from peer.state.records import EVENTS
 from peer.status.events import TYPES
 
 RETRY_MS = 2000
@@ -59,19 +64,36 @@ class _Listener:
             self._check.cancel()
 
 
-async def stream(call: Call) -> web.StreamResponse:
-    """Send the events that the parameter `types` selects, by default all. `hello` and `lost` are sent regardless. Only
-    operators get the log entries about mails.
+@route(
+    "GET /v1/events", STREAMS, VIEWER, id="events",
+    answers=[Answer(200, "Events, for as long as the client listens.", media={"text/event-stream": str}, events=EVENTS)],
+)  # fmt: skip
+async def stream(
+    call: Call,
+    *,
+    types: Annotated[
+        str, about(f"Only these, separated by commas: {', '.join(TYPES)}. hello and lost always come.")
+    ] = "",
+) -> web.StreamResponse:
+    """What happens in the cluster, as server-sent events.
 
-    The stream ends when the client disconnects, stops reading or has its rights changed, or when this peer stops. It
-    also ends if the client's account cannot be read, unless it has sent a valid pass for the views.
+    First comes hello: whose view this is. Happenings are told once: membership (gossip heard something new of a peer),
+    epoch (another ring is in force), log (an entry of some peer's journal; at first the newest 200 of all).
+
+    States are told at first and whenever they have changed, about once a second: cluster (as GET /v1/cluster), repair (as
+    GET /v1/cluster/workers), ring (as GET /v1/cluster/ring), views (as GET /v1/cluster/views), history (the newest sample
+    of GET /v1/cluster/history, every 10 s); cluster and repair at least every 10 s. requests is told once a second, after
+    the others: what was told before it is current.
+
+    No second passes without a byte: a longer silence means that the peer is dead or stands still. A client that reads
+    too slowly misses happenings, the oldest first; the event lost says how many. The stream ends when the peer stops or
+    the client's rights change: connect again, to any peer. A peer has 64 such clients at most.
     """
-    call.only("types")
-    types = [kind for kind in call.argument("types").split(",") if kind] or TYPES
-    if unknown := set(types).difference(TYPES):
+    wanted = [kind for kind in types.split(",") if kind] or TYPES
+    if unknown := set(wanted).difference(TYPES):
         raise Invalid(f"types: {min(unknown)[:40]!r} is none of {', '.join(TYPES)}", code="InvalidArgument")
     events, requests = call.context.events, call.context.requests
-    subscription = events.subscribe(types, mails=call.principal.operator)
+    subscription = events.subscribe(wanted, mails=call.principal.operator)
     now = asyncio.get_running_loop().time
     check_s = now() + CHECKED_EVERY_S
     transfer = Transfer(call.request, call.context.transfers)

@@ -7,9 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
 
-from peer.errors import Invalid, NotFound
+from peer.errors import NotFound
 from peer.replication.agreement.levels import READS
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
@@ -29,7 +28,7 @@ from ring.changes import (
 )
 from ring.epoch import Epoch
 from ring.eviction import lost_majorities
-from ring.members import ACTIVE, MAX_TEXT_BYTES, MAX_WEIGHT, Member
+from ring.members import ACTIVE, Member
 from ring.table import moves
 
 Change = Callable[[Epoch], Epoch]
@@ -43,10 +42,8 @@ LOOK_S = 0.1
 class RingAdmin:
     """Plans changes of the ring, and makes them.
 
-    Every public method returns the JSON answer: the partitions and bytes that have to be copied, whether the change was
-    made (`applied`), and the `epoch` in force afterwards. No method waits until the data has moved. With `plan`, the
-    change is only planned. `name` is a member's name or id, or "self". Methods raise NotFound for an unknown peer,
-    Invalid, RingRefused if the ring does not allow the change, and Unavailable.
+    No method waits until the data has moved. With `plan`, the change is only planned. `name` is a member's name or id, or
+    "self".
     """
 
     def __init__(self, replica: Replica, view: ClusterView) -> None:
@@ -78,30 +75,17 @@ class RingAdmin:
         make = partial(self._remove_dead, node)
         return await self._run(word, lambda base: self._without(base, node), plan, make)
 
-    async def change_member(self, name: str, wanted: dict[str, Any], *, plan: bool) -> RingChange:
-        """Give a peer another capacity, another zone or both. `wanted` is the request's body; its fields
-        `capacity_bytes` and `zone` are popped, and any other raises Invalid."""
+    async def change_member(
+        self, name: str, capacity: int | None, zone: str | None, *, plan: bool
+    ) -> RingChange:
+        """Give a peer another capacity, another zone or both."""
         node = self._view.find(name)
-        capacity, zone = wanted.pop("capacity_bytes", None), wanted.pop("zone", None)
-        if wanted or (capacity is None and zone is None):
-            raise Invalid("give capacity_bytes, zone or both, and nothing else", code="InvalidArgument")
-        if capacity is not None and (type(capacity) is not int or not 1 <= capacity <= MAX_WEIGHT):
-            raise Invalid("capacity_bytes is a positive number of bytes", code="InvalidArgument")
-        if isinstance(zone, str) and any("\ud800" <= one <= "\udfff" for one in zone):
-            raise Invalid("the zone is not valid Unicode", code="InvalidArgument")
-        if zone is not None and (not isinstance(zone, str) or not 1 <= len(zone.encode()) <= MAX_TEXT_BYTES):
-            raise Invalid(f"a zone is text of 1 to {MAX_TEXT_BYTES} bytes", code="InvalidArgument")
         return await self._run(
             f"set {node.name}", lambda base: revised(base, node.id, capacity=capacity, zone=zone), plan
         )
 
-    async def set_replicas(self, wanted: dict[str, Any], *, plan: bool) -> RingChange:
-        """Set the number of replicas. `wanted` is the request's body; its field `replicas` is popped, and any other
-        raises Invalid. An increase beyond the number of living active peers is refused, because the change would wait
-        for a dead peer."""
-        replicas = wanted.pop("replicas", None)
-        if wanted or type(replicas) is not int:
-            raise Invalid('give {"replicas": NUMBER}, and nothing else', code="InvalidArgument")
+    async def set_replicas(self, replicas: int, *, plan: bool) -> RingChange:
+        """An increase beyond the number of living active peers is refused, because the change would wait for a dead peer."""
         return await self._run(f"{replicas} replicas", lambda base: self._with_replicas(base, replicas), plan)
 
     async def upgrade(self, *, plan: bool) -> RingChange:

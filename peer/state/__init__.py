@@ -4,5 +4,5 @@ records   what the API sends to clients
 report    what a peer tells other peers about itself
 
 Records are TypedDicts: they are the JSON or msgpack that is sent, and the fields of a newer peer pass through. Fields are
-only ever added. Imports no other room.
+only ever added. Imports only the base.
 """

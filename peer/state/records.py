@@ -8,29 +8,23 @@ from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from msgspec import Meta
 
-Count = Annotated[int, Meta(ge=0)]
+from peer.base.shapes import Count, Time, about
+
 Positive = Annotated[int, Meta(ge=1)]
 Amount = Annotated[float, Meta(ge=0)]
 Part = Annotated[float, Meta(ge=0, le=1)]
 NodeId = Annotated[str, Meta(pattern="^[0-9a-f]{16}$")]
 Fingerprint = Annotated[str, Meta(pattern="^([0-9A-F]{2}:){31}[0-9A-F]{2}$")]
-Time = Annotated[
-    str,
-    Meta(
-        pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}\.[0-9]{6}Z$",
-        description="UTC, to the microsecond.",
-    ),
-]
 FormatLevel = Annotated[
     int, Meta(ge=0, description="What the peers may store. `POST /v1/cluster/ring/upgrade` raises it.")
 ]
 UpgradeTo = Annotated[
     Positive | None,
-    Meta(description="The format level that an upgrade would set; null if all members read no higher one."),
+    about("The format level that an upgrade would set; null if all members read no higher one."),
 ]
 Look = Annotated[
     Literal["fine", "mind", "act"],
-    Meta(description="How serious it is: nothing to do; to be kept in mind; somebody should act."),
+    about("How serious it is: nothing to do; to be kept in mind; somebody should act."),
 ]
 Verdict = Literal["healthy", "degraded", "unavailable"]
 EpochKind = Literal["final", "joint"]
@@ -154,9 +148,9 @@ class Pool(TypedDict):
 class SlowDisk(TypedDict):
     """The slowest operation of the last seconds."""
 
-    operation: Annotated[str, Meta(extra_json_schema={"enum": ["commit", "fsync", "write"]})]
+    operation: Annotated[str, about(enum=["commit", "fsync", "write"])]
     took_s: Amount
-    disk: NotRequired[Annotated[str, Meta(extra_json_schema={"enum": ["", "rows/", "segments/"]})]]
+    disk: NotRequired[Annotated[str, about(enum=["", "rows/", "segments/"])]]
     """What lies on that disk; empty if everything does."""
     silent_s: NotRequired[Amount]
     """For how long the disk has not answered at all: it hangs, or its file system is frozen. Absent while it answers."""
@@ -184,11 +178,11 @@ class Condition(TypedDict):
 
 
 class Certificate(TypedDict):
-    mode: Annotated[str, Meta(extra_json_schema={"enum": ["auto", "files"]})]
+    mode: Annotated[str, about(enum=["auto", "files"])]
     """Certificates of the cluster's own authority, or given ones."""
     names: list[str]
     """The names and addresses that the certificate is for."""
-    not_after: Annotated[str, Meta(extra_json_schema={"format": "date-time"})]
+    not_after: Annotated[str, about(format="date-time")]
     expires_in_s: int
     """By this peer's clock."""
     fingerprint: Fingerprint
@@ -349,7 +343,7 @@ class Ring(TypedDict):
     """For each partition, indices into `members`, in order of preference."""
     before: NotRequired[list[list[Count]]]
     """In a joint epoch: the former owners, like `owners`."""
-    pending: NotRequired[Annotated[str, Meta(extra_json_schema={"contentEncoding": "base64"})]]
+    pending: NotRequired[Annotated[str, about(contentEncoding="base64")]]
     """In a joint epoch, and afterwards while chunks move: a bitmap of the partitions that some new owner has still to
     merge, or whose chunks it has still to fetch. Partition p is bit p & 7 of byte p >> 3."""
 
@@ -608,7 +602,7 @@ class HelloEvent(TypedDict):
 
 class MembershipEvent(Member):
     state: Heard
-    flags: list[Annotated[str, Meta(extra_json_schema={"enum": ["full", "slow", "read-only", "blocked"]})]]
+    flags: list[Annotated[str, about(enum=["full", "slow", "read-only", "blocked"])]]
     boot: Count
     incarnation: Count
 

@@ -318,13 +318,10 @@ def test_only_operators_see_mails_in_the_log() -> None:
 
         async def read(operator: bool) -> list[Any]:
             call: Any = SimpleNamespace(
-                only=lambda *names: None,
-                argument=lambda name, default: default,
                 principal=SimpleNamespace(operator=operator),
                 context=SimpleNamespace(cluster_journal=SimpleNamespace(listed=listed)),
             )
-            answer: Any = await log(call)
-            return [one["code"] for one in json.loads(answer.text)["events"]]
+            return [one["code"] for one in (await log(call))["events"]]
 
         async def told(one: Subscription) -> list[str]:
             return [entry["code"] for kind, entry in told_in(await one.next()) if kind == "log"]

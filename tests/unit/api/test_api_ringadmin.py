@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.api.admin import abort
+from peer.api.admin import NodeChange, abort
+from peer.api.arguments import decode
 from peer.api.ringadmin import SUSPECT_S, RingAdmin
 from peer.errors import AtollError, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.replication.agreement.proposals import RingRefused
@@ -135,7 +136,7 @@ def test_more_replicas_are_refused_while_too_few_peers_live() -> None:
         gossip.states[d.id] = "dead"
         before = a.replica.epoch
         for plan in (True, False):
-            error = await error_of(admin.set_replicas({"replicas": 4}, plan=plan))
+            error = await error_of(admin.set_replicas(4, plan=plan))
             assert isinstance(error, RingRefused) and error.code == "TooFewPeers"
             assert "4 replicas need 4 living peers, and there are 3: start p4" in str(error)
         assert a.replica.epoch is before
@@ -143,7 +144,7 @@ def test_more_replicas_are_refused_while_too_few_peers_live() -> None:
         await e.join(a)
         healed.heal(e)
         await until(lambda: a.replica.epoch.kind == "final")
-        assert (await admin.set_replicas({"replicas": 4}, plan=False))["epoch"]["kind"] == "joint"
+        assert (await admin.set_replicas(4, plan=False))["epoch"]["kind"] == "joint"
 
     simulate(scenario, 5, founded=False)
 
@@ -155,7 +156,7 @@ def test_removing_a_dead_peer_cancels_an_increase_of_replicas_that_needs_it() ->
     async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
         await a.put(b"value")
         admin, gossip = admin_of(a)
-        joint = (await admin.set_replicas({"replicas": 4}, plan=False))["epoch"]
+        joint = (await admin.set_replicas(4, plan=False))["epoch"]
         gossip.states[d.id] = "dead"
         healed = Healed(world, 0)
         healed.dies(d)
@@ -252,9 +253,10 @@ def test_a_zone_that_is_not_unicode_is_invalid() -> None:
 
     async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
         admin, _ = admin_of(a)
-        error = await error_of(admin.change_member("p2", {"zone": "rack\ud800"}, plan=False))
-        assert isinstance(error, Invalid) and "zone is not valid Unicode" in str(error)
-        assert (await admin.change_member("p2", {"zone": "Zürich"}, plan=False))["applied"]
+        with pytest.raises(Invalid, match="zone is not valid Unicode"):
+            decode({"zone": "rack\ud800"}, NodeChange, "the body")
+        zone = decode({"zone": "Zürich"}, NodeChange, "the body").zone
+        assert (await admin.change_member("p2", None, zone, plan=False))["applied"]
 
     simulate(scenario, 3)
 
