@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from peer.access.actions import Action
 from peer.api.arguments import read_json
 from peer.api.cluster import NodeName
 from peer.api.context import Call
-from peer.api.declare import OPERATOR, Answer, Later, route
+from peer.api.declare import Answer, HandlerT, Later, route
 from peer.base.shapes import about
 from peer.errors import AtollError, Invalid, Unavailable
 from peer.state.records import RingChange, Workers
@@ -27,10 +27,11 @@ REFUSED = (
     "The ring does not allow it; nothing changed. ChangeUnderWay: another change is on its way. TooFewPeers: too few would"
     " be left for the replicas, or too few live. MajorityLost: what the dead peer held cannot be copied. NoChangeUnderWay.",
 )
-ring_route = partial(
-    route, operation="change_cluster", who=OPERATOR, errors=[REFUSED, 413],
-    answers=[Answer(200, "What moves, and the epoch in force. The answer does not wait for data to move.")],
-)  # fmt: skip
+MOVES = Answer(200, "What moves, and the epoch in force. The answer does not wait for data to move.")
+
+
+def ring_route(request: str, *errors: int, id: str = "") -> Callable[[HandlerT], HandlerT]:
+    return route(request, "change_cluster", Action.Operate, id=id, answers=[MOVES], errors=[REFUSED, *errors])
 
 
 class NodeChange(Struct):
@@ -48,19 +49,19 @@ class Replicas(Struct):
     replicas: Annotated[int, about(minimum=1, maximum=MAX_REPLICAS)]
 
 
-@ring_route("POST /v1/cluster/nodes/{node}/drain")
+@ring_route("POST /v1/cluster/nodes/{node}/drain", 413)
 async def drain_node(call: Call, node: NodeName, *, plan: Plan = False) -> RingChange:
     """Move everything off a peer; it stays a member, and may be given its share again."""
     return await _without_body(call, "drain", call.context.ring.drain, node, plan)
 
 
-@ring_route("POST /v1/cluster/nodes/{node}/undrain")
+@ring_route("POST /v1/cluster/nodes/{node}/undrain", 413)
 async def undrain_node(call: Call, node: NodeName, *, plan: Plan = False) -> RingChange:
     """Give a draining or leaving peer its share again."""
     return await _without_body(call, "undrain", call.context.ring.undrain, node, plan)
 
 
-@ring_route("POST /v1/cluster/nodes/{node}/remove")
+@ring_route("POST /v1/cluster/nodes/{node}/remove", 413)
 async def remove_node(call: Call, node: NodeName, *, plan: Plan = False) -> RingChange:
     """Have a peer leave the ring: a living one once it has given away what it has, a dead one at once."""
     return await _without_body(call, "remove", call.context.ring.remove, node, plan)
@@ -81,7 +82,7 @@ async def set_replicas(call: Call, body: Later[Replicas], *, plan: Plan = False)
         return await call.context.ring.set_replicas((await body()).replicas, plan=plan)
 
 
-@ring_route("POST /v1/cluster/ring/upgrade", id="upgradeRing", errors=[REFUSED])
+@ring_route("POST /v1/cluster/ring/upgrade", id="upgradeRing")
 async def upgrade(call: Call, *, plan: Plan = False) -> RingChange:
     """Raise the format level to the highest that the peer reads.
 
@@ -91,7 +92,7 @@ async def upgrade(call: Call, *, plan: Plan = False) -> RingChange:
         return await call.context.ring.upgrade(plan=plan)
 
 
-@ring_route("POST /v1/cluster/ring/abort", id="abortChange", errors=[REFUSED])
+@ring_route("POST /v1/cluster/ring/abort", id="abortChange")
 async def abort(call: Call) -> RingChange:
     """Give up the change that is under way, so that the ring is as before."""
     with _noted(call, "abort"):
@@ -99,7 +100,7 @@ async def abort(call: Call) -> RingChange:
 
 
 @route(
-    "POST /v1/cluster/workers/{worker}/{verb}", "change_cluster", OPERATOR,
+    "POST /v1/cluster/workers/{worker}/{verb}", "change_cluster", Action.Operate,
     answers=[Answer(200, "The workers concerned, as they are now; `failed` names the peers that did not confirm.")],
 )  # fmt: skip
 async def command_workers(

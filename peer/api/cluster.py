@@ -7,11 +7,11 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import Meta
 
+from peer.access.actions import Action
 from peer.api.context import Call
-from peer.api.declare import OPERATOR, VIEWER, Answer, route
+from peer.api.declare import Answer, route
 from peer.base.shapes import about
 from peer.errors import Invalid
-from peer.objects.callers import unrestricted
 from peer.objects.names import check_key
 from peer.state import records
 from peer.status.journal import KEPT, MAIL
@@ -20,7 +20,7 @@ MOST_CHUNKS = 1 << 40
 NodeName = Annotated[str, about("A peer's id or name, or self.")]
 
 
-@route("GET /v1/cluster", "view_cluster", VIEWER, id="cluster")
+@route("GET /v1/cluster", "view_cluster", Action.ViewCluster, id="cluster")
 async def overview(call: Call) -> records.Cluster:
     """The cluster as this peer sees it: verdict, epoch and peers."""
     told = await call.context.cluster.overview()
@@ -29,26 +29,26 @@ async def overview(call: Call) -> records.Cluster:
     return told
 
 
-@route("GET /v1/cluster/nodes", "view_cluster", VIEWER)
+@route("GET /v1/cluster/nodes", "view_cluster", Action.ViewCluster)
 async def nodes(call: Call) -> records.Nodes:
     """All peers."""
     return {"nodes": await call.context.cluster.nodes()}
 
 
-@route("GET /v1/cluster/nodes/{node+}", "view_cluster", VIEWER)
+@route("GET /v1/cluster/nodes/{node+}", "view_cluster", Action.ViewCluster)
 async def node(call: Call, node: NodeName) -> records.NodeInFull:
     """One peer, with the details that it reports itself."""
     return await call.context.cluster.node(node)
 
 
-@route("GET /v1/cluster/ring", "view_cluster", VIEWER)
+@route("GET /v1/cluster/ring", "view_cluster", Action.ViewCluster)
 async def ring(call: Call) -> records.Ring:
     """Who owns which partition, and which partitions still have data to move."""
     return await call.context.cluster.ring()
 
 
 @route(
-    "GET /v1/cluster/ring/lookup", "view_cluster", OPERATOR, errors=[404],
+    "GET /v1/cluster/ring/lookup", "view_cluster", Action.Operate, errors=[404],
     answers=[Answer(200, "Where the key lies, whether it exists or not.")],
 )  # fmt: skip
 async def lookup(
@@ -64,17 +64,17 @@ async def lookup(
         check_key(key)
     if "from" in call.query and not chunks:
         raise Invalid("from is the number of a chunk; give chunks=true with it", code="InvalidArgument")
-    with unrestricted():
+    with call.permit.everywhere():
         return await call.context.lookup.find(bucket, key, from_ if chunks else None)
 
 
-@route("GET /v1/cluster/views", "view_cluster", VIEWER)
+@route("GET /v1/cluster/views", "view_cluster", Action.ViewCluster)
 async def views(call: Call) -> records.Views:
     """Who believes whom to be alive."""
     return await call.context.cluster.views()
 
 
-@route("GET /v1/cluster/log", "view_cluster", VIEWER)
+@route("GET /v1/cluster/log", "view_cluster", Action.ViewCluster)
 async def log(call: Call, *, limit: Annotated[int, Meta(ge=1, le=KEPT)] = KEPT) -> records.Log:
     """What happened, as the peers wrote it down.
 
@@ -87,7 +87,7 @@ async def log(call: Call, *, limit: Annotated[int, Meta(ge=1, le=KEPT)] = KEPT) 
     return told
 
 
-@route("GET /v1/cluster/history", "view_cluster", VIEWER, returns=records.History)
+@route("GET /v1/cluster/history", "view_cluster", Action.ViewCluster, returns=records.History)
 async def history(call: Call) -> web.StreamResponse:
     """The last hour of clients' requests: rates, errors and latencies of the whole cluster.
 
@@ -99,13 +99,13 @@ async def history(call: Call) -> web.StreamResponse:
     return answer
 
 
-@route("GET /v1/cluster/epochs", "view_cluster", VIEWER)
+@route("GET /v1/cluster/epochs", "view_cluster", Action.ViewCluster)
 async def epochs(call: Call) -> records.Epochs:
     """The ring's history, as far as this peer has seen it."""
     return {"epochs": call.context.cluster.epochs()}
 
 
-@route("GET /v1/cluster/workers", "view_cluster", VIEWER)
+@route("GET /v1/cluster/workers", "view_cluster", Action.ViewCluster)
 async def workers(call: Call) -> records.Workers:
     """The background workers of every peer that answers."""
     return await call.context.workers.listed()

@@ -7,9 +7,10 @@ from typing import Annotated
 
 from aiohttp import web
 
+from peer.access.actions import Action
 from peer.api.access import VIEW
 from peer.api.context import Call
-from peer.api.declare import VIEWER, Answer, route
+from peer.api.declare import Answer, route
 from peer.base.shapes import about
 from peer.errors import AtollError, Denied, Invalid
 from peer.http.accounting import STREAMS
@@ -65,7 +66,7 @@ class _Listener:
 
 
 @route(
-    "GET /v1/events", STREAMS, VIEWER, id="events",
+    "GET /v1/events", STREAMS, Action.ViewCluster, id="events",
     answers=[Answer(200, "Events, for as long as the client listens.", media={"text/event-stream": str}, events=EVENTS)],
 )  # fmt: skip
 async def stream(

@@ -248,6 +248,7 @@ class Assembly:
             self.replica, self.rows, objects, pass_every_s=config.upkeep_every_s, day_s=config.lifecycle_day_s
         )  # fmt: skip
         self.widened = Widened(self.replica, self.rows, objects)
+        self.cluster.widened = self.widened.names
         self.hasher = Argon2()
         options = AccountOptions(
             **{name: getattr(config, name) for name in ACCOUNTS},

@@ -11,7 +11,7 @@ from peer.base.failures import FAILURES
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.state.records import Doubt, Pool, Process
-from peer.state.report import MasterKeys, Report
+from peer.state.report import Report
 from peer.status.interface import interface_of
 from peer.status.ringview import bitmap
 from peer.status.sources import Sources
@@ -56,7 +56,7 @@ def about(sources: Sources) -> Report:
         "condition": sources.vitals.info(),
         "network": interface_of(replica.epoch.member(replica.me)),
         "tls": running.certificates.info() if running.certificates is not None else None,
-        "encryption": cast(MasterKeys, running.keys.info()) if running.keys is not None else None,
+        "encryption": running.keys.info() if running.keys is not None else None,
         "notifications": running.notifications(),
         "damage": running.damage,
         "failing": FAILURES.latest(),
