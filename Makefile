@@ -26,7 +26,7 @@ compiled: $(DEV)
 	@$(BIN)/python -m pytest --collect-only -q >/dev/null || true
 
 test-full: $(DEV) lint types clients
-	$(BIN)/python -m pytest -m ""
+	TEST_FULL=1 $(BIN)/python -m pytest -m ""
 
 # The suite with the newest and the oldest versions that pyproject.toml allows, instead of the locked ones.
 test-newest test-oldest: test-%: .venv-%/.installed

@@ -19,9 +19,12 @@ from peer.base import failures
 from peer.client import Client
 from tests.support.client_adapter import BlockingAsyncClient
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import examples
 from tests.support.rpc_world import Run
 
-settings.register_profile("atoll", deadline=None)  # examples may be slow on a busy machine
+settings.register_profile(
+    "atoll", deadline=None, max_examples=examples(100)
+)  # no deadline: machines are busy
 settings.load_profile("atoll")
 gc.disable()  # until all tests are imported, which creates many objects but no garbage
 

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from gossip.config import Config
 from gossip.messages import ALIVE, DEAD
+from tests.support.effort import only
 from tools.sim.gossip_sim import Report, expected_failure, gossip_sim, measure, stalls
 from tools.sim.gossip_world import World
 
@@ -23,7 +24,9 @@ def test_the_formula_for_failed_probes_gives_known_values() -> None:
     assert expected_failure(1.0) == 1.0
 
 
-@pytest.mark.parametrize(("loss", "size", "seconds"), [(0.1, 60, 120.0), (0.2, 40, 60.0), (0.3, 40, 60.0)])
+@pytest.mark.parametrize(
+    ("loss", "size", "seconds"), only([(0.3, 40, 60.0)], [(0.1, 60, 120.0), (0.2, 40, 60.0)])
+)
 def test_failed_probes_match_the_formula(loss: float, size: int, seconds: float) -> None:
     """Goal: without TCP the share of failed probes is (1-(1-p)^2)(1-(1-p)^4)^3, within 3.5 sigma."""
     world = World(size, loss, 11, NO_TCP)
@@ -71,7 +74,7 @@ def test_a_seed_repeats_a_run_exactly() -> None:
     assert sealed.noticed == 11
 
 
-@pytest.mark.parametrize("length_s", [0.2, 0.6, 0.95, 1.5, 4.0, 15.0, 60.0])
+@pytest.mark.parametrize("length_s", only([0.6, 1.5, 15.0], [0.2, 0.95, 4.0, 60.0]))
 def test_stalled_members_do_not_make_healthy_ones_look_dead(length_s: float) -> None:
     """Goal: if a third of the members stall repeatedly, each at the worst moment, they suspect none of the others."""
     report = stalls(24, 8, length_s, 1)
@@ -108,7 +111,7 @@ def test_a_member_declared_dead_during_a_stall_is_alive_again_within_seconds() -
     assert all(swim.members.known[subject].state == ALIVE for swim in others)
 
 
-@pytest.mark.parametrize("minutes", [1, 30])
+@pytest.mark.parametrize("minutes", only([1], [30]))
 def test_the_sides_of_a_network_partition_merge_when_it_ends(minutes: int) -> None:
     """Goal: the two sides of a partition declare each other dead, and merge by themselves when the network is repaired."""
     world = World(12, 0.0, 9)

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.support.effort import examples
 from tools.sim import linear
 from tools.sim.linear import Op, check, check_key
 
@@ -278,7 +279,7 @@ def tiny_histories(draw: st.DrawFn) -> list[Op]:
     return ops
 
 
-@settings(deadline=None, max_examples=600)
+@settings(deadline=None, max_examples=examples(600))
 @given(tiny_histories())
 def test_the_checker_agrees_with_brute_force_on_tiny_histories(ops: list[Op]) -> None:
     """Goal: on tiny histories the checker always agrees with `brute_force`."""

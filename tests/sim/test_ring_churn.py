@@ -11,6 +11,7 @@ from functools import partial
 import pytest
 from click.testing import CliRunner
 
+from tests.support.effort import few
 from tools.churn.command import ring_churn, summary
 from tools.churn.faults import Pace
 from tools.churn.machine import HASTY
@@ -24,13 +25,14 @@ def sound(result: Result) -> None:
     assert result.ok, "\n".join([*result.problems, summary(result)])
 
 
-def test_fast_churn_of_200_members_removes_no_living_one_and_ends_in_agreement() -> None:
-    """Goal: with 200 members and fast churn no living member is removed, and in the end all members agree."""
-    result = run_seed(2, Options(seconds=180.0, pace=QUICK))
+def test_fast_churn_of_many_members_removes_no_living_one_and_ends_in_agreement() -> None:
+    """Goal: with fast churn no living member is removed, and in the end all members agree."""
+    result = run_seed(2, Options(members=few(30, 200), seconds=180.0, pace=QUICK))
     sound(result)
     assert result.epochs > 10 and result.answers["acknowledged"] > 300
 
 
+@pytest.mark.full
 def test_an_hour_of_faults_among_40_members_removes_no_living_one_and_ends_in_agreement() -> None:
     """Goal: over an hour with 40 members, real periods and every kind of fault, no living member is removed, and in the end
     all members agree."""
@@ -42,7 +44,7 @@ def test_an_hour_of_faults_among_40_members_removes_no_living_one_and_ends_in_ag
 
 def test_a_seed_repeats_a_run_exactly() -> None:
     """Goal: the same seed gives the same run, message for message, and another seed another one."""
-    options = Options(members=16, seconds=240.0, pace=QUICK)
+    options = Options(members=few(8, 16), seconds=few(60, 240), pace=QUICK)
     first, again = run_seed(7, options), run_seed(7, options, story=True)
     assert first.digest == again.digest and first.datagrams == again.datagrams
     assert again.lines and run_seed(8, options).digest != first.digest
@@ -86,7 +88,7 @@ def test_gossip_traffic_is_counted_only_during_the_phase_of_faults(monkeypatch: 
 def test_the_check_reports_members_that_are_removed_too_early() -> None:
     """Goal (negative control): if members are removed too early, the check reports false removals. With the normal wait the
     same run passes."""
-    options = Options(members=16, seconds=300.0)
+    options = Options(members=few(10, 16), seconds=300.0)
     hasty = run_seed(1, replace(options, unsafe=frozenset({HASTY})))
     assert hasty.false_removals > 0 and not hasty.ok
     sound(run_seed(1, options))

@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from peer.errors import Corrupt
+from tests.support.effort import few
 from tests.support.sim_repeats import digests_elsewhere
-from tests.support.sim_totals import whole
 from tools.sim import linear
 from tools.sim.batch import Totals, run_seeds
 from tools.sim.command import sim
@@ -20,8 +20,7 @@ from tools.sim.object_day import long_options
 from tools.sim.object_end import Ending
 from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
 
-SEEDS = 12
-PARTS = 4
+SEEDS = few(5, 12)
 FOUND_BUGS = {
     22: "a chunk let go, named and let go again had no second time of grace",
     51: "a timer that ran in the turn in which the last copies were stored looked for fewer than none",
@@ -39,31 +38,25 @@ def explain(totals: Totals) -> str:
     return "\n".join(f"seed {bad.seed}: " + "\n".join(bad.problems) for bad in totals.bad[:3])
 
 
-@pytest.mark.parametrize("part", range(PARTS))
-def test_referenced_data_survives_faults_and_all_garbage_is_collected(
-    part: int, tmp_path_factory: pytest.TempPathFactory
-) -> None:
+def test_referenced_data_survives_faults_and_all_garbage_is_collected() -> None:
     """Goal (P2, P3, P5 to P8): clients put, copy, overwrite, remove and read objects and versions that share chunks.
     Meanwhile three to twelve peers join, leave and die. No object loses a byte, and in the end the owners hold exactly what
     heads and histories name, and no other peer holds anything."""
     totals = object_totals()
-    for result in run_seeds(range(part, SEEDS, PARTS), run_object_seed, ObjectOptions()):
+    for result in run_seeds(range(SEEDS), run_object_seed, ObjectOptions()):
         totals.add(result)
     assert not totals.bad, explain(totals)
-    together = whole(tmp_path_factory, "objects", PARTS, part, totals)
-    if together is None:
-        return
-    assert together.seeds == SEEDS
-    never = [name for name in EXPECTED_SAFEGUARDS if not together.safeguards[name] and name not in RARE]
+    assert totals.seeds == SEEDS
+    never = [name for name in EXPECTED_SAFEGUARDS if not totals.safeguards[name] and name not in RARE]
     assert never == []
-    assert sum(together.faults[name] for name in ("peer joins", "peer drains", "peer leaves")) > 0
-    assert together.faults["peer removed"] + together.faults["peer replaced"] > 0
+    assert sum(totals.faults[name] for name in ("peer joins", "peer drains", "peer leaves")) > 0
+    assert totals.faults["peer removed"] + totals.faults["peer replaced"] > 0
 
 
 @pytest.mark.parametrize("peers", [1, 2])
 def test_clusters_of_one_and_two_peers_pass_all_checks(peers: int) -> None:
     """Goal: the simulation of objects finds no problem with one and with two peers."""
-    for seed in range(4):
+    for seed in range(few(1, 4)):
         result = run_object_seed(seed, ObjectOptions(peers=peers))
         assert not result.problems, f"seed {seed}: {result.problems[:3]}"
 
@@ -72,7 +65,7 @@ def test_expiry_removes_old_objects_and_spares_those_that_replaced_them() -> Non
     """Goal: objects expire by lifecycle rules while clients replace them and peers die. Newer objects stay, and the chunks
     of expired ones are removed."""
     expired = 0
-    for seed in range(3):
+    for seed in range(few(1, 3)):
         world = ObjectWorld(seed, ObjectOptions(peers=3, **EXPIRING))
         result = world.run()
         assert not result.problems, f"seed {seed}: {result.problems[:3]}"
@@ -112,7 +105,7 @@ def test_eight_peers_lose_no_object_and_leave_no_garbage_in_half_a_virtual_hour(
 
 def test_the_command_reports_a_batch() -> None:
     """Goal: `atoll sim objects` prints faults, safeguards and the verdict, and exits with 0."""
-    result = CliRunner().invoke(sim, ["objects", "--seeds", "2", "--jobs", "1", "--peers", "3"])
+    result = CliRunner().invoke(sim, ["objects", "--seeds", str(few(1, 2)), "--jobs", "1", "--peers", "3"])
     assert result.exit_code == 0, result.output
     for words in ("every promise held", "hints delivered", "partition", "seeds a minute"):
         assert words in result.output

@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
+from tests.support.effort import few
 from tests.support.sim_repeats import digests_elsewhere
-from tests.support.sim_totals import whole
 from tools.sim import ringschedules
 from tools.sim.batch import Totals, run_seeds
 from tools.sim.command import sim, tell
@@ -20,9 +20,9 @@ from tools.sim.result import Result
 from tools.sim.workload import Habits
 from tools.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
 
-SEEDS = 200
-PARTS = 8
-OTHER_SIZES = {1: 6, 2: 8, 5: 12, 7: 6}
+SEEDS = few(32, 200)
+SCHEDULED = few(4, 20)
+OTHER_SIZES = {1: few(2, 6), 2: few(2, 8), 5: few(2, 12), 7: few(1, 6)}
 FOUND_BUGS = {
     0: "an old copy of a disk voted when it was started twice",
     1: "a queued change that timed out was removed from its queue twice",
@@ -39,19 +39,16 @@ def explain(totals: Totals) -> str:
     return "\n".join(f"seed {bad.seed}: " + "\n".join(bad.problems) for bad in totals.bad[:3])
 
 
-@pytest.mark.parametrize("part", range(PARTS))
-def test_promises_hold_under_faults(part: int, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_promises_hold_under_faults() -> None:
     """Goal: P2 to P4 hold over many seeds with at least LEAST_OPERATIONS operations and LEAST_FAULTS kinds of faults each.
     Every fault and safeguard occurred."""
     totals = Totals()
-    for result in run_seeds(range(part, SEEDS, PARTS), run_seed, Options()):
+    for result in run_seeds(range(SEEDS), run_seed, Options()):
         totals.add(result)
         assert result.operations >= LEAST_OPERATIONS
         assert len(result.faults) >= LEAST_FAULTS
     assert not totals.bad, explain(totals)
-    together = whole(tmp_path_factory, "registers", PARTS, part, totals)
-    if together is not None:
-        assert together.seeds == SEEDS and together.missing() == []
+    assert totals.seeds == SEEDS and totals.missing() == []
 
 
 @pytest.mark.parametrize("peers", OTHER_SIZES)
@@ -103,7 +100,7 @@ def test_a_missing_safeguard_is_caught(name: str) -> None:
     assert healthy.ok, healthy.problems
 
 
-def ends_well(schedule: Schedule, seeds: int = 20, evict_after_s: float | None = None) -> list[Result]:
+def ends_well(schedule: Schedule, seeds: int = SCHEDULED, evict_after_s: float | None = None) -> list[Result]:
     """Run the schedule with several seeds, check that none has a problem, and return the results."""
     options = Options(schedule=schedule, evict_after_s=evict_after_s)
     results = [run_seed(seed, options) for seed in range(seeds)]
@@ -121,7 +118,7 @@ def noticed(schedule: Schedule, unsafe: str) -> bool:
 def test_partitions_that_move_away_and_back_lose_no_row_and_leave_no_stray_copy() -> None:
     """Schedule 1: partitions move from one peer to another and back, and both hear late of the changes. No peer deletes the
     last copy of a row, reads are right, and in the end only the owners hold the rows. (For chunks see test_schedules.)"""
-    results = ends_well(ringschedules.there_and_back, 5)
+    results = ends_well(ringschedules.there_and_back, few(2, 5))
     assert sum(result.safeguards["stale epoch refused"] for result in results) > 0
     assert sum(result.safeguards["partitions or rows discarded"] for result in results) > 0
     assert noticed(ringschedules.there_and_back, "keep_former_rows")
@@ -140,7 +137,9 @@ def test_reads_agree_after_one_of_two_owners_that_accepted_a_change_is_replaced(
     """Schedule 4: two owners accept a change. One of them, its coordinator, dies and is replaced. Later reads agree, as the
     new owner merges the rows of a majority."""
     results = ends_well(ringschedules.accepted_on_two)
-    assert sum(result.safeguards["accepted on two"] for result in results) >= 10, "or it was not tested"
+    assert sum(result.safeguards["accepted on two"] for result in results) >= SCHEDULED / 2, (
+        "or it was not tested"
+    )
     assert noticed(ringschedules.accepted_on_two, "merge_one_source")
 
 
@@ -151,7 +150,7 @@ def test_a_ring_change_that_waits_for_a_dead_peer_ends_by_itself() -> None:
 
 def test_the_command_reports_a_batch() -> None:
     """Goal: `atoll sim` prints faults, safeguards and the verdict, and exits with 0."""
-    result = CliRunner().invoke(sim, ["--seeds", "3", "--jobs", "1"])
+    result = CliRunner().invoke(sim, ["--seeds", "2", "--jobs", "1"])
     assert result.exit_code == 0, result.output
     assert "every promise held" in result.output
     assert "conflict refused" in result.output and "partition" in result.output

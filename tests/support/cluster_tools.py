@@ -15,11 +15,12 @@ from blake3 import blake3
 from peer.client import Client, ObjectInfo
 from peer.errors import NotFound
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.waiting import DEADLINE_S, wait_until
 from tools.sim.background import Background
 
 MIB = 1 << 20
-PACE_S = 0.02
+PACE_S = few(50, 20) / 1000
 """The pause between two requests of a background client, so that it does not use up the peers' CPU time."""
 
 

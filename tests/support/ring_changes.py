@@ -11,10 +11,12 @@ from typing import Any
 
 from tests.support.cluster_tools import Writer, content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.waiting import wait_until
 
 BUCKET = "filled"
 SMALL, LARGE = 900, 120_000
+OBJECTS = few(100, 300)
 CHANGE_S = 120.0
 
 
@@ -37,7 +39,7 @@ class RingWorld(ClusterWorld):
 def filled(
     directory: Path,
     peers: int,
-    objects: int = 300,
+    objects: int = OBJECTS,
     environment: Mapping[str, str] | None = None,
     first: int = 3,
 ) -> Iterator[ClusterWorld]:
@@ -62,7 +64,7 @@ def writing(world: ClusterWorld, writers: tuple[int, ...], reader: int) -> Itera
         assert writer.check(client)
 
 
-def check_old(world: ClusterWorld, peer: int, objects: int = 300) -> None:
+def check_old(world: ClusterWorld, peer: int, objects: int = OBJECTS) -> None:
     """Read every object of `filled` through this peer."""
     with world.client(peer, pin=True) as client:
         for number in range(objects):

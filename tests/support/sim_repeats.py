@@ -6,9 +6,11 @@ import os
 import subprocess
 import sys
 
+from tests.support.effort import few
+
 
 def digests_elsewhere(module: str, function: str, seed: int) -> set[str]:
-    """The digests of `module.function(seed)` from two processes with different hash seeds. They should be equal."""
+    """The digests of `module.function(seed)` from other processes, each with its own hash seed."""
     code = f"from {module} import {function}; print({function}({seed}).digest)"
     return {
         subprocess.run(
@@ -19,5 +21,5 @@ def digests_elsewhere(module: str, function: str, seed: int) -> set[str]:
             check=True,
             timeout=300,
         ).stdout.strip()
-        for hash_seed in ("1", "2")
+        for hash_seed in ("1", "2")[: few(1, 2)]
     }

@@ -17,6 +17,7 @@ from peer.client import Client, Invalid
 from tests.support.client_adapter import open_client
 from tests.support.cluster_tools import curl
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import examples
 
 CHUNK = 64 * 1024  # of the shared cluster
 KEPT = {
@@ -117,7 +118,10 @@ def test_non_ascii_metadata_is_the_same_for_the_clients_and_curl(
 
 
 @settings(
-    max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture], database=None
+    max_examples=examples(60),
+    deadline=None,
+    suppress_health_check=[HealthCheck.function_scoped_fixture],
+    database=None,
 )
 @given(text=st.text(max_size=20))
 def test_any_header_text_is_stored_unchanged_or_refused(

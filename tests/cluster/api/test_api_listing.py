@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import examples
 
 KEYS = st.sets(
     st.text("ab/-é\x00\U0010ffff", min_size=1, max_size=6).map(lambda s: s.strip() or "a"), max_size=25
@@ -68,7 +69,10 @@ def fill(cluster: ClusterWorld, keys: set[str], shards: int) -> str:
 
 
 @settings(
-    max_examples=25, deadline=None, database=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
+    max_examples=examples(25),
+    deadline=None,
+    database=None,
+    suppress_health_check=[HealthCheck.function_scoped_fixture],
 )
 @given(
     keys=KEYS, shards=st.sampled_from([1, 3, 64]),

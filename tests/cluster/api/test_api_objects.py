@@ -16,6 +16,7 @@ from peer.api.objects import DEFAULT_TYPE
 from peer.base.etag import etag_of
 from peer.objects.store import INLINE_MAX
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import examples
 
 CHUNK = 64 * 1024  # of the shared cluster
 SIZES = [
@@ -122,7 +123,10 @@ def test_keys_are_neither_normalised_nor_decoded_twice(cluster: ClusterWorld, bu
 
 
 @settings(
-    max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture], database=None
+    max_examples=examples(40),
+    deadline=None,
+    suppress_health_check=[HealthCheck.function_scoped_fixture],
+    database=None,
 )
 @given(key=st.text(min_size=1, max_size=60))
 def test_any_key_round_trips(cluster: ClusterWorld, bucket: str, key: str) -> None:

@@ -15,6 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.console.archive import Archive, Member, disk_names, plan
+from tests.support.effort import examples
 
 PARTS = st.sampled_from(
     ["a", "A", "a.txt", "..", ".", "", "é", "e\u0301", "con", "x:y", "x?y", "a ", "a (2)", "\\", "\n"]
@@ -40,7 +41,7 @@ def made(files: dict[str, bytes]) -> bytes:
     return whole
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.lists(KEYS, unique=True, max_size=12))
 def test_any_keys_become_distinct_names_that_every_file_system_accepts(keys: list[str]) -> None:
     """Goal: any keys become names that no file system refuses or mixes up, and that do not lead out of the folder where they

@@ -24,6 +24,7 @@ from peer.client.sync import Client
 from peer.errors import Invalid, NotFound, Unavailable
 from tests import ROOT
 from tests.support.cli_runner import Atoll, started_peers
+from tests.support.effort import examples
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, Upload, fake_cluster
 from tools.cli import profiles, root
 from tools.cli.exits import remedy
@@ -406,7 +407,7 @@ def test_changing_a_profile_keeps_the_rest_of_the_file(atoll: Atoll) -> None:
 _NAMES = st.text("ab./\0-", min_size=1, max_size=8)
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(st.lists(_NAMES, max_size=12, unique=True))
 def test_keys_become_paths_or_are_refused(keys: list[str]) -> None:
     """Goal: a key becomes the file path with the same parts or is refused. No two accepted keys need the same path as file

@@ -17,6 +17,7 @@ from gossip.messages import Packet, Ping
 from gossip.record import Record
 from peer.errors import ProtocolError, Refused
 from peer.membership.datagrams import Datagrams
+from tests.support.effort import examples
 from tests.support.membership_world import CLUSTER, KEY, Town, address_of, run
 from tests.support.waiting import until
 
@@ -70,7 +71,7 @@ def test_bad_exchanges_are_refused() -> None:
 noise = st.binary(max_size=DATAGRAM_BYTES + 60)
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(st.one_of(noise, st.tuples(st.booleans(), noise)))
 def test_any_datagram_is_accepted_or_counted_as_dropped_and_never_raises(
     content: bytes | tuple[bool, bytes],

@@ -29,6 +29,7 @@ from peer.objects.heads import (
     place_in,
 )
 from peer.replication.registers.acceptor import needs_room
+from tests.support.effort import examples
 
 INT = st.integers(0, 2**63 - 1)
 TEXT = st.text(max_size=30)
@@ -83,7 +84,7 @@ def test_bucket_records_of_format_1_keep_their_encoding() -> None:
     assert bucket.encode() == DELETING_BUCKET
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(HEADS, BUCKETS)
 def test_heads_and_bucket_records_decode_to_what_was_encoded(head: Head, bucket: Bucket) -> None:
     """Goal: decoding returns the record that was encoded."""
@@ -125,7 +126,7 @@ def test_an_unsettled_head_keeps_its_encoding_and_is_accepted_on_a_full_disk() -
         Head.decode(UNSETTLED)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(st.binary(max_size=60))
 def test_random_bytes_raise_corrupt_when_decoded(data: bytes) -> None:
     """Goal: bytes that are not a record raise Corrupt and no other error."""

@@ -28,6 +28,7 @@ from tests.support.ailing_world import (
     world_on_a_small_disk,
 )
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import only
 from tests.support.storage_tools import refuse_or_skip
 from tests.support.waiting import wait_until
 from tools.chaos.ailments import NoAilment, SlowDisk, make_read_only, make_writable
@@ -161,7 +162,7 @@ def stopped_process(world: ClusterWorld, peer: int, seconds: float) -> Iterator[
         world.signal(peer, signal.SIGCONT)
 
 
-@pytest.mark.parametrize("how", ["blocked", "stopped"])
+@pytest.mark.parametrize("how", only(["stopped"], ["blocked"]))
 def test_a_stalled_peer_reports_the_stall_and_suspects_no_other_peer(tmp_path: Path, how: str) -> None:
     """Goal: while a peer's event loop or process stands still, requests through the others succeed. Afterwards the peer
     reports for how long it stood still, suspects no other peer, and fetches what it missed. The flag is cleared later."""

@@ -21,6 +21,7 @@ import pytest
 from tests.support import forked
 from tests.support.cluster_tools import Writer, content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import only
 from tests.support.ring_changes import audit, node_of, wait_settled
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
@@ -122,7 +123,7 @@ def spoil_rows(path: Path) -> None:
             file.write(os.urandom(4096))
 
 
-@pytest.mark.parametrize("lose", [delete, empty, truncate, garbage, spoil_rows])
+@pytest.mark.parametrize("lose", only([delete, spoil_rows], [empty, truncate, garbage]))
 def test_a_peer_that_lost_its_database_rejoins_under_a_new_id_with_its_chunks(
     world: ClusterWorld, lose: Callable[[Path], None], record_property: Callable[[str, object], None]
 ) -> None:

@@ -8,7 +8,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 
-from tests.support.cluster_tools import content
+from tests.support.cluster_tools import PACE_S, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.waiting import wait_until
 
@@ -41,7 +41,7 @@ class Tenant:
 
     def run(self) -> None:
         step = 0
-        while not self._stop.is_set():
+        while not self._stop.wait(PACE_S):
             path = f"{PATH}/objects/{self._number}/{step}"
             body = content(self._number * 1_000_000 + step, (200, 30_000)[step % 2])
             status = self._put(path, body)

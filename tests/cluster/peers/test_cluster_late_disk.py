@@ -12,6 +12,7 @@ import pytest
 from tests.support.cluster_steps import live, references, segments, told, wait_for_passes
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import only
 from tests.support.waiting import wait_until
 
 SIZES = (300_000, 1_200_000, 70_000, 900) * 6
@@ -64,7 +65,7 @@ def healthy(world: ClusterWorld) -> bool:
     return told(world) == ("healthy", [])
 
 
-@pytest.mark.parametrize("running", [False, True])
+@pytest.mark.parametrize("running", only([True], [False]))
 def test_a_peer_whose_segment_disk_is_mounted_late_loses_nothing(
     tmp_path: Path, running: bool, record_property: Callable[[str, object], None]
 ) -> None:

@@ -19,6 +19,7 @@ from blake3 import blake3
 
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.waiting import wait_until
 
 Figure = Callable[[str, object], None]
@@ -148,7 +149,7 @@ def measured(world: ClusterWorld, streams: int, mib: int, long_mib: int, figure:
 def test_memory_stays_bounded_under_thirty_streams(tmp_path: Path, record_property: Figure) -> None:
     """Goal: memory stays below BUSY_MIB with thirty streams at once, and below IDLE_MIB before and afterwards."""
     with ClusterWorld(tmp_path, executed=True) as world:
-        found = measured(world, 30, 16, 256, record_property)
+        found = measured(world, 30, few(8, 16), few(64, 256), record_property)
     assert max(found["idle"], found["after"]) < IDLE_MIB
     assert max(found["puts"], found["gets"]) < BUSY_MIB
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few, only
 from tests.support.ring_changes import (
     CHANGE_S,
     LATER,
@@ -26,7 +27,7 @@ from tests.support.ring_changes import (
 )
 from tests.support.waiting import wait_until
 
-OBJECTS = 100
+OBJECTS = few(40, 100)
 
 
 def kind(world: ClusterWorld) -> str:
@@ -46,7 +47,7 @@ def test_a_peer_that_was_killed_a_moment_ago_is_removed(tmp_path: Path) -> None:
         audit(world, [0, 2, 3])
 
 
-@pytest.mark.parametrize("worker", ["transition", "anti-entropy"])
+@pytest.mark.parametrize("worker", only(["transition"], ["anti-entropy"]))
 def test_a_peer_that_dies_while_it_leaves_is_still_removed(tmp_path: Path, worker: str) -> None:
     """Goal: a peer that dies while it leaves is removed, whether it dies in the joint epoch or while the others fetch its
     chunks. Started again it exits, as it was told to leave. Started once more it joins under a new id."""

@@ -24,6 +24,7 @@ from tests.support.cluster_tools import (
     standard_library,
 )
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import FULL, few
 
 PACKAGES = ("asyncio", "email", "encodings", "importlib", "json", "unittest", "xml")
 
@@ -104,8 +105,8 @@ def test_a_stored_tree_survives_the_kill_of_one_peer_and_then_of_all(
     """Goal: a few hundred files and one of many chunks can be read after one peer is killed, and after all are."""
     tree = tmp_path / "tree"
     assert standard_library(tree, PACKAGES) > 200
-    make_file(tree / "many-chunks", 40 * MIB + 4321)
-    with ClusterWorld(tmp_path / "cluster", executed=True) as world:
+    make_file(tree / "many-chunks", few(16, 40) * MIB + 4321)
+    with ClusterWorld(tmp_path / "cluster", executed=FULL) as world:
         outlives(world, tree, tmp_path, record_property)
 
 

@@ -15,6 +15,7 @@ from ring.epoch import VOTERS, Epoch, choose_voters
 from ring.members import Member
 from ring.placement import place
 from ring.table import Table
+from tests.support.effort import examples
 from tests.support.ring_samples import BOTH, PEERS, POWER, clusters, epoch, member, members
 
 FIRST_ALONE = Table((PEERS[0].id,), 8, 3, ((0,),) * 256)
@@ -42,7 +43,7 @@ def test_the_stored_encoding_never_changes() -> None:
     assert epoch().encode() == YESTERDAY["final"] and joint.encode() == YESTERDAY["joint"]
 
 
-@settings(deadline=None, max_examples=40)
+@settings(deadline=None, max_examples=examples(40))
 @given(clusters(least=2), st.integers(1, 4), st.integers(0, 9), st.integers(0, 1 << 40), st.text(max_size=40))
 def test_an_encoded_epoch_decodes_to_an_equal_one(
     cluster: list[Member], replicas: int, generation: int, number: int, secret: str
@@ -109,7 +110,7 @@ def test_the_previous_table_may_name_an_owner_that_is_no_longer_a_member() -> No
     assert Epoch.decode(alone.encode()) == alone
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=examples(300))
 @given(st.one_of(st.binary(max_size=200), st.binary(max_size=60).map(lambda tail: b"\x9e\x01" + tail)))
 def test_any_bytes_raise_value_error(data: bytes) -> None:
     """Goal: random bytes are refused with ValueError."""
@@ -117,7 +118,7 @@ def test_any_bytes_raise_value_error(data: bytes) -> None:
         Epoch.decode(data)
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=examples(300))
 @given(st.sampled_from(sorted(YESTERDAY)), st.data())
 def test_damaged_bytes_decode_or_raise_value_error(kind: str, data: st.DataObject) -> None:
     """Goal: bytes that were changed or cut give a valid epoch or a ValueError."""
@@ -146,7 +147,7 @@ ODDITIES = st.recursive(
 )
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=examples(300))
 @given(st.sampled_from(sorted(YESTERDAY)), st.integers(0, 14), st.integers(-1, 8), ODDITIES)
 def test_odd_fields_decode_or_raise_value_error(kind: str, field: int, inner: int, odd: Any) -> None:
     """Goal: msgpack in which a field has another type or value gives a valid epoch or a ValueError."""
@@ -173,7 +174,7 @@ def test_a_newer_encoding_and_unsorted_members_are_refused_with_the_reason() -> 
         Epoch.decode(msgpack.packb(fields))
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(clusters(most=20), st.data())
 def test_at_most_five_voters_are_spread_over_zones_and_change_little_on_a_leave(
     cluster: list[Member], data: st.DataObject

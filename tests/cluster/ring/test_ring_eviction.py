@@ -35,6 +35,7 @@ from ring.eviction import (
 )
 from ring.members import ACTIVE, Member
 from ring.placement import place
+from tests.support.effort import examples
 from tests.support.ring_samples import POWER, clusters, member, members
 
 AFTER_S = 900.0
@@ -356,7 +357,7 @@ def test_durations_are_rounded_to_a_readable_unit(seconds: float, words: str) ->
 # --- properties
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(clusters(least=2, most=10), st.integers(1, 4), st.data())
 def test_a_removal_keeps_enough_members_and_living_majorities(
     cluster: list[Member], replicas: int, data: st.DataObject
@@ -384,7 +385,7 @@ def test_a_removal_keeps_enough_members_and_living_majorities(
     assert not any(2 * sum(o not in rest for o in owners) <= len(owners) for owners in epoch.table.all_owners)
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(clusters(least=4, most=9, kinds=("equal",)), st.data())
 def test_during_a_change_only_a_member_that_it_waits_for_is_removed(
     cluster: list[Member], data: st.DataObject
@@ -413,7 +414,7 @@ def test_during_a_change_only_a_member_that_it_waits_for_is_removed(
         assert anew.member(now.member) is None
 
 
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 @given(
     st.lists(
         st.tuples(st.sets(st.integers(1, 4), max_size=4), st.sampled_from((1.0, 2.0, 4.0, 6.0, 900.0))),

@@ -20,6 +20,7 @@ from ring.members import Member
 from ring.placement import place
 from ring.shares import fair_shares, zone_bounds
 from ring.table import Table, moved
+from tests.support.effort import examples, only
 from tests.support.ring_samples import POWER, WEIGHTS, clusters, member, members
 
 MANDATORY = -(10**6)
@@ -106,7 +107,7 @@ def least_moves(old: Table, cluster: Sequence[Member], width: int) -> int:
 
 
 @pytest.mark.parametrize("zones", [1, 3, 4, None])
-@pytest.mark.parametrize("size", [4, 5, 8, 12, 24, 48])
+@pytest.mark.parametrize("size", only([4, 5, 8, 12], [24, 48]))
 def test_a_join_takes_its_fair_share_and_no_more(size: int, zones: int | None) -> None:
     """Goal: with equal weights a new member gets at most its fair share, rounded up, and no other member gets a replica."""
     cluster = members(size, zones=zones)
@@ -117,7 +118,7 @@ def test_a_join_takes_its_fair_share_and_no_more(size: int, zones: int | None) -
 
 
 @pytest.mark.parametrize("zones", [1, None])
-@pytest.mark.parametrize("size", [4, 5, 8, 12, 24, 48])
+@pytest.mark.parametrize("size", only([4, 5, 8, 12], [24, 48]))
 def test_a_leave_moves_at_most_a_fifth_more_replicas_than_the_member_held(
     size: int, zones: int | None
 ) -> None:
@@ -130,7 +131,7 @@ def test_a_leave_moves_at_most_a_fifth_more_replicas_than_the_member_held(
         assert lost <= moved(old, new) <= lost * 12 // 10
 
 
-@settings(deadline=None, max_examples=80)
+@settings(deadline=None, max_examples=examples(80))
 @given(clusters(least=4, most=8), st.integers(2, 3), st.sampled_from(sorted(WEIGHTS)), st.data())
 def test_movement_is_close_to_the_least_possible(
     cluster: list[Member], replicas: int, weights: str, data: st.DataObject

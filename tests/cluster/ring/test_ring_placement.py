@@ -14,6 +14,7 @@ from ring.circle import Circle
 from ring.members import Member
 from ring.placement import place
 from ring.table import Table, moved, moves
+from tests.support.effort import examples
 from tests.support.ring_samples import POWER, WEIGHTS, clusters, loads_off, member, members, zones_off
 
 STEPS_TO_BALANCE = 12
@@ -49,7 +50,7 @@ def check_balanced(table: Table, cluster: Sequence[Member]) -> None:
     assert place(table, cluster, table.replicas, POWER) == table, "RING-6: placing it again changes nothing"
 
 
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 @given(clusters(most=16), st.integers(1, 5))
 def test_the_first_table_of_any_cluster_keeps_all_placement_rules(
     cluster: list[Member], replicas: int
@@ -60,7 +61,7 @@ def test_the_first_table_of_any_cluster_keeps_all_placement_rules(
     check_balanced(table, cluster)
 
 
-@settings(deadline=None, max_examples=80)
+@settings(deadline=None, max_examples=examples(80))
 @given(clusters(), st.integers(1, 4), st.data())
 def test_a_join_or_leave_keeps_all_rules_and_is_balanced_within_three_steps(
     cluster: list[Member], replicas: int, data: st.DataObject
@@ -105,7 +106,7 @@ def test_growing_or_shrinking_by_one_member_is_balanced_in_one_step(
         check_balanced(table, present)
 
 
-@settings(deadline=None, max_examples=80)
+@settings(deadline=None, max_examples=examples(80))
 @given(clusters(), clusters(), st.integers(1, 5), st.integers(1, 5), st.randoms(use_true_random=False))
 def test_any_change_converges_to_a_balanced_table(
     before: list[Member], fresh: list[Member], was: int, replicas: int, rng: random.Random
@@ -128,7 +129,7 @@ def test_any_change_converges_to_a_balanced_table(
     check_balanced(table, after)
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(clusters(least=2), clusters(least=2), st.integers(1, 4), st.randoms(use_true_random=False))
 def test_the_order_of_members_does_not_matter(
     before: list[Member], after: list[Member], replicas: int, rng: random.Random
@@ -142,7 +143,7 @@ def test_the_order_of_members_does_not_matter(
     assert place(one, after, replicas, POWER).encode() == place(other, reshuffled, replicas, POWER).encode()
 
 
-@settings(deadline=None, max_examples=80)
+@settings(deadline=None, max_examples=examples(80))
 @given(clusters(least=3, most=12), st.integers(2, 5))
 def test_replicas_are_in_distinct_zones_whenever_there_are_enough(
     cluster: list[Member], replicas: int
@@ -259,7 +260,7 @@ def test_invalid_members_replicas_or_partition_powers_are_refused_with_the_reaso
         place(previous, cluster, replicas, power)
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(
     st.lists(WEIGHTS["uneven"], min_size=1, max_size=3), st.lists(WEIGHTS["uneven"], min_size=3, max_size=8)
 )

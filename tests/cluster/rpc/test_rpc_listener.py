@@ -21,6 +21,7 @@ from peer.rpc import frames
 from peer.rpc import listener as listener_module
 from peer.rpc.hello import Session
 from peer.rpc.sockets import connect
+from tests.support.effort import examples
 from tests.support.rpc_world import KEY, Peer, Run, member, peers
 from tests.support.waiting import until
 
@@ -214,7 +215,7 @@ MESSAGES = st.lists(
 
 
 @given(st.lists(st.tuples(st.binary(max_size=100) | MESSAGES, st.booleans()), min_size=1, max_size=5))
-@settings(deadline=None, max_examples=40)
+@settings(deadline=None, max_examples=examples(40))
 def test_malformed_frames_from_a_member_do_not_stop_service_to_others(
     frames_sent: list[tuple[bytes, bool]],
 ) -> None:

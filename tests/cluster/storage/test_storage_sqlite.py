@@ -23,6 +23,7 @@ from peer.storage.durable import EXIT_IO_ERROR
 from peer.storage.rows import BYTES_TABLES, INT_TABLES
 from peer.storage.sqlite import SqliteRows
 from peer.storage.sqlite_connections import APPLICATION_ID, FORMATS, PAGE_BYTES, SqliteOptions, Writer
+from tests.support.effort import examples
 from tests.support.storage_tools import commit_wait, committed, limit_growth, run, small_tmpfs
 
 WRITES = st.one_of(
@@ -36,7 +37,7 @@ WRITES = st.one_of(
 
 
 @given(groups=st.lists(st.lists(st.lists(WRITES, max_size=6), max_size=5), max_size=5))
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 def test_a_group_commit_gives_the_same_rows_as_single_writes(
     tmp_path_factory: pytest.TempPathFactory, groups: list[list[list[Any]]]
 ) -> None:

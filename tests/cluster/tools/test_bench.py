@@ -24,6 +24,7 @@ from hypothesis import strategies as st
 
 from peer.client.trust import trust
 from peer.s3.signature import authenticate
+from tests.support.effort import examples
 from tests.support.fake_api import ACCESS_KEY, SECRET_KEY, FakeCluster, fake_cluster
 from tests.support.s3_calls import call_of
 from tools.bench import beside
@@ -72,7 +73,7 @@ def test_the_percentile_of_no_values_is_none_and_of_one_value_is_that_value() ->
 
 
 @given(st.lists(st.floats(0, 1e6), min_size=1, max_size=60), st.floats(0.01, 1.0))
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 def test_a_percentile_is_the_smallest_value_that_covers_its_share_of_the_values(
     values: list[float], part: float
 ) -> None:
@@ -135,7 +136,7 @@ def test_a_figure_is_also_reported_as_a_share_of_its_bare_measurement() -> None:
 
 
 @given(st.integers(0, 300_000), st.sampled_from([1 << 20, 64 << 10, 4 << 10]))
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=examples(25), deadline=None)
 def test_a_generated_body_is_verifiable_and_has_no_two_equal_chunks(size: int, chunk_bytes: int) -> None:
     """Goal: a generated body has the wanted size, no two equal chunks, and is recognised by its name. One wrong byte is
     noticed."""
@@ -192,7 +193,7 @@ CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5;x=y\r\nhello\
 
 
 @given(st.lists(st.integers(0, 500), max_size=6))
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=examples(50), deadline=None)
 def test_an_answer_is_parsed_alike_however_it_is_split(cuts: list[int]) -> None:
     """Goal: status, length and body of an answer do not depend on how it is cut into pieces."""
     plain = b"HTTP/1.1 200 OK\r\ncontent-LENGTH: 11\r\nETag: x\r\n\r\nhello world"

@@ -14,6 +14,7 @@ from peer.objects.completion import RequestedPart
 from peer.objects.heads import ENABLED, NEVER, SUSPENDED
 from peer.objects.weights import bucket_label, user_label
 from peer.replication.messages import USAGE
+from tests.support.effort import examples
 from tests.support.objects_world import Body
 from tests.support.replication_chunks import LARGE
 from tests.support.replication_world import World
@@ -109,7 +110,7 @@ async def recounted(gateway: Gateway) -> Amount:
     return total
 
 
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=examples(25), deadline=None)
 @given(st.lists(STEPS, min_size=1, max_size=14), st.booleans())
 def test_sums_equal_a_recount_after_any_sequence_of_changes(
     steps: list[tuple[object, ...]], at_once: bool

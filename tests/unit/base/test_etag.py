@@ -8,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.base.etag import EtagHasher, chunks_in, etag_of, etag_of_digests
+from tests.support.effort import examples
 
 
 def by_the_rule(data: bytes, chunk_bytes: int) -> str:
@@ -25,7 +26,7 @@ def test_known_values_never_change() -> None:
     assert etag_of(b"at", 2).endswith("-1")
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(st.lists(st.binary(max_size=40), max_size=12), st.integers(1, 17))
 def test_an_etag_computed_in_pieces_equals_that_of_the_whole(pieces: list[bytes], chunk_bytes: int) -> None:
     """Goal: the ETag does not depend on how a body is cut into pieces, or on earlier calls of `etag`."""

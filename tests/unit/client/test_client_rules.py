@@ -54,6 +54,7 @@ from peer.errors import (
     UnknownOutcome,
 )
 from tests.support.client_tools import Clock
+from tests.support.effort import examples
 
 URLS = [f"http://h{i}:7401" for i in range(3)]
 
@@ -207,7 +208,7 @@ def test_progress_renews_the_retry_budget_a_bounded_number_of_times() -> None:
     assert isinstance(verdict, Unavailable) and clock.now < 14_000
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(
     st.lists(st.tuples(st.integers(0, 2), st.sampled_from([True, False, None])), max_size=40),
     st.integers(0, 99),
@@ -299,7 +300,7 @@ def test_endpoints_are_normalised_and_invalid_ones_refused() -> None:
             normal_url(text)
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(st.text(min_size=1, max_size=300, alphabet=st.characters(exclude_categories=["Cs"])))
 def test_a_quoted_key_decodes_to_the_key_and_has_no_dot_or_empty_segments(key: str) -> None:
     """Goal: decoding a quoted key once gives the key, and no proxy can normalise parts of it away."""
@@ -376,7 +377,7 @@ def test_an_argument_unknown_to_the_peer_is_recognised_by_field_or_message(answe
     assert not is_unknown(error_of(400, {}, json.dumps(other).encode(), "list box"))
 
 
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 @given(st.integers(1, 400), st.lists(st.integers(0, 120), max_size=6), st.integers(1, 50), st.data())
 def test_a_download_in_pieces_equals_the_object(
     size: int, cuts: list[int], chunk: int, data: st.DataObject

@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.broadcast import Broadcasts
+from tests.support.effort import examples
 
 
 def test_the_least_sent_news_is_taken_first_and_of_that_the_newest() -> None:
@@ -40,7 +41,7 @@ def test_newer_news_replace_older() -> None:
     assert [queue.take(100, 2) for _ in range(3)] == [[b"2" * 30], [b"2" * 30], []]
 
 
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 @given(
     st.lists(
         st.one_of(

@@ -12,12 +12,13 @@ from gossip.codec import HEADER_BYTES, encode, pack, unpack
 from gossip.errors import GossipError, Malformed, Stranger
 from gossip.messages import DEAD, Ack, Claim, Message, Nack, Ping
 from gossip.record import Record, encode_record
+from tests.support.effort import examples
 from tests.support.gossip_strategies import ids, junk, messages, record, records
 
 CLUSTER = "ab" * 16
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(ids, st.lists(messages, max_size=12))
 def test_a_packed_datagram_unpacks_to_the_same_sender_and_messages(
     sender: str, content: list[Message]
@@ -56,7 +57,7 @@ def test_unknown_kinds_and_further_fields_are_skipped() -> None:
     assert packet.unknown == 1
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=examples(200))
 @given(st.one_of(st.binary(max_size=120), junk.map(msgpack.packb)))
 def test_invalid_bytes_raise_malformed(body: bytes) -> None:
     """Goal: invalid bytes always raise Malformed."""
@@ -64,7 +65,7 @@ def test_invalid_bytes_raise_malformed(body: bytes) -> None:
         unpack(body)
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=examples(200))
 @given(st.lists(st.tuples(st.integers(0, 8), st.lists(junk, max_size=6)), max_size=4))
 def test_messages_with_arbitrary_fields_decode_or_raise_malformed(
     content: list[tuple[int, list[object]]],
@@ -76,7 +77,7 @@ def test_messages_with_arbitrary_fields_decode_or_raise_malformed(
         pass
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(st.lists(messages, min_size=1, max_size=4), st.data())
 def test_damaged_datagrams_decode_or_raise_malformed(content: list[Message], data: st.DataObject) -> None:
     """Goal: a damaged, truncated or doubled datagram is decoded or raises Malformed."""
@@ -105,7 +106,7 @@ Entries = list[tuple[Record, int, int, int]]
 entries = st.lists(st.tuples(records, st.integers(0, 99), st.integers(0, 99), st.integers(0, 3)), max_size=5)
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(ids, entries)
 def test_an_encoded_exchange_decodes_to_the_same_membership_or_probe(sender: str, content: Entries) -> None:
     """Goal: encoding and decoding an exchange preserves memberships and probes."""
@@ -125,7 +126,7 @@ def test_an_exchange_of_another_cluster_raises_stranger() -> None:
         exchange.decode("cd" * 16, payload)
 
 
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=examples(200))
 @given(st.one_of(st.binary(max_size=80), junk.map(msgpack.packb)), junk, st.integers(0, 6))
 def test_an_invalid_exchange_raises_only_gossip_errors(noise: bytes, content: object, kind: int) -> None:
     """Goal: an invalid exchange raises only GossipError."""

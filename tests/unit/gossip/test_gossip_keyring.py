@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from gossip.codec import DATAGRAM_BYTES
 from gossip.errors import Stranger
 from gossip.keyring import KEY_BYTES, SEAL_BYTES, Keyring
+from tests.support.effort import examples
 
 ONE, TWO = bytes(range(32)), bytes(range(32, 64))
 CLUSTER = "ab" * 16
@@ -21,7 +22,7 @@ def ring(*keys: bytes, cluster: str = CLUSTER, seed: int = 1) -> Keyring:
     return Keyring(keys, cluster, random.Random(seed).randbytes)
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(st.binary(max_size=DATAGRAM_BYTES - SEAL_BYTES))
 def test_a_sealed_datagram_opens_to_the_same_bytes(body: bytes) -> None:
     """Goal: a sealed datagram is SEAL_BYTES longer and opens to the same bytes. Sealing again gives other bytes."""

@@ -9,10 +9,11 @@ from hypothesis import strategies as st
 
 from gossip.errors import Malformed
 from gossip.record import INCARNATION_MAX, RECORD_BYTES, Record, decode_record, encode_record
+from tests.support.effort import examples
 from tests.support.gossip_strategies import junk, largest_record, record, records
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(records)
 def test_an_encoded_record_decodes_to_an_equal_one(original: Record) -> None:
     """Goal: encoding a record loses nothing, and every record fits into a datagram beside a ping."""
@@ -79,7 +80,7 @@ def test_fields_of_later_versions_are_ignored() -> None:
     assert decode_record(msgpack.packb([*fields, {"disks": 3}, "more"])) == record(4)
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(st.one_of(st.binary(max_size=80), junk.map(msgpack.packb)))
 def test_invalid_bytes_raise_malformed(raw: bytes) -> None:
     """Goal: invalid bytes always raise Malformed."""
@@ -87,7 +88,7 @@ def test_invalid_bytes_raise_malformed(raw: bytes) -> None:
         decode_record(raw)
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(junk, st.integers(0, 12))
 def test_a_record_with_an_arbitrary_field_decodes_or_raises_malformed(value: object, place: int) -> None:
     """Goal: a record with an arbitrary value in one field is decoded or raises Malformed."""

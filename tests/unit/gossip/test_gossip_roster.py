@@ -8,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.roster import Roster
+from tests.support.effort import examples
 
 
 class Seat:
@@ -24,7 +25,7 @@ def filled(count: int, seed: int = 1) -> tuple[Roster[Seat], list[Seat]]:
     return roster, seats
 
 
-@settings(deadline=None, max_examples=50)
+@settings(deadline=None, max_examples=examples(50))
 @given(st.integers(1, 40), st.integers(0, 2**32))
 def test_a_round_draws_each_member_once(count: int, seed: int) -> None:
     """Goal: n draws return each of n members once, so no member waits for more than 2n - 1 draws."""
@@ -41,7 +42,7 @@ def test_each_round_has_another_order() -> None:
     assert len(rounds) == 10
 
 
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 @given(st.lists(st.tuples(st.sampled_from(["add", "remove", "draw"]), st.integers(0, 2**16)), max_size=80))
 def test_the_roster_holds_exactly_its_members_after_any_joins_leaves_and_draws(
     steps: list[tuple[str, int]],
@@ -66,7 +67,7 @@ def test_the_roster_holds_exactly_its_members_after_any_joins_leaves_and_draws(
     assert drawn == {id(seat) for seat in present}
 
 
-@settings(deadline=None, max_examples=50)
+@settings(deadline=None, max_examples=examples(50))
 @given(st.integers(0, 60), st.integers(1, 5), st.integers(0, 2**32))
 def test_a_sample_has_distinct_members_that_meet_the_condition(count: int, wanted: int, seed: int) -> None:
     """Goal: a sample has different members that all fulfil the condition, and as many as wanted if there are enough."""

@@ -34,6 +34,7 @@ from gossip.messages import (
 )
 from gossip.record import Record, encode_record
 from gossip.swim import Swim
+from tests.support.effort import examples
 from tests.support.gossip_strategies import claims, junk, largest_record, messages, record, records
 
 CLUSTER = "ab" * 16
@@ -314,7 +315,7 @@ facts = st.one_of(
 )
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(st.lists(facts, min_size=1, max_size=4))
 def test_beliefs_do_not_depend_on_order_or_repetition(content: list[Message]) -> None:
     """Goal: GOSSIP-1. Members that got the same messages believe the same, in whatever order and however often the messages
@@ -329,7 +330,7 @@ def test_beliefs_do_not_depend_on_order_or_repetition(content: list[Message]) ->
     assert len(outcomes) == 1
 
 
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 @given(st.lists(st.one_of(messages, facts), max_size=12))
 def test_a_member_never_reports_a_higher_incarnation_of_another_than_it_heard(content: list[Message]) -> None:
     """Goal: GOSSIP-2. A member never reports a higher incarnation of another one than it heard of."""
@@ -441,7 +442,7 @@ def test_a_death_learned_in_an_exchange_counts_only_as_a_suspicion() -> None:
     assert one.swim.me.incarnation == 1
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(st.one_of(st.binary(max_size=60), junk), st.integers(0, 5))
 def test_bad_exchanges_change_nothing(content: object, kind: int) -> None:
     """Goal: an invalid request or reply raises only GossipError, and changes no belief."""
@@ -489,7 +490,7 @@ def test_repeated_accusations_and_refutations_do_not_accumulate_timers() -> None
     assert len(bench.swim.timers._heap) < 60
 
 
-@settings(deadline=None, max_examples=40)
+@settings(deadline=None, max_examples=examples(40))
 @given(
     st.integers(1, 60),
     st.lists(st.one_of(messages, claims, records.map(lambda r: Alive(r, encode_record(r)))), max_size=10),

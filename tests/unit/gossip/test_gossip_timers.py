@@ -7,6 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.timers import Timers
+from tests.support.effort import examples
 
 
 def fire(timers: Timers) -> list[object]:
@@ -64,7 +65,7 @@ def test_timers_fire_even_if_the_event_loop_is_always_late() -> None:
     assert fired >= 15
 
 
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 @given(st.lists(st.floats(0.0, 30.0), min_size=1, max_size=40), st.floats(0.0, 1e6))
 def test_time_without_pauses_never_runs_backwards_or_ahead_of_the_clock(
     steps: list[float], start: float

@@ -27,11 +27,12 @@ from peer.http.urls import decode_segment, parse_int, parse_query, without_secre
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Head
 from peer.objects.pages import PageBuilder
+from tests.support.effort import examples
 
 TAGS = st.text("abc019-", min_size=1, max_size=8)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(st.binary(max_size=40), st.sampled_from(["", "/", "/!$&'()*+,;=:@"]))
 def test_a_path_segment_is_percent_decoded_exactly_once(key: bytes, safe: str) -> None:
     """Goal: a key is decoded once, whichever of its characters the client encoded."""
@@ -47,7 +48,7 @@ def test_an_invalid_percent_encoding_is_refused(raw: str) -> None:
     assert refused.value.code == "InvalidURI"
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(st.dictionaries(st.text(min_size=1, max_size=8), st.text(max_size=8), max_size=4))
 def test_an_encoded_query_parses_to_its_fields(fields: dict[str, str]) -> None:
     """Goal: a parsed query equals the fields that the client encoded."""
@@ -63,7 +64,7 @@ def test_empty_query_parts_are_ignored_and_repeated_names_refused() -> None:
             parse_query(bad)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.integers(0, 60), st.integers(0, 70), st.none() | st.integers(0, 70), st.booleans())
 def test_a_range_selects_the_same_bytes_as_a_slice(
     size: int, first: int, last: int | None, suffix: bool
@@ -94,7 +95,7 @@ def test_no_range_or_an_unknown_unit_selects_the_whole_body() -> None:
         assert (span.start, span.stop, span.partial) == (0, 10, False)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(st.text("bytes=0123456789-, *a", max_size=14))
 def test_any_range_header_gives_a_valid_span_or_400_or_416(header: str) -> None:
     """Goal: any header gives a range within the body, or an error with status 400 or 416."""
@@ -106,7 +107,7 @@ def test_any_range_header_gives_a_valid_span_or_400_or_416(header: str) -> None:
         assert 0 <= span.start < span.stop <= 50
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(st.lists(st.tuples(TAGS, st.booleans()), min_size=1, max_size=4), st.sampled_from([",", ", ", " ,  "]))
 def test_a_weak_etag_in_a_list_counts_only_for_if_none_match(
     tags: list[tuple[str, bool]], separator: str
@@ -130,7 +131,7 @@ def test_unquoted_etags_are_accepted_and_malformed_lists_refused() -> None:
             parse_etags(bad, "If-Match")
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(st.text('"W/*, ab', max_size=10))
 def test_any_etag_header_is_parsed_or_refused_and_never_ignored(header: str) -> None:
     """Goal: any header is read as a condition or refused, and never ignored."""
@@ -172,7 +173,7 @@ def test_a_write_whose_condition_fails_is_refused_with_404_or_412(
     assert (None if refusal is None else refusal.status) == status
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(
     st.none() | st.sampled_from(['"abc-1"', '"x"', "*"]), st.none() | st.sampled_from(['"abc-1"', '"x"', "*"]),
     st.none() | st.integers(-5, 5), st.none() | st.integers(-5, 5),
@@ -247,7 +248,7 @@ def test_metadata_must_be_valid_text_of_at_most_2_kib() -> None:
         content_type_of(CIMultiDict({"Content-Type": "\udcff"}), "a/b")
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(st.integers(0, 4_102_444_800_000_000))
 def test_times_have_microseconds_in_json_and_seconds_in_headers(us: int) -> None:
     """Goal: times are in UTC, to the microsecond in JSON and to the second in headers."""
@@ -256,7 +257,7 @@ def test_times_have_microseconds_in_json_and_seconds_in_headers(us: int) -> None
     assert int(email.utils.parsedate_to_datetime(http_time(us)).timestamp()) == us // 1_000_000
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(st.text(min_size=1, max_size=20).filter(lambda s: not any("\ud800" <= c <= "\udfff" for c in s)))
 def test_no_key_can_inject_text_or_a_folder_into_content_disposition(key: str) -> None:
     """Goal: no key can inject other text into Content-Disposition, or name a folder in it."""
@@ -298,7 +299,7 @@ def test_filename_star_overrides_filename_and_a_malformed_header_gives_no_names(
         assert names_in(header) == ("", "")
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(st.text('a\\";=% \u00fc', max_size=12))
 def test_file_names_escaped_as_by_curl_are_decoded(name: str) -> None:
     """Goal: names escaped by `curl --form-escape` are read correctly."""
@@ -325,7 +326,7 @@ def test_errors_call_peers_by_name() -> None:
     assert told == "nobody answered (peer-1 did not answer in time; peer-2: its disk is full)"
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(st.text(max_size=20), st.text(max_size=20), st.booleans(), st.sampled_from([None, {CUT: "a1"}]))
 def test_a_listing_entry_is_valid_json_for_any_key_and_content_type(
     key: str, kind: str, with_metadata: bool, more: dict[str, str] | None
@@ -344,7 +345,7 @@ def test_a_listing_entry_is_valid_json_for_any_key_and_content_type(
     }
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(
     st.lists(st.binary(min_size=1, max_size=2), unique=True, max_size=9), st.integers(1, 9), st.integers(1, 9)
 )

@@ -24,6 +24,7 @@ from peer.objects.layout import (
     names_in_manifest,
 )
 from peer.replication.chunks.rows import split_names
+from tests.support.effort import examples
 
 CHUNK = 256  # 8 names or 4 pieces to a manifest
 CONTENT = random.Random(14).randbytes(CHUNK * CHUNKS_IN_HEAD * 8)
@@ -93,7 +94,7 @@ def objects(draw: st.DrawFn) -> Object:
     return stored(draw(st.lists(st.integers(1, CHUNK), min_size=1, max_size=150)), sized=True)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(objects(), st.data())
 def test_reading_from_any_byte_yields_the_remaining_chunks_in_order(one: Object, data: st.DataObject) -> None:
     """Goal: reading from any byte returns all chunks from the one that holds it to the last one, in order, without gaps,
@@ -108,7 +109,7 @@ def test_reading_from_any_byte_yields_the_remaining_chunks_in_order(one: Object,
     assert read == one.content[pieces[0].start :]
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(objects(), st.data())
 def test_reading_from_any_chunk_number_yields_the_remaining_chunks(one: Object, data: st.DataObject) -> None:
     """Goal: reading from any chunk number returns the chunks from there on, and none after the last number."""
@@ -116,7 +117,7 @@ def test_reading_from_any_chunk_number_yields_the_remaining_chunks(one: Object, 
     assert one.pieces(first=first) == one.pieces()[first:]
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(objects())
 def test_the_head_and_its_manifests_name_every_stored_chunk(one: Object) -> None:
     """Goal: the names in the head and its manifests cover every stored chunk and manifest, so that references can be added

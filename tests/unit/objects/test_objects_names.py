@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from peer.errors import Invalid
 from peer.objects.names import check_bucket_name, check_key
+from tests.support.effort import examples
 
 NAMES = st.text("abz019.-_A é", max_size=66) | st.from_regex(
     r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]", fullmatch=True
@@ -28,7 +29,7 @@ def allowed(name: str) -> bool:
     )
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400), deadline=None)
 @given(NAMES)
 def test_a_bucket_name_is_accepted_exactly_if_s3_allows_it(name: str) -> None:
     """Goal: a name that S3's rules allow is returned unchanged. Any other raises Invalid."""
@@ -50,7 +51,7 @@ def test_bucket_names_that_fool_a_careless_regex_are_refused(name: str) -> None:
     assert len(str(refused.value)) < 400
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(st.binary(max_size=20) | st.text(max_size=20).map(lambda s: s.encode("utf-8", "surrogatepass")))
 def test_a_key_must_be_non_empty_utf_8(raw: bytes) -> None:
     """Goal: a short key of valid UTF-8 is returned unchanged. An empty key or invalid UTF-8 raises Invalid."""

@@ -17,6 +17,7 @@ from peer.errors import AtollError, Full, Invalid
 from peer.objects.heads import CHUNKS, INLINE, MANIFEST
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv
+from tests.support.effort import examples
 from tests.support.pools import OverwritingPool
 
 CHUNK = 4096  # 128 names to a manifest
@@ -87,7 +88,7 @@ def upload(
     return asyncio.run(run()), chunks, pool
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(
     size=st.integers(0, 20 * CHUNK), pieces=st.lists(st.integers(1, 3 * CHUNK), max_size=20),
     broken=st.booleans(), fail_at=st.integers(-1, 8),
@@ -121,7 +122,7 @@ class Overwriting:
         return bytes(32), bytes(16)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(
     size=st.integers(CHUNK, 12 * CHUNK), turns=st.integers(0, 30), encrypted=st.booleans(), broken=st.booleans(),
     fail_at=st.integers(-1, 8),

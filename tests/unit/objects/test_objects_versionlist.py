@@ -20,6 +20,7 @@ from peer.replication.messages import SCAN
 from peer.replication.registers import scan
 from peer.replication.registers.coordinator import Assign
 from peer.replication.value import encode_row, wrap
+from tests.support.effort import examples
 from tests.support.objects_world import Body, objects_of, put
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import POWER, World, ballot_at, error_of
@@ -100,7 +101,7 @@ STEPS = st.lists(
 )  # fmt: skip
 
 
-@settings(deadline=None, max_examples=25)
+@settings(deadline=None, max_examples=examples(25))
 @given(STEPS, st.integers(1, 7), st.sampled_from([1, 3]))
 def test_listings_agree_with_the_model_for_any_page_size(
     steps: list[tuple[str, int, int]], limit: int, shards: int

@@ -29,6 +29,7 @@ from peer.replication.throttle import Throttle
 from peer.replication.value import encode_row, wrap
 from peer.runtime.realenv import LoopEnv
 from peer.storage.sqlite import SqliteRows
+from tests.support.effort import only
 from tests.support.replication_world import ballot_at
 
 Figure = Callable[[str, object], None]
@@ -142,7 +143,7 @@ def compare(directory: Path, rows: int, buckets: int, figure: Figure) -> None:
     asyncio.run(work())
 
 
-@pytest.mark.parametrize("buckets", [1, 500])
+@pytest.mark.parametrize("buckets", only([500], [1]))
 def test_ten_differences_among_40000_rows_cost_few_bytes(
     tmp_path: Path, buckets: int, record_property: Figure
 ) -> None:

@@ -13,6 +13,7 @@ from peer.replication.ballot import NONE, after
 from peer.replication.messages import ABSTAIN, BUSY, CONFLICT, IS_FULL, OK
 from peer.replication.registers.acceptor import FULL_FOR_S
 from peer.replication.value import encode_side, payload_of
+from tests.support.effort import examples
 from tests.support.replication_owner import Owner
 from tests.support.replication_world import KEY, SPACE, ballot_at
 
@@ -370,7 +371,7 @@ STEPS = st.lists(
 
 
 @given(STEPS)
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 def test_no_schedule_breaks_a_promise(steps: list[tuple[str, int]]) -> None:
     """Goal (ACC-1 to ACC-3): no sequence of prepares, accepts, crashes and full disks makes the acceptor contradict its
     answers. Ballots are near the highest counter so far, including the bound H, so that all comparisons occur."""

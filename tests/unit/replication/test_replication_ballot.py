@@ -6,6 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from peer.replication.ballot import BALLOT_BYTES, NONE, BallotClock, ceiling, counter_of
+from tests.support.effort import examples
 from tests.support.replication_world import ballot_at
 from tools.sim.env import SimEnv
 from tools.sim.loop import VirtualLoop
@@ -31,7 +32,7 @@ class Clock:
 
 
 @given(PARTS, PARTS)
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=examples(200))
 def test_encoded_ballots_sort_by_counter_member_and_boot(
     one: tuple[int, int, int], other: tuple[int, int, int]
 ) -> None:
@@ -43,7 +44,7 @@ def test_encoded_ballots_sort_by_counter_member_and_boot(
 
 
 @given(COUNTERS, PARTS)
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 def test_a_ceiling_covers_all_ballots_up_to_its_counter_and_no_others(
     counter: int, parts: tuple[int, int, int]
 ) -> None:
@@ -53,7 +54,7 @@ def test_a_ceiling_covers_all_ballots_up_to_its_counter_and_no_others(
 
 
 @given(st.lists(st.tuples(st.integers(-(10**9), 10**9), st.integers(-5, 5)), min_size=1, max_size=20))
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 def test_no_ballot_is_issued_twice_if_the_clock_jumps(steps: list[tuple[int, int]]) -> None:
     """Goal (BALLOT-1): while the clock jumps in both directions, each new ballot is above the previous one and above the
     highest one seen."""

@@ -20,13 +20,14 @@ from peer.replication.keys import (
     unescaped,
 )
 from ring.hashing import partition_of
+from tests.support.effort import examples
 
 BUCKETS = st.binary(min_size=8, max_size=8)
 KEYS = st.text(max_size=40).map(lambda text: text.encode("utf-8", "replace"))
 
 
 @given(BUCKETS, st.integers(1, 1024), KEYS, st.integers(8, 16))
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 def test_a_row_lies_in_its_shards_partition_beside_its_gate(
     bucket: bytes, shards: int, key: bytes, power: int
 ) -> None:
@@ -42,7 +43,7 @@ def test_a_row_lies_in_its_shards_partition_beside_its_gate(
 
 
 @given(st.binary(max_size=20), st.binary(max_size=20))
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=examples(300))
 def test_a_prefixs_end_is_the_least_key_beyond_it(prefix: bytes, other: bytes) -> None:
     """Goal: exactly the keys from a prefix to its end begin with it."""
     end = prefix_end(prefix)
@@ -70,7 +71,7 @@ def test_keys_sort_bytewise_within_a_shard_and_shards_do_not_overlap() -> None:
 
 
 @given(st.binary(max_size=6), st.binary(max_size=6), st.binary(max_size=3), st.binary(max_size=3))
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=examples(300))
 def test_escaped_keys_keep_their_order_whatever_follows(one: bytes, other: bytes, a: bytes, b: bytes) -> None:
     """Goal: escaped keys sort like the plain keys, whatever bytes follow them. Unescaping returns the key and those
     bytes."""

@@ -19,6 +19,7 @@ from peer.replication.registers import scan
 from peer.replication.registers.scan import DIGEST, ROWS, Page, digest_of
 from peer.replication.value import encode_row, wrap
 from ring.epoch import Epoch
+from tests.support.effort import examples, only
 from tests.support.replication_world import POWER, Peer, World, ballot_at, error_of, rot, simulate
 from tests.support.waiting import until
 
@@ -83,7 +84,7 @@ def scan_counts(peer: Peer) -> dict[str, int]:
     st.integers(1, 9),
     st.integers(1, 4),
 )
-@settings(deadline=None, max_examples=25)
+@settings(deadline=None, max_examples=examples(25))
 def test_pages_hold_exactly_the_live_keys(
     steps: list[tuple[int, bool, int]], limit: int, shards: int
 ) -> None:
@@ -436,7 +437,7 @@ async def hold(peer: Peer, rows: dict[bytes, bytes]) -> None:
     st.integers(1, 40),
     st.integers(1, 250),
 )
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 def test_answers_with_rows_and_with_digests_cover_the_same_range(
     sizes: list[int | None], limit: int, walk: int
 ) -> None:
@@ -593,7 +594,7 @@ def test_a_key_with_a_tombstone_on_one_owner_is_listed_if_a_read_finds_it() -> N
 @given(
     st.lists(st.tuples(st.binary(max_size=6), st.integers(0, 5)), max_size=6, unique_by=lambda row: row[0])
 )
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 def test_a_digest_depends_only_on_keys_and_ballots(rows: list[tuple[bytes, int]]) -> None:
     """Goal: digests are equal exactly if keys and ballots are. The rest of the rows does not matter."""
     stored = [
@@ -646,7 +647,7 @@ async def fill(peers: list[Peer], space: Space, keys: list[bytes], value_bytes: 
         assert await asyncio.gather(*futures) == [None] * len(owned)
 
 
-@pytest.mark.parametrize("shards", [1, 2, 50, 64, 300])
+@pytest.mark.parametrize("shards", only([1, 64], [2, 50, 300]))
 @pytest.mark.parametrize("value_bytes", [200, 8_000])
 def test_answers_with_long_keys_and_much_metadata_fit_into_messages(shards: int, value_bytes: int) -> None:
     """Goal (SCAN-5): listings of the longest keys with large heads are complete. Answers with rows and with digests are cut

@@ -11,6 +11,7 @@ from peer.errors import Corrupt
 from peer.replication.keys import partition_in
 from peer.replication.registers.sums import Sums, Weight
 from peer.replication.value import decode_row, payload_of
+from tests.support.effort import examples
 from tests.support.replication_owner import Owner
 from tests.support.replication_world import SPACE, ballot_at
 from tools.sim.disk import DiskTraits
@@ -42,7 +43,7 @@ def is_damaged(key: bytes, row: bytes) -> bool:
     return False
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=examples(300))
 @given(STEPS, st.integers(0, 10))
 @example([("put", KEYS[0], 1), ("delete", KEYS[0], 0), ("full", KEYS[0], 1), ("damage", KEYS[0], 0)], 0)
 @example([("put", KEYS[0], 4), ("full", KEYS[0], 0), ("put", KEYS[0], 5), ("count", KEYS[0], 0)], 1)

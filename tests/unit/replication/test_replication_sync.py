@@ -16,6 +16,7 @@ from peer.replication.keys import SYSTEM, TABLES, Space, partition_in
 from peer.replication.messages import COPY_LEAVES, NO_GATE, OK, PREPARE, REGISTERS
 from peer.replication.registers.coordinator import Assign, Current
 from peer.replication.value import encode_row, encode_side, wrap
+from tests.support.effort import examples
 from tests.support.replication_world import KEY, POWER, SPACE, Peer, World, ballot_at, rot, simulate
 from tests.support.waiting import until
 
@@ -70,7 +71,7 @@ def test_a_pull_succeeds_if_its_digest_is_dropped_while_it_waits_for_an_answer()
     st.integers(0, 2 * SLICE_ROWS + 7),
     st.integers(0, 2**32),
 )
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 def test_a_digest_built_during_commits_matches_the_final_rows(
     events: list[tuple[int, int, str]], there: int, seed: int
 ) -> None:

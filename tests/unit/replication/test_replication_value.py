@@ -21,6 +21,7 @@ from peer.replication.value import (
     payload_of,
     wrap,
 )
+from tests.support.effort import examples
 from tests.support.replication_world import ballot_at
 
 PAYLOADS = st.none() | st.binary(max_size=60)
@@ -29,7 +30,7 @@ BALLOTS = st.binary(min_size=20, max_size=20)
 
 
 @given(st.lists(st.tuples(PAYLOADS, OP_IDS), min_size=1, max_size=40))
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 def test_a_value_remembers_its_last_sixteen_operations(changes: list[tuple[bytes | None, bytes]]) -> None:
     """Goal: a value keeps its payload and the newest 16 operation ids. For an id that may have been dropped the answer is
     None, not False."""
@@ -80,7 +81,7 @@ def test_an_empty_payload_is_not_a_tombstone() -> None:
 
 
 @given(st.binary(max_size=40), BALLOTS, st.integers(0, 2**63 - 1), st.binary(max_size=80))
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 def test_an_encoded_row_decodes_to_the_same_ballot_and_value(
     key: bytes, ballot: bytes, side_id: int, value: bytes
 ) -> None:
@@ -91,7 +92,7 @@ def test_an_encoded_row_decodes_to_the_same_ballot_and_value(
 
 
 @given(st.binary(min_size=1, max_size=20), st.binary(max_size=40), st.data())
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=examples(200))
 def test_any_flipped_bit_and_any_cut_is_noticed(key: bytes, value: bytes, data: st.DataObject) -> None:
     """Goal: a row with a flipped bit or a missing end raises Corrupt."""
     row = bytearray(encode_row(key, ballot_at(9), 0, value))
@@ -122,7 +123,7 @@ def test_rows_of_format_1_stay_readable() -> None:
 
 
 @given(PAYLOADS, BALLOTS, st.integers(0, 2**64 - 1), st.integers(0, 90), st.integers(0, 255))
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=examples(200))
 def test_reading_only_the_payload_agrees_with_decoding_the_whole_row(
     payload: bytes | None, ballot: bytes, side_id: int, at: int, flip: int
 ) -> None:

@@ -11,10 +11,11 @@ from hypothesis import strategies as st
 
 from ring.circle import TOKENS_PER_MEMBER, Circle
 from ring.members import Member
+from tests.support.effort import examples
 from tests.support.ring_samples import POWER, clusters, member, members
 
 
-@settings(deadline=None, max_examples=40)
+@settings(deadline=None, max_examples=examples(40))
 @given(clusters(), st.integers(0, 255))
 def test_walk_meets_every_member_once(cluster: list[Member], partition: int) -> None:
     """Goal: a walk yields each member once, ordered by the distance to its next token."""
@@ -26,7 +27,7 @@ def test_walk_meets_every_member_once(cluster: list[Member], partition: int) -> 
     assert all(0 <= distance < 1 << 64 for distance in distances)
 
 
-@settings(deadline=None, max_examples=40)
+@settings(deadline=None, max_examples=examples(40))
 @given(clusters(), st.integers(0, 255), st.randoms(use_true_random=False))
 def test_ordering_some_members_gives_the_order_of_the_walk(
     cluster: list[Member], partition: int, rng: random.Random

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from ring.members import Member
 from ring.shares import fair_shares, whole_targets, zone_bounds
+from tests.support.effort import examples
 from tests.support.ring_samples import clusters, member, members
 
 
@@ -74,7 +75,7 @@ def test_two_zones_both_hold_a_copy() -> None:
     assert shares == {"peer-1": 1, **{f"peer-{at}": Fraction(1, 2) for at in range(2, 6)}}
 
 
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 @given(clusters(most=30), st.integers(1, 6))
 def test_shares_add_up_and_follow_weight_within_their_limits(cluster: list[Member], replicas: int) -> None:
     """Goal (SHARE-1 to SHARE-3): shares add up to the number of replicas and stay within their limits. Where no limit
@@ -97,7 +98,7 @@ def test_shares_add_up_and_follow_weight_within_their_limits(cluster: list[Membe
     assert len(across) <= 1
 
 
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 @given(clusters(least=2, most=20), st.integers(1, 5))
 def test_no_other_share_grows_when_a_member_joins(cluster: list[Member], replicas: int) -> None:
     """Goal: when a member joins, no other share grows, if there were enough members for all replicas before. That is why
@@ -109,7 +110,7 @@ def test_no_other_share_grows_when_a_member_joins(cluster: list[Member], replica
     assert all(after[one.id] <= before[one.id] for one in present)
 
 
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 @given(clusters(), st.integers(1, 5), st.data())
 def test_rounding_to_whole_partitions_keeps_the_sum_and_is_off_by_less_than_one(
     cluster: list[Member], replicas: int, data: st.DataObject

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from ring.members import Member
 from ring.placement import place
 from ring.table import Move, Table, moved, moves
+from tests.support.effort import examples
 from tests.support.ring_samples import POWER, clusters, member, members
 
 IDS = ("00112233445566aa", "ffeeddccbbaa9988")
@@ -57,7 +58,7 @@ def test_a_full_table_takes_about_24_kib() -> None:
     assert len(table.encode()) == 24 * 1024 + 10 * 8 + 5
 
 
-@settings(deadline=None, max_examples=40)
+@settings(deadline=None, max_examples=examples(40))
 @given(clusters(), st.integers(1, 6))
 def test_an_encoded_table_decodes_to_an_equal_one(cluster: list[Member], replicas: int) -> None:
     """Goal: a decoded table equals the encoded one and has the same owners."""
@@ -67,7 +68,7 @@ def test_an_encoded_table_decodes_to_an_equal_one(cluster: list[Member], replica
     assert [again.owners(at) for at in range(256)] == [table.owners(at) for at in range(256)]
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=examples(300))
 @given(st.binary(max_size=600))
 def test_any_bytes_decode_or_raise_value_error(data: bytes) -> None:
     """Goal: any bytes give a table or a ValueError."""
@@ -77,7 +78,7 @@ def test_any_bytes_decode_or_raise_value_error(data: bytes) -> None:
         pass
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=examples(300))
 @given(st.integers(0, len(YESTERDAY) - 1), st.integers(0, 255), st.integers(-3, 3))
 def test_damaged_bytes_decode_or_raise_value_error(at: int, value: int, longer: int) -> None:
     """Goal: bytes that were changed, cut or extended give a valid table or a ValueError."""

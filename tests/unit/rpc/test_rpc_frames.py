@@ -13,6 +13,7 @@ from peer import errors
 from peer.errors import AtollError, ProtocolError
 from peer.rpc import frames
 from peer.rpc.noise import TAG_BYTES, Cipher
+from tests.support.effort import examples
 
 KEY = bytes(32)
 VALUES = st.recursive(
@@ -30,7 +31,7 @@ VALUES = st.recursive(
 @given(
     st.lists(st.lists(VALUES, max_size=5), max_size=6), st.lists(st.integers(1, 200), min_size=1, max_size=50)
 )
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 def test_messages_survive_any_slicing(messages: list[Any], cuts: list[int]) -> None:
     """Goal: the same messages arrive in the same order, whatever pieces TCP delivers."""
     sender = Cipher(KEY)
@@ -47,7 +48,7 @@ def test_messages_survive_any_slicing(messages: list[Any], cuts: list[int]) -> N
 
 
 @given(st.binary(max_size=300))
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None, max_examples=examples(300))
 def test_random_bytes_raise_nothing_but_protocol_error(garbage: bytes) -> None:
     """Goal: bytes that were not sealed with the key yield no message. Unpacking any bytes succeeds or raises
     ProtocolError."""
@@ -66,7 +67,7 @@ def test_random_bytes_raise_nothing_but_protocol_error(garbage: bytes) -> None:
 
 
 @given(VALUES)
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 def test_values_unpack_to_what_was_packed(value: Any) -> None:
     """Goal: every value that msgpack can hold arrives unchanged."""
     assert frames.unpack(frames.pack(value)) == value
@@ -108,7 +109,7 @@ def test_an_impossible_frame_length_is_refused_before_the_body_arrives() -> None
 
 
 @given(st.lists(st.integers(1, 400_000), max_size=20))
-@settings(deadline=None, max_examples=50)
+@settings(deadline=None, max_examples=examples(50))
 def test_batches_keep_order_and_bounds(sizes: list[int]) -> None:
     """Goal: the messages of one turn of the event loop are divided, in order, into frames of at most FRAME_TARGET_BYTES. A
     larger message has a frame of its own."""

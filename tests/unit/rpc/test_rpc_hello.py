@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from peer.errors import AtollError, ProtocolError, Refused
 from peer.rpc.hello import PROLOGUE, Hello, Session, Steps, WrongKeyError, answer, dial, refusal_of
 from peer.rpc.noise import Handshake
+from tests.support.effort import examples
 
 KEY = bytes(range(32))
 RING = (3).to_bytes(8, "big") + b"ring"
@@ -182,7 +183,7 @@ def test_matching_hellos_are_accepted_with_and_without_a_wanted_member() -> None
 
 
 @given(st.binary(max_size=400))
-@settings(deadline=None, max_examples=200)
+@settings(deadline=None, max_examples=examples(200))
 def test_random_bytes_never_lead_to_a_session(garbage: bytes) -> None:
     """Goal: random bytes never lead to a session, on either side. Each side waits for more or fails with ProtocolError or
     Refused."""
@@ -196,7 +197,7 @@ def test_random_bytes_never_lead_to_a_session(garbage: bytes) -> None:
     lambda v: msgpack.packb(v, default=str) if all(not isinstance(x, int) or -(2**63) <= x < 2**64 for x in v)
     else b""
 )))  # fmt: skip
-@settings(deadline=None, max_examples=150)
+@settings(deadline=None, max_examples=examples(150))
 def test_a_malformed_hello_after_a_valid_handshake_raises_protocol_error(hello: bytes) -> None:
     """Goal: a malformed hello after a valid handshake raises ProtocolError on either side."""
     handshake = Handshake(initiator=True, key=KEY, prologue=PROLOGUE)

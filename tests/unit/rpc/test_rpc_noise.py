@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from peer.errors import ProtocolError
 from peer.rpc.noise import LAST_NONCE, TAG_BYTES, Cipher, Handshake, SealError
 from tests import FIXTURES
+from tests.support.effort import examples
 
 VECTORS: list[dict[str, Any]] = json.loads((FIXTURES / "noise_nnpsk0.json").read_text())["vectors"]
 KEY = bytes(range(32))
@@ -84,7 +85,7 @@ def test_a_responder_without_the_key_is_noticed() -> None:
 
 @given(st.integers(0, 47), st.integers(0, 7))
 @example(31, 7)  # X25519 ignores this bit of a public key; the transcript hash does not
-@settings(deadline=None, max_examples=60)
+@settings(deadline=None, max_examples=examples(60))
 def test_any_flipped_bit_of_the_handshake_fails(at: int, bit: int) -> None:
     """Goal: a handshake message with one changed bit is refused."""
     initiator, responder = pair()
@@ -101,7 +102,7 @@ def test_any_flipped_bit_of_the_handshake_fails(at: int, bit: int) -> None:
 
 
 @given(st.binary(max_size=200))
-@settings(deadline=None, max_examples=100)
+@settings(deadline=None, max_examples=examples(100))
 def test_garbage_in_the_handshake_is_a_protocol_error(garbage: bytes) -> None:
     """Goal: the handshake decoder raises nothing but ProtocolError."""
     initiator, responder = pair()

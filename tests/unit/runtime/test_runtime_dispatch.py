@@ -22,6 +22,7 @@ from peer.replication.registers.gates import OPEN, gate_payload
 from peer.replication.value import wrap
 from peer.runtime.dispatch import answer
 from peer.runtime.realenv import LoopEnv
+from tests.support.effort import examples
 from tests.support.replication_chunks import Store
 from tests.support.replication_world import (
     KEY,
@@ -122,7 +123,7 @@ def test_every_operation_is_decoded_as_it_was_released() -> None:
             assert told[: len(fields)] == fields
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.one_of(values, nearly_right()))
 def test_any_value_is_decoded_or_refused(value: Any) -> None:
     """Goal: any value either decodes or raises ProtocolError. The fast decoder agrees with the full check."""
@@ -182,7 +183,7 @@ def test_an_accept_with_a_malformed_gate_value_is_refused() -> None:
     simulate(scenario, 1)
 
 
-@settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=examples(60), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(nearly_right(), min_size=5, max_size=20))
 def test_no_message_makes_a_handler_fail(sent: list[list[Any]]) -> None:
     """Goal: no message that decodes makes a handler fail, which would end the simulation. A refused message changes

@@ -23,6 +23,7 @@ from hypothesis import strategies as st
 from peer.base import failures
 from peer.s3.errors import CODES
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
+from tests.support.effort import examples
 from tests.support.s3_inside import ACCESS_KEY, HOST, Answer, Inside, presigned, request_of, signing_key
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
@@ -599,7 +600,9 @@ def test_the_valid_request_of_each_operation_is_accepted(places: Places) -> None
         assert answer.status < 300 or unset or refused, (request, answer)
 
 
-@settings(max_examples=150, derandomize=True, database=None, suppress_health_check=list(HealthCheck))
+@settings(
+    max_examples=examples(150), derandomize=True, database=None, suppress_health_check=list(HealthCheck)
+)
 @given(spoiled())
 def test_spoiled_requests_get_s3_answers_and_refused_ones_change_nothing(
     places: Places, sent: Spoiled
@@ -610,7 +613,7 @@ def test_spoiled_requests_get_s3_answers_and_refused_ones_change_nothing(
 
 
 @pytest.mark.full
-@settings(max_examples=5000, database=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=examples(5000), database=None, suppress_health_check=list(HealthCheck))
 @given(spoiled())
 def test_thousands_of_random_spoiled_requests_get_s3_answers(places: Places, sent: Spoiled) -> None:
     """Goal: each of 5,000 spoiled requests gets an answer that S3 defines, and a refused one changes nothing. They are

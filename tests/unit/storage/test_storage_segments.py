@@ -24,6 +24,7 @@ from peer.storage.segments import (
     Sync,
     segment_bytes,
 )
+from tests.support.effort import examples
 
 KIB = 1024
 LIMITS = Limits(
@@ -371,7 +372,7 @@ class SegmentsModel(RuleBasedStateMachine):
 
 
 TestSegmentsModel = SegmentsModel.TestCase
-TestSegmentsModel.settings = settings(max_examples=150, stateful_step_count=60, deadline=None)
+TestSegmentsModel.settings = settings(max_examples=examples(150), stateful_step_count=60, deadline=None)
 
 
 def appended(machine: Segments, length: int = 20_000) -> Extent:
