@@ -1,4 +1,4 @@
-# `make run` shows a live three-peer cluster; `make test` checks everything that fits 15 minutes.
+# `make run` shows a live three-peer cluster; `make check` runs the quick tests, `make test` all but the large ones.
 # The Pythons that Atoll is tested with. PYTHON is the first of them that works here and can make an environment.
 TESTED := 3.14 3.13 3.12 3.11
 USABLE := import ensurepip, sqlite3, ssl, sys, sysconfig; sys.exit(sysconfig.get_config_var("Py_GIL_DISABLED") or 0)
@@ -12,7 +12,7 @@ CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test compiled test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients lint types lock picture screens clean
+.PHONY: run check test compiled test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients lint types lock picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
@@ -21,6 +21,11 @@ run: $(STAMP)
 test: $(DEV)
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target lint types compiled
 	$(BIN)/python $(TESTS)
+
+# What needs no socket and no process.
+check: $(DEV)
+	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target lint types
+	$(BIN)/python -m pytest -n 2 --dist loadgroup --no-loadscope-reorder tests/unit
 
 compiled: $(DEV)
 	@$(BIN)/python -m pytest --collect-only -q >/dev/null || true
@@ -45,7 +50,7 @@ test-pythons: $(DEV)
 	done
 
 acceptance: $(DEV)
-	$(BIN)/python -m pytest -m full tests/cluster/peers
+	TEST_FULL=1 $(BIN)/python -m pytest -m full tests/cluster/peers
 
 # ceph/s3-tests against three peers; SUITE is a checkout of it. `K=versioning` runs the tests whose names have that word.
 s3-tests: $(DEV) .venv-s3-tests/bin/pytest

@@ -4,6 +4,7 @@ unit/<room>/      no sockets, no processes: `make check`
 sim/              seeded simulations
 cluster/<room>/   real sockets, peers and clients
 browser/          the page in Chromium
+terminal/         `atoll top`, driven by keys
 repo/             layers, documents, released names
 support/          all that tests share
 data/             recordings and stored formats

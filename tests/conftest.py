@@ -7,6 +7,7 @@ import gc
 import itertools
 import os
 import shutil
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -140,7 +141,7 @@ def large_path(tmp_path: Path) -> Iterator[Path]:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print the figures that tests recorded with `record_property`."""
+    """Print the figures that tests recorded with `record_property`, and last what was skipped and why."""
     measured = [
         report
         for outcome in ("passed", "failed")
@@ -153,3 +154,13 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(report.nodeid)
         for name, value in report.user_properties:
             terminalreporter.write_line(f"    {name}: {value}")
+    skipped = Counter(
+        (report.longrepr[2].removeprefix("Skipped: "), report.nodeid.partition("::")[0])
+        for report in terminalreporter.getreports("skipped")
+    )
+    if skipped:
+        terminalreporter.section("skipped")
+    for reason, places in itertools.groupby(sorted(skipped), key=lambda place: place[0]):
+        terminalreporter.write_line(reason)
+        for place in places:
+            terminalreporter.write_line(f"    {skipped[place]} in {place[1]}")

@@ -1,4 +1,4 @@
-"""Compares the screen with the SVG pictures in tests/data. `ATOLL_RENEW=1 pytest tests/unit/tui/test_tui_pictures.py`
+"""Compares the screen with the SVG pictures in tests/data. `ATOLL_RENEW=1 pytest tests/terminal/test_tui_pictures.py`
 renews the pictures; look at them in a browser before you commit them.
 
 Texts and their rows are always compared. Colours and shapes depend on the version of Textual, which each picture names.

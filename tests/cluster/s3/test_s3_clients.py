@@ -26,6 +26,7 @@ from obstore.exceptions import AlreadyExistsError, PreconditionError
 from obstore.store import S3Store
 
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import only
 from tests.support.s3_programs import Program, aws, files_in, rclone, restic, s3cmd, same, while_peers_die
 from tests.support.s3_world import boto
 
@@ -33,6 +34,7 @@ LARGE_BYTES = (17 << 20) + 1  # more than one part
 PART_BYTES = 5 << 20
 
 
+@pytest.mark.parametrize("world", only(["http"], ["https"]), indirect=True)
 def test_the_aws_cli_syncs_lists_and_removes_a_tree(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     """Goal: `aws s3` makes a bucket, copies, synchronises both ways, lists and removes, each through another peer."""
     first, second, third = (aws(world, tmp_path, peer) for peer in range(3))
@@ -47,6 +49,7 @@ def test_the_aws_cli_syncs_lists_and_removes_a_tree(world: ClusterWorld, tree: P
     first.run("s3", "rb", "s3://with-aws")
 
 
+@pytest.mark.parametrize("world", only(["https"], ["http"]), indirect=True)
 def test_rclone_syncs_a_tree_with_its_times_and_copies_it_back(
     world: ClusterWorld, tree: Path, tmp_path: Path
 ) -> None:
@@ -62,6 +65,7 @@ def test_rclone_syncs_a_tree_with_its_times_and_copies_it_back(
     first.run("purge", "atoll:with-rclone")
 
 
+@pytest.mark.parametrize("world", only(["http"], ["https"]), indirect=True)
 def test_restic_backs_up_checks_and_restores_a_tree(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     """Goal: restic makes a repository, backs up, checks it, and restores through another peer."""
     first, second = (restic(world, tmp_path, peer) for peer in range(2))
