@@ -116,6 +116,8 @@ class ClusterWorld:
         self.close()
         self._ports.release()
         if kind is None:
+            logs = [place.log for place in self.layout.places if place.log.exists()]
+            assert not [log for log in logs if b"a buffer was lost" in log.read_bytes()], "BUF-2"
             for place in self.layout.places:
                 shutil.rmtree(place.directory, ignore_errors=True)
 

@@ -1,5 +1,4 @@
-"""A running cluster of the first released version is upgraded one peer at a time while clients work. One peer is downgraded
-and upgraded again, and finally the ring's format level is raised."""
+"""Running clusters of released versions are upgraded one peer at a time while clients work."""
 
 from __future__ import annotations
 
@@ -13,14 +12,17 @@ from typing import Any
 
 import pytest
 
+from peer.client import Client
+from peer.errors import NotFound
 from peer.replication.agreement.levels import READS
 from tests.support.cli_watching import watching
 from tests.support.cluster_steps import is_refused
 from tests.support.cluster_tools import MIB, Writer, content
 from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import earlier_code, replace_code, runs
+from tests.support.earlier import WITH_ACCOUNTS, earlier_code, replace_code, runs
 from tests.support.kill_loads import Reader
 from tests.support.ledgers import NUMBER, Ledger, check_ledgers
+from tests.support.s3_world import boto
 from tests.support.waiting import wait_until
 from tools.cli.profiles import write_profile
 
@@ -132,3 +134,76 @@ def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
         record_property("writes", len(writer.state))
         record_property("conditional writes", sum(one.added + len(one.claimed) for one in ledgers))
         record_property("refused", sum(one.refused for one in ledgers))
+
+
+def test_accounts_versions_and_encryption_outlive_a_rolling_upgrade(tmp_path: Path) -> None:
+    """Goal: while 0.7.0 is replaced, a user's key and session, old versions, an encrypted bucket and its policy work
+    through peers of both versions, other tenants see nothing, and no write of the user is lost."""
+    master = tmp_path / "master"
+    master.write_text(bytes(range(32)).hex())
+    environment = {"ATOLL_ENCRYPTION_KEY_FILE": str(master)}
+    earlier = earlier_code(tmp_path / "earlier", WITH_ACCOUNTS)
+    account = {"user": "ada", "password": "correct horse battery staple 7"}
+    statement = {
+        "Effect": "Allow",
+        "Principal": "*",
+        "Action": "s3:GetObject",
+        "Resource": "arn:aws:s3:::safe/steady/*",
+    }
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    with (
+        ClusterWorld(tmp_path / "peers", environment=environment, code=earlier) as world,
+        ExitStack() as stack,
+    ):
+        root = stack.enter_context(world.client())
+        keys = {}
+        for name in ("ada", "stranger"):
+            root.create_tenant(f"of-{name}")
+            root.create_user(name, password=account["password"], tenant=f"of-{name}")
+            key = root.create_access_key(user=name)
+            keys[name] = (key.access_key, str(key.secret_key))
+
+        def client_of(name: str, *peers: int) -> Client:
+            access, secret = keys[name]
+            urls = [world.api_url(peer) for peer in peers]
+            client = Client(
+                urls, access_key=access, secret_key=secret, pin=len(urls) == 1, patience_s=HEALTHY_S
+            )
+            return stack.enter_context(client)
+
+        token = world.call("POST", "/v1/auth/login", json.dumps(account), authorised=False).json["token"]
+        ada = client_of("ada", 0, 1, 2)
+        ada.create_bucket("safe", shards=4)
+        ada.encrypt_bucket("safe")
+        ada.set_versioning("safe", enabled=True)
+        boto(world, key=keys["ada"]).put_bucket_policy(Bucket="safe", Policy=policy)
+        for number, size in enumerate(STEADY):
+            ada.put("safe", f"steady/{number}", content(number, size))
+        versions: dict[str, bytes] = {}
+
+        def add_a_version_and_read_all(peer: int) -> None:
+            client, body = client_of("ada", peer), content(100 + len(versions), 30_000)
+            versions[str(client.put("safe", "diary", body).version)] = body
+            listed = [one.version for one in client.versions("safe", "diary")]
+            assert listed == list(reversed(versions))
+            assert {one: client.get("safe", "diary", version=one).read() for one in listed} == versions
+            path, session = "/v1/buckets/safe/objects/diary", {"Authorization": f"Bearer {token}"}
+            assert world.call("GET", path, headers=session, peer=peer).body == body
+            with pytest.raises(NotFound):
+                client_of("stranger", peer).stat("safe", "diary")
+            public = boto(world, peer, key=keys["stranger"]).get_object(Bucket="safe", Key="steady/1")
+            assert (public["Body"].read(), public["ServerSideEncryption"]) == (
+                content(1, STEADY[1]),
+                "AES256",
+            )
+
+        add_a_version_and_read_all(0)
+        with Reader(ada, "safe", STEADY, 1) as reader, Writer(ada, "safe", "w/", size=40_000) as writer:
+            for peer in range(3):
+                upgrade(world, peer)
+                for asked in (peer, (peer + 1) % 3):
+                    add_a_version_and_read_all(asked)
+                reader.wait_for(5)
+                writer.wait_for(5)
+        assert reader.failure is None, f"a read failed: {reader.failure!r}"
+        assert writer.check(ada)
