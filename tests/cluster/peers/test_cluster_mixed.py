@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from peer.status.answers import judged
 from tests.support.api_listening import listening
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
@@ -58,6 +59,10 @@ def test_figures_that_older_peers_do_not_report_are_shown_as_unknown(tmp_path: P
         nodes = world.json_of("/v1/cluster/nodes")["nodes"]
         assert [node["whole"] for node in nodes] == [True] * 3
         assert [node["clock_skew_s"] is None for node in nodes] == [False, True, True]
+        old = world.json_of("/v1/cluster", peer=1)
+        assert "summary" not in old
+        assert [node["standing"]["down"] for node in judged(old)["nodes"]] == [False] * 3
+        assert judged(old)["summary"]["answers"][0]["answer"] == "Yes"
         with listening(world) as stream:
             told = stream.until(lambda kind, data: kind == "requests" and data["nodes"][1]["all"] is not None)
             assert [node["bytes_in"] is None for node in told["nodes"]] == [False, True, True]

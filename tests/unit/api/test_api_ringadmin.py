@@ -274,3 +274,19 @@ def test_a_change_that_may_take_effect_is_not_logged_as_refused(kind: type[Atoll
     _, _, noted, message = call.context.journal.note.call_args.args
     assert noted == code and "the cause" in message
     assert ("was refused" in message) == (kind is RingRefused)
+
+
+@pytest.mark.parametrize(
+    ("body", "says"),
+    [
+        ({}, "give capacity_bytes, zone or both"),
+        ({"zone": "é" * 128}, "1 to 255 bytes"),
+        ({"zone": ""}, "1 to 255 bytes"),
+        ({"capacity_bytes": 0}, "capacity_bytes is a whole number"),
+        ({"capacity_bytes": True}, "capacity_bytes is a whole number"),
+        ({"zone": "a", "rack": 1}, "unknown field 'rack'"),
+    ],
+)
+def test_an_invalid_change_of_a_node_is_refused(body: dict[str, Any], says: str) -> None:
+    with pytest.raises(Invalid, match=says):
+        decode(body, NodeChange, "the body")
