@@ -20,20 +20,18 @@ bulk          /v1/buckets/{bucket}/delete: many objects in one request
 copies        /v1/buckets/{bucket}/copy and /move
 uploads       /v1/buckets/{bucket}/uploads: objects that arrive in parts
 buckets       /v1/buckets
+settings      /v1/buckets/{bucket}/NAME for each setting of a bucket
 limits        limits of users, tenants and buckets in requests and answers
 users         /v1/users
 tenants       /v1/tenants
 keys          /v1/keys
-versions      /v1/buckets/{bucket}/versions and /versioning, and versions in other answers
+versions      /v1/buckets/{bucket}/versions, and versions in other answers
 tags          /v1/buckets/{bucket}/tags
 archives      /v1/archives: many objects as one zip file
 shares        /v1/shares: share links, for their users
 opening       /s/...: share links, for people who have one
-lifecycle     /v1/buckets/{bucket}/lifecycle
-notifications  /v1/buckets/{bucket}/notifications
 targets       /v1/targets: webhooks that buckets may notify
-locks         /v1/buckets/{bucket}/lock
-encryption    /v1/cluster/encryption, and the switch of a bucket
+encryption    /v1/cluster/encryption
 audit         /v1/audit
 usage         /v1/usage
 auth          /v1/auth: making an account, signing in and out

@@ -2,159 +2,181 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from functools import partial
-from typing import Any
+from typing import Annotated, Final
 
-from aiohttp import web
+from msgspec import UNSET, Meta, Struct, UnsetType
 
-from peer.accounts.records import UNLIMITED, Limits, limits_of
-from peer.accounts.tables import LEVEL
-from peer.api.arguments import Fields, read_json
+from peer.access.actions import Action
+from peer.accounts.records import limits_of
 from peer.api.context import Call
-from peer.api.limits import limits_in, limits_out
+from peer.api.declare import OPERATION, Answer, Reply, route
+from peer.api.limits import Limits
+from peer.api.objects import operation_of
+from peer.base.shapes import Time, about
 from peer.base.times import iso_time
+from peer.bucketsettings.setting import Change
+from peer.bucketsettings.table import (
+    LIMITS,
+    STATES,
+    TITLE,
+    TITLE_CHARACTERS,
+    Retention,
+    State,
+    checked_title,
+)
 from peer.errors import Invalid, NotFound, UnknownArgument
-from peer.http.urls import parse_int
-from peer.objects.buckets import DEFAULT_SHARDS, LIST_MOST
-from peer.objects.callers import acting_for, unrestricted
-from peer.objects.heads import ENABLED, LIMITS, NEVER, SUSPENDED, Bucket
+from peer.objects import heads
+from peer.objects.buckets import DEFAULT_SHARDS, LIST_MOST, MAX_SHARDS
 from peer.objects.levels import need
 from peer.objects.locks import Default
 
-VERSIONING = {NEVER: "off", ENABLED: "enabled", SUSPENDED: "suspended"}
-"""Whether a bucket keeps the versions that writes replace, in the words of requests and answers."""
+PATH: Final = "/v1/buckets/{bucket}"
+Shards = Annotated[int, about(minimum=1, maximum=MAX_SHARDS)]
+Title = Annotated[str, about(maxLength=TITLE_CHARACTERS)]
 
 
-TITLE = "title"
-"""The field of a bucket's record for its title, a name for people."""
-TITLE_CHARACTERS = 100
+class Bucket(Struct):
+    name: str
+    created: Time
+    shards: Shards
+    versioning: State
+    """Whether the bucket keeps the versions that writes replace."""
+    limits: Limits
+    encrypted: bool
+    """Whether what is written to the bucket is encrypted on the disks."""
+    lock: Retention | None
+    """The retention that new versions get; null if versions cannot be locked."""
+    title: str | UnsetType = UNSET
+    """Its name for people, if it has one."""
+    tenant: str | UnsetType = UNSET
+    """For operators: whose bucket it is; empty if that tenant is gone."""
 
 
-async def list_buckets(call: Call) -> web.StreamResponse:
-    """List a page of the buckets of the sender's tenant; for an access key with grants, only the buckets that its
-    grants cover. Operators can ask for the buckets of another tenant."""
-    call.only("after", "limit", "tenant")
-    limit = parse_int(call.argument("limit", str(LIST_MOST)), "limit", 1, LIST_MOST)
-    buckets, after = call.context.objects.buckets, call.argument("after")
-    if "tenant" in call.query:
-        call.principal.need_operator()
-        tenant = await call.context.accounts.tenants.find(call.argument("tenant"))
-        with acting_for(tenant.id):
-            found, rest = await buckets.list(after, limit)
-        known = [entry_of(bucket) | {"tenant": tenant.name} for bucket in found]
-    else:
-        found, rest = await buckets.list(after, limit, call.principal.knows)
-        known = [entry_of(bucket) for bucket in found]
-    return web.json_response({"buckets": known, "next": rest})
+class Buckets(Struct):
+    """The buckets."""
+
+    buckets: list[Bucket]
+    next: str | None
+    """The name after which the next page begins; null at the end."""
 
 
-async def get_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Answer with a bucket's settings. Operators can ask for a bucket of any tenant, and also get the tenant's name."""
-    call.only()
-    buckets = call.context.objects.buckets
+class NewBucket(Struct):
+    shards: Annotated[Shards, about(default=DEFAULT_SHARDS)] | UnsetType | None = UNSET
+    """Into how many parts the bucket's keys are divided; fixed at creation, so null is refused."""
+    title: Title = ""
+    """A name for people."""
+
+
+class BucketChange(Struct):
+    tenant: str | None = None
+    limits: Limits | None = None
+    title: Title | UnsetType | None = UNSET
+    """Empty: none."""
+
+
+@route("GET /v1/buckets", "list_buckets", Action.ListAllMyBuckets, errors=[404])
+async def list_buckets(
+    call: Call,
+    *,
+    after: Annotated[str, about("Go on after this name: `next` of the page before.")] = "",
+    limit: Annotated[int, Meta(ge=1, le=LIST_MOST, description="Most names of a page.")] = LIST_MOST,
+    tenant: Annotated[str, about("For operators: the buckets of this tenant.")] | None = None,
+) -> Buckets:
+    """The buckets of your tenant by name, a page at a time. An access key with grants sees only those that they cover."""
+    if tenant is None:
+        found, rest = await call.objects.buckets.list(after, limit, call.permit.shows)
+        return Buckets([entry_of(bucket) for bucket in found], rest)
+    call.context.gate.check(call.principal, Action.Operate)
+    owner = await call.context.accounts.tenants.find(tenant)
+    with call.permit.of_tenant(owner.id):
+        found, rest = await call.objects.buckets.list(after, limit)
+    return Buckets([entry_of(bucket, owner.name) for bucket in found], rest)
+
+
+@route(f"GET {PATH}", "get_bucket", Action.DescribeBucket)
+async def get_bucket(call: Call, bucket: str) -> Bucket:
+    """One bucket. Operators see those of all tenants."""
     if not call.principal.operator:
-        return web.json_response(entry_of(await buckets.find(name, fresh=True)))
-    with unrestricted():
-        return await _with_tenant(call, await buckets.find(name, fresh=True))
+        return entry_of(await call.objects.buckets.find(bucket, fresh=True))
+    with call.permit.everywhere():
+        return await _with_tenant(call, await call.objects.buckets.find(bucket, fresh=True))
 
 
-async def change_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Change a bucket's title, limits or tenant, and answer with the bucket.
+@route(
+    f"PUT {PATH}", "put_bucket", Action.CreateBucket, what="a bucket", headers=[OPERATION],
+    answers=[Answer(201, "Created."), Answer(200, "Your tenant has it already; it is unchanged, whatever the body says.")],
+    errors=[(409, "BucketAlreadyExists: another tenant has the name.")],
+)  # fmt: skip
+async def create_bucket(call: Call, bucket: str, body: NewBucket) -> Reply[Bucket]:
+    """Create a bucket."""
+    if (shards := DEFAULT_SHARDS if body.shards is UNSET else body.shards) is None:
+        raise Invalid("a bucket: shards is a whole number, not null", code="InvalidArgument")
+    if title := checked_title(body.title):
+        need(call.context.replica.epoch, TITLE.level)
+    operation, more = operation_of(call.request.headers), {TITLE.name: title} if title else None
+    tenants = call.context.accounts.tenants
+    found, created = await tenants.create_bucket(call.objects.buckets, bucket, shards, operation, more)
+    return Reply(entry_of(found), 201 if created else 200)
 
-    A title has to be the only field of the body, and the bucket has to belong to the sender's tenant. Only operators
-    can change limits and tenant, but of any bucket. These two are separate writes, so after an error the limits may
-    have changed.
+
+@route(f"PATCH {PATH}", "put_bucket", TITLE.put, by_handler=True, what="the bucket", audit="bucket.change")
+async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
+    """Give a bucket of your tenant another `title`. For operators: give any bucket other `limits`, or another `tenant`.
+
+    A title is the only field of its request. Limits and tenant are separate writes, so after an error the limits may have
+    changed.
     """
-    call.only()
-    call.audit("bucket.change", name)
-    given = await read_json(call)
-    if given.keys() == {"title"}:
-        bucket = await call.context.objects.buckets.set_more(name, TITLE, _title(given["title"]) or None)
-        return web.json_response(entry_of(bucket))
-    call.principal.need_operator()
-    need(call.context.replica.epoch, LEVEL)
-    buckets, tenants = call.context.objects.buckets, call.context.accounts.tenants
-    with unrestricted():
-        bucket = await buckets.find(name, fresh=True)
-        asked = Fields(given, "the bucket")
-        limits, tenant = limits_in(asked, limits_of(bucket)), asked.text("tenant")
-        asked.end()
-        target = None if tenant is None else (await tenants.find(tenant)).id
-        if limits != limits_of(bucket):
-            bucket = await buckets.reconfigure(bucket, partial(_limited, limits))
-        if target is not None and target != bucket.tenant:
-            before, bucket = bucket.tenant, await buckets.set_tenant(name, target)
+    if body.title is not UNSET and body == BucketChange(title=body.title):
+        objects = (await call.need(TITLE.put, bucket)).objects
+        await TITLE.change(objects, call.context, bucket, body.title)
+        return entry_of(await objects.buckets.find(bucket))
+    permit = await call.need(LIMITS.put, bucket)
+    need(call.context.replica.epoch, LIMITS.level)
+    if body.title is not UNSET:
+        raise UnknownArgument("the bucket: a title is the only field of its request", argument="title")
+    buckets, tenants = permit.objects.buckets, call.context.accounts.tenants
+    with permit.everywhere():
+        found = await buckets.find(bucket, fresh=True)
+        target = found.tenant if body.tenant is None else (await tenants.find(body.tenant)).id
+        if body.limits is not None:
+            await LIMITS.store(
+                Change(permit.objects, call.context, found), body.limits.over(limits_of(found))
+            )
+        if target != found.tenant:
+            await buckets.set_tenant(bucket, target)
             try:
                 await tenants.check_open(target)
             except NotFound:
-                await buckets.set_tenant(name, before)
+                await buckets.set_tenant(bucket, found.tenant)
                 raise
-        return await _with_tenant(call, bucket)
+        return await _with_tenant(call, await buckets.find(bucket))
 
 
-async def create_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Create a bucket. The status is 201 if it is new, 200 if the sender's tenant has it already; the body's `shards`
-    and `title` are then not applied. Raises Conflict if another tenant has the name."""
-    call.only()
-    wanted = await read_json(call)
-    unknown = set(wanted).difference({"shards", "title"})
-    if unknown:
-        first = min(unknown)[:80]
-        raise UnknownArgument(f"unknown field {first!r}; a bucket takes: shards, title", argument=first)
-    shards = wanted.get("shards", DEFAULT_SHARDS)
-    if type(shards) is not int:
-        raise Invalid(f"shards must be a number, not {str(shards)[:80]}", code="InvalidArgument")
-    title = _title(wanted.get("title"))
-    if title:
-        need(call.context.replica.epoch, 2)
-    bucket, created = await call.context.accounts.tenants.create_bucket(
-        call.context.objects.buckets, name, shards, more={TITLE: title} if title else None
-    )
-    return web.json_response(entry_of(bucket), status=201 if created else 200)
+@route(
+    f"DELETE {PATH}", "delete_bucket", Action.DeleteBucket, answers=[Answer(204, "Deleted; the name is free.")],
+    errors=[(409, "BucketNotEmpty: it holds an object, an old version or a delete marker, and stays.")],
+)  # fmt: skip
+async def delete_bucket(call: Call, bucket: str) -> None:
+    """Delete an empty bucket. Its unfinished uploads are lost."""
+    await call.objects.buckets.delete(bucket)
 
 
-def _title(given: object) -> str:
-    """Return a title from a request without spaces at its ends; "" for None. Raises Invalid."""
-    if given is None:
-        return ""
-    if type(given) is not str or not given.isprintable() or len(given) > TITLE_CHARACTERS:
-        raise Invalid(
-            f"title is a text of up to {TITLE_CHARACTERS} printable characters", code="InvalidArgument"
-        )
-    return given.strip()
-
-
-async def delete_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Delete a bucket of the sender's tenant. Raises Conflict if it still has objects, versions or delete markers.
-    Unfinished uploads do not prevent the deletion."""
-    call.only()
-    await call.context.objects.buckets.delete(name)
-    return web.Response(status=204)
-
-
-def _limited(limits: Limits, bucket: Bucket) -> Bucket:
-    """The bucket's record with these limits."""
-    more = {**(bucket.more or {}), LIMITS: list(limits)}
-    if limits == UNLIMITED:
-        del more[LIMITS]
-    return replace(bucket, more=more or None)
-
-
-async def _with_tenant(call: Call, bucket: Bucket) -> web.Response:
-    """Answer with a bucket and the name of its tenant, "" if the tenant is gone."""
+async def _with_tenant(call: Call, bucket: heads.Bucket) -> Bucket:
     tenant = await call.context.accounts.tenants.fresh.get(bucket.tenant)
-    return web.json_response(entry_of(bucket) | {"tenant": "" if tenant is None else tenant.name})
+    return entry_of(bucket, "" if tenant is None else tenant.name)
 
 
-def entry_of(bucket: Bucket) -> dict[str, Any]:
+def entry_of(bucket: heads.Bucket, tenant: str | UnsetType = UNSET) -> Bucket:
     """A bucket as answers describe it."""
-    return {
-        "name": bucket.name,
-        "created": iso_time(bucket.created_us),
-        "shards": bucket.shards,
-        "versioning": VERSIONING[bucket.versioning],
-        "limits": limits_out(limits_of(bucket)),
-        "encrypted": bucket.key_number != 0,
-        "lock": None if (default := Default.of(bucket)) is None else default._asdict(),
-    } | ({"title": bucket.more[TITLE]} if bucket.more and TITLE in bucket.more else {})
+    default = Default.of(bucket)
+    return Bucket(
+        name=bucket.name,
+        created=iso_time(bucket.created_us),
+        shards=bucket.shards,
+        versioning=STATES[bucket.versioning],
+        limits=Limits(*limits_of(bucket)),
+        encrypted=bucket.key_number != 0,
+        lock=None if default is None else Retention(*default),
+        title=(bucket.more or {}).get(TITLE.name, UNSET),
+        tenant=tenant,
+    )

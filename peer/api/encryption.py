@@ -1,19 +1,17 @@
-"""Encryption at rest: /v1/cluster/encryption, and the switch of a bucket."""
+"""Encryption at rest: /v1/cluster/encryption."""
 
 from __future__ import annotations
 
 from typing import Any, Final
 
-from aiohttp import web
 from msgspec import Struct
 
 from peer.access.actions import Action
-from peer.api.arguments import Nothing, read_json
-from peer.api.buckets import entry_of
+from peer.api.arguments import Nothing
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import Count
-from peer.errors import AtollError, Conflict, Invalid
+from peer.errors import Conflict, Invalid
 from peer.objects.masters import missing_master
 from peer.objects.upkeep import Upkeep
 
@@ -79,28 +77,6 @@ async def rotate_master(call: Call, body: Nothing) -> Rotated:
     keys = call.objects.keys
     await keys.masters.renew()
     return Rotated(await keys.rotate(await need_masters(call)))
-
-
-async def encrypt_bucket(call: Call, name: str) -> web.StreamResponse:
-    """Switch a bucket to encryption, which cannot be undone. Objects that it holds already are encrypted in the
-    background, after the answer. The peers must have the newest master key (`need_masters`)."""
-    call.only()
-    if not _truth(await read_json(call), "encrypted"):
-        raise Invalid(
-            "a bucket cannot be decrypted; copy its objects to another one that is not encrypted",
-            code="InvalidArgument",
-        )
-    call.audit("bucket.encrypt", name)
-    buckets = call.context.objects.buckets
-    await buckets.find(name, fresh=True)  # first, so that others learn nothing about master keys
-    await need_masters(call)
-    await call.context.objects.keys.set_up()
-    bucket = await buckets.encrypt(name)
-    try:
-        await call.context.workers.command("start", Upkeep.name, None, 0.0)
-    except AtollError:
-        pass  # upkeep begins by itself, within an hour
-    return web.json_response(entry_of(bucket))
 
 
 @route("GET /v1/cluster/encryption", "view_cluster", Action.Operate)

@@ -26,7 +26,7 @@ from peer.http.urls import decode_name, decode_segment
 
 MODULES: Final = """
     health
-    buckets lifecycle locks notifications
+    buckets settings
     objects versions tags uploads forms copies bulk archives shares opening
     auth users tenants keys targets usage audit console
     cluster admin events

@@ -1,4 +1,4 @@
-"""/v1/buckets/{bucket}/versions and /versioning, and the headers about an object's version in other answers."""
+"""/v1/buckets/{bucket}/versions, and the headers about an object's version in other answers."""
 
 from __future__ import annotations
 
@@ -6,34 +6,16 @@ from typing import Any
 
 from aiohttp import web
 
-from peer.api.arguments import Fields, read_json
-from peer.api.buckets import VERSIONING, entry_of
 from peer.api.context import Call
 from peer.base.times import iso_time
-from peer.errors import Invalid
 from peer.http.urls import parse_int
-from peer.objects.heads import ENABLED, SUSPENDED, Head
+from peer.objects.heads import Head
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.store import Deleted
 from peer.objects.versionlist import Listed
 
 VERSION = "x-atoll-version"
 MARKER = "x-atoll-delete-marker"
-_SETTINGS = {VERSIONING[setting]: setting for setting in (ENABLED, SUSPENDED)}
-
-
-async def set_versioning(call: Call, name: str) -> web.StreamResponse:
-    """Set whether the bucket keeps the versions that writes replace. Versions kept so far stay, but while versioning is
-    suspended, a write to a key replaces its null version. Raises Conflict for "suspended" in a bucket with object
-    lock."""
-    call.only()
-    asked = Fields(await read_json(call), "the body")
-    wanted = asked.need("versioning")
-    asked.end()
-    if wanted not in _SETTINGS:
-        raise Invalid(f"versioning is enabled or suspended, not {wanted[:80]!r}", code="InvalidArgument")
-    bucket = await call.context.objects.buckets.set_versioning(name, _SETTINGS[wanted])
-    return web.json_response(entry_of(bucket))
 
 
 async def list_versions(call: Call, name: str) -> web.StreamResponse:

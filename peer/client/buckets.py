@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
@@ -10,6 +11,7 @@ from peer.client import wire
 from peer.client.calls import (
     Call,
     Steps,
+    Trace,
     every,
     given,
     gone,
@@ -19,12 +21,13 @@ from peer.client.calls import (
     nothing,
     patch,
     read,
-    remove,
     send,
 )
 from peer.client.model import BucketInfo, UsageInfo
 from peer.client.operations import Operation
 from peer.errors import Invalid
+
+_CALLED = {"lifecycle": "lifecycle rules", "cors": "CORS rules"}
 
 
 class BucketOperations:
@@ -138,35 +141,70 @@ class BucketOperations:
         return patch(wire.bucket_path(name), f"change bucket {name}", body, BucketInfo.from_json)
 
     @Operation
+    def bucket_setting(self, name: str, setting: str) -> Call[dict[str, Any]]:
+        """A setting of a bucket, such as "policy", "cors", "tagging" or "public-access-block", in the JSON of the API.
+        Raises NotFound if it is not set, and with the code NoSuchPath if the peer has no such setting."""
+        return _get(name, setting)
+
+    @Operation
+    def set_bucket_setting(self, name: str, setting: str, value: Mapping[str, Any] | None) -> Call[None]:
+        """Replace a setting of a bucket, given as `bucket_setting` returns it; None removes it."""
+        return _set(name, setting, value)
+
+    @Operation
     def lifecycle(self, name: str) -> Call[dict[str, Any]]:
         """The rules by which a bucket's objects expire, in the JSON of the API. Raises NotFound if there are none."""
-        return read(f"{wire.bucket_path(name)}/lifecycle", f"lifecycle rules of {name}", dict[str, Any])
+        return _get(name, "lifecycle")
 
     @Operation
     def set_lifecycle(self, name: str, rules: Mapping[str, Any] | None) -> Call[None]:
         """Replace a bucket's lifecycle rules, given as `lifecycle` returns them; None removes them. Raises Invalid if a
         rule is wrong."""
-        path, what = f"{wire.bucket_path(name)}/lifecycle", f"set the lifecycle rules of {name}"
-        if rules is None:
-            return remove(path, what)
-        return Call(json_request("PUT", path, what, rules), nothing, trace=having(path, rules))
+        return _set(name, "lifecycle", rules)
 
     @Operation
     def notifications(self, name: str) -> Call[dict[str, Any]]:
         """The rules that say which changes in a bucket are sent to which targets, in the JSON of the API."""
-        return read(f"{wire.bucket_path(name)}/notifications", f"notifications of {name}", dict[str, Any])
+        return _get(name, "notifications")
 
     @Operation
     def set_notifications(self, name: str, rules: Mapping[str, Any]) -> Call[dict[str, Any]]:
         """Replace a bucket's notification rules, given as `notifications` returns them. Returns the new rules. Raises
         Invalid if a rule is wrong, or names a target that the bucket's tenant may not use."""
-        path, what = f"{wire.bucket_path(name)}/notifications", f"set the notifications of {name}"
+        path, what = _path(name, "notifications"), f"set the notifications of {name}"
         return send("PUT", path, what, rules, dict[str, Any], trace=having(path, rules))
+
+
+def _path(name: str, setting: str) -> str:
+    # Without this check, the removal of the setting "" would delete the bucket.
+    if not re.fullmatch("[a-z]+(-[a-z]+)*", setting):
+        raise Invalid(f"{setting[:80]!r} is not the name of a setting, such as cors", code="InvalidArgument")
+    return f"{wire.bucket_path(name)}/{setting}"
+
+
+def _get(name: str, setting: str) -> Call[dict[str, Any]]:
+    return read(_path(name, setting), f"{_CALLED.get(setting, setting)} of {name}", dict[str, Any])
+
+
+def _set(name: str, setting: str, value: Mapping[str, Any] | None) -> Call[None]:
+    """It has a long timeout, as `_change`."""
+    path, what = _path(name, setting), f"set the {_CALLED.get(setting, setting)} of {name}"
+    request = json_request(
+        "DELETE" if value is None else "PUT", path, what, value, silence_s=wire.STREAM_SILENCE_S
+    )
+    if value is None:
+        return Call(request, nothing, ok=(204,), trace=gone(path))
+
+    def shows(found: Mapping[str, Any] | None) -> bool:
+        """The setting is replaced, so it must have no further fields, such as other tags."""
+        return found is not None and having(path, value).shows(found) and having(path, found).shows(value)
+
+    return Call(request, nothing, trace=Trace(path, shows))
 
 
 def _change(name: str, setting: str, what: str, body: Mapping[str, Any]) -> Call[BucketInfo]:
     """The call that PUTs `body` to the route `setting` of the bucket `name`. `what` is the request in words. It has a
     long timeout, because each shard of the bucket has to apply the change."""
-    path = f"{wire.bucket_path(name)}/{setting}"
+    path = _path(name, setting)
     trace = having(wire.bucket_path(name), {"lock": body} if setting == "lock" else body)
     return send("PUT", path, what, body, BucketInfo.from_json, trace=trace, silence_s=wire.STREAM_SILENCE_S)

@@ -24,7 +24,7 @@
     rights       what a bucket's tenant allows others to do there
     rewriting    encrypts what a bucket held before it was encrypted
     notifications  the rules by which events of a bucket are sent to targets
-    settings     lifecycle rules and other settings of buckets
+    settings     the registers that hold settings of buckets (`peer.bucketsettings`)
     lifecycle    which objects expire by the rules of a bucket, and when
     locks        versions that cannot be removed for a time
     upkeep       the worker that carries out lifecycle rules, and finishes what crashed peers left undone

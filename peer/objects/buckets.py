@@ -258,20 +258,19 @@ class Buckets:
         await self._keys.make(KeyId(bucket.id, 1))
         return await self.reconfigure(bucket, lambda plain: replace(plain, key_number=1))
 
-    async def set_more(self, name: str, field: str, value: Any) -> Bucket:
-        """Set an optional field of a bucket's record, and return the new record; None removes the field. Other peers
-        may go on using the old record from their caches. Raises NotFound, BucketChanged, Unavailable, and 501 below
-        format level 2."""
-        need(self._replica.epoch, 2)
-        bucket = await self.find(name, fresh=True)
-        more = {known: kept for known, kept in (bucket.more or {}).items() if known != field}
-        wanted = replace(bucket, more=(more if value is None else more | {field: value}) or None)
-        stands = await self._registers.change(
-            self._row(name), judges.replace(bucket.encode(), wanted.encode())
-        )
-        if stands.payload != wanted.encode():
-            self.forget(name)
-            raise BucketChanged(f"the settings of bucket {name!r} changed meanwhile; try again")
+    async def set_more(self, bucket: Bucket, field: str, value: Any, *, obeyed: bool) -> Bucket:
+        """Set an optional field of a bucket's record, and return the new record; None removes the field. Unless it must be
+        `obeyed` (BUCKET-3), other peers may go on using the old record from their caches. Raises BucketChanged if the
+        stored record is no longer `bucket`."""
+        more = {**(bucket.more or {}), field: value}
+        if value is None:
+            del more[field]
+        wanted = replace(bucket, more=more or None)
+        if wanted == bucket:
+            return bucket
+        if obeyed:
+            return await self.reconfigure(bucket, lambda _: wanted)
+        await self._replace(bucket, wanted)
         return self._keep(wanted)
 
     async def reconfigure(self, bucket: Bucket, changed: Callable[[Bucket], Bucket]) -> Bucket:
@@ -282,13 +281,16 @@ class Buckets:
         it."""
         before = bucket.gates or bucket.generation  # so that an interrupted change shows (`is_changing`)
         wanted = replace(changed(bucket), generation=bucket.generation + 1, gates=before)
+        await self._replace(bucket, wanted)
+        return await self._open(wanted) or await self.find(bucket.name, fresh=True)
+
+    async def _replace(self, bucket: Bucket, wanted: Bucket) -> None:
         stands = await self._registers.change(
             self._row(bucket.name), judges.replace(bucket.encode(), wanted.encode())
         )
         if stands.payload != wanted.encode():
             self.forget(bucket.name)
             raise BucketChanged(f"the settings of bucket {bucket.name!r} changed meanwhile; try again")
-        return await self._open(wanted) or await self.find(bucket.name, fresh=True)
 
     async def _finish_change(self, bucket: Bucket) -> Bucket | None:
         """Complete a bucket's change of settings by opening its gates (`_open`, BUCKET-3). Return the bucket; None if

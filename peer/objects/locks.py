@@ -11,13 +11,12 @@ Locks need format level 3: earlier peers would remove locked versions.
 
 from __future__ import annotations
 
-from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
 from typing import Any, Final, NamedTuple
 
 from peer.base.times import DAY_US, SECOND_US
-from peer.errors import Conflict, Denied, Invalid
-from peer.objects.heads import ENABLED, Bucket, Head
+from peer.errors import Denied, Invalid
+from peer.objects.heads import Bucket, Head
 
 LEVEL: Final = 3
 """The format level that locks need."""
@@ -106,17 +105,6 @@ class Default(NamedTuple):
         start = datetime.fromtimestamp(start_us // SECOND_US, UTC).date()
         end = date(start.year + self.years, start.month, 1) + timedelta(days=start.day - 1 + self.days)
         return start_us + (end - start).days * DAY_US
-
-
-def locking(bucket: Bucket, default: Default) -> Bucket:
-    """Return the bucket with locks and this default. Raises Conflict unless its versioning is ENABLED."""
-    if bucket.versioning != ENABLED:
-        raise Conflict(
-            "only a bucket that keeps versions can have locks; enable versioning first",
-            code="InvalidBucketState",
-            status=409,
-        )
-    return replace(bucket, more={**(bucket.more or {}), LOCK: list(default)})
 
 
 def locked_as_due(bucket: Bucket, head: Head) -> Head:

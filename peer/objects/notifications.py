@@ -12,17 +12,14 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Sequence
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
 import msgpack
 
 from peer.errors import Invalid
-from peer.objects.buckets import Buckets
 from peer.objects.heads import Bucket
-from peer.objects.levels import Leveled, need
 
 LEVEL: Final = 3
 """The format level that rules need: earlier peers would send no events."""
@@ -80,33 +77,22 @@ class Rule(NamedTuple):
 
 def rules_of(bucket: Bucket) -> Sequence[Rule]:
     """Return the notification rules in a bucket's record."""
-    found = None if bucket.more is None else bucket.more.get(RULES)
+    return loaded(None if bucket.more is None else bucket.more.get(RULES))
+
+
+def stored(rules: Sequence[Rule]) -> list[Any] | None:
+    """Return the rules as the field RULES holds them; None if there are none."""
+    return [[id, target, list(events), *rest] for id, target, events, *rest in rules] or None
+
+
+def loaded(found: list[Any] | None) -> Sequence[Rule]:
+    """Return the rules in the field RULES."""
     return [Rule(id, target, tuple(events), *rest) for id, target, events, *rest in found or ()]
 
 
-CheckTargets = Callable[[Sequence[Rule], bytes], Awaitable[None]]
-"""Raises Invalid if a rule names a target that the buckets of this tenant may not use."""
-
-
-async def set_rules(
-    epoch: Leveled, buckets: Buckets, name: str, rules: Sequence[Rule], check_targets: CheckTargets | None = None
-) -> None:  # fmt: skip
-    """Replace all notification rules of a bucket. When this returns, every peer obeys the new ones. Raises NotFound,
-    Invalid, BucketChanged, Unavailable, and 501 below format level 3. After Unavailable the rules may have changed.
-    `check_targets` raises Invalid for a target that the bucket's tenant may not use; None skips that check."""
-    need(epoch, LEVEL)
-    check(rules)
-
-    def changed(bucket: Bucket) -> Bucket:
-        """Return the record with the new rules; without the field for them if there are none."""
-        more = {field: value for field, value in (bucket.more or {}).items() if field != RULES}
-        return replace(bucket, more=more | ({RULES: [list(rule) for rule in rules]} if rules else {}) or None)
-
-    found = await buckets.find(name, fresh=True)
-    if check_targets is not None:
-        await check_targets(rules, found.tenant)
-    if rules_of(found) != list(rules):
-        await buckets.reconfigure(found, changed)
+def to_map(rules: Sequence[Rule]) -> dict[str, Any]:
+    """Return the JSON document that `parse` takes."""
+    return {"rules": [rule.to_map() for rule in rules]}
 
 
 # --- which rules are valid

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 from functools import partial
@@ -31,11 +30,7 @@ from peer.objects.copies import Copies
 from peer.objects.heads import ACL, INLINE, NEVER, NULL, SUMS, USER, Bucket, Found, Head
 from peer.objects.history import GarbageCan, Version
 from peer.objects.layout import Pieces, too_large
-from peer.objects.levels import need
-from peer.objects.lifecycle import SETTING as LIFECYCLE
-from peer.objects.lifecycle import Lifecycle
-from peer.objects.locks import LEVEL as LOCKS_LEVEL
-from peer.objects.locks import UNLOCKED, Default, Lock, locking, no_locks
+from peer.objects.locks import UNLOCKED, Default, Lock, no_locks
 from peer.objects.masters import Masters
 from peer.objects.multipart import Multipart
 from peer.objects.names import check_key
@@ -43,7 +38,6 @@ from peer.objects.notifications import ACL_SET, DELETE, PUT, TAGGED
 from peer.objects.pages import MAX_LIMIT
 from peer.objects.rekeying import Rekeying
 from peer.objects.rewriting import Rewriting
-from peer.objects.rights import LEVEL as RIGHTS_LEVEL
 from peer.objects.rights import Rights
 from peer.objects.settings import Settings
 from peer.objects.upload import (
@@ -260,17 +254,6 @@ class Objects:
 
         return await self._describe(bucket, key, version, changed, f"{ACL_SET}:{PUT}")
 
-    async def set_locks(self, bucket: str, default: Default) -> None:
-        """Enable object lock for a bucket, which cannot be undone, and set the retention that new versions get. When
-        this returns, every peer obeys. Raises NotFound, Invalid for a malformed `default`, Conflict unless versioning
-        is enabled, Unavailable, and 501 below format level 3."""
-        need(self._replica.epoch, LOCKS_LEVEL)
-        default.check()
-        found = await self.buckets.find(bucket, fresh=True)
-        changed = locking(found, default)
-        if changed != found:
-            await self.buckets.reconfigure(found, lambda _: changed)
-
     async def lock(
         self, bucket: str, key: bytes, change: Callable[[Lock], Lock], version: str | None = None, *,
         bypass: bool = False,
@@ -313,18 +296,6 @@ class Objects:
             return self._present(found, bucket, key, version).head
 
         return await self.in_bucket(bucket, describe)
-
-    async def set_lifecycle(self, bucket: str, lifecycle: Lifecycle | None) -> None:
-        """Replace the lifecycle rules of a bucket; None removes them. Raises NotFound, Invalid, Unavailable, and 501 at
-        format level 1. After Unavailable the rules may have changed.
-
-        `upkeep` reads the rules in the settings. A copy is stored among the bucket's rights, which requests read
-        anyway, so that answers can say when an object expires. There is no copy of rules longer than COPIED_MOST, nor
-        below format level 3."""
-        await self.settings.set(bucket, LIFECYCLE, None if lifecycle is None else lifecycle.encode())
-        if self._replica.epoch.format_level >= RIGHTS_LEVEL:
-            told = "" if lifecycle is None else json.dumps(lifecycle.to_map())
-            await self.rights.change(bucket, {LIFECYCLE: told if 0 < len(told) <= COPIED_MOST else None})
 
     # --- reading
 

@@ -11,11 +11,11 @@ NAME_CHARACTERS = 128
 VALUE_CHARACTERS = 256
 
 
-def check_tags(tags: Mapping[str, str]) -> dict[str, str] | None:
+def check_tags(tags: Mapping[str, str], most: int = MOST, of: str = "an object") -> dict[str, str] | None:
     """Return the tags, None if there are none. Raises Invalid if they are too many, too long or not valid Unicode, or
     if a name is empty."""
-    if len(tags) > MOST:
-        raise Invalid(f"an object may have {MOST} tags, not {len(tags)}", code="InvalidTag")
+    if len(tags) > most:
+        raise Invalid(f"{of} may have {most} tags, not {len(tags)}", code="InvalidTag")
     for name, value in tags.items():
         if not 1 <= len(name) <= NAME_CHARACTERS:
             raise Invalid(

@@ -4,12 +4,7 @@
 peer writes its options to DIR/peer.json (`PeerConfig.to_json`), and `remembered` reads them for a restart. So a restart
 needs no option but the directory.
 
-A new option is
-1. a field of `PeerConfig`, with one type (or None) and a default. It is remembered, unless it is in `_ONCE` or `_SECRET`.
-2. its bounds, if it has any: an entry in `LIMITS`, `HEALING` or `ACCOUNTS`, or a check in `_problems`.
-3. an entry in `peer_options` (tools/cli/peer_command.py), and in `_SIZES` or `_TIMES` there if it has a unit.
-4. its use, where `peer.runtime.assembly` builds the parts of a peer.
-5. a row in docs/settings.md.
+A new option is remembered, unless it is in `_ONCE` or `_SECRET`. docs/internals/architecture.md has the recipe for one.
 """
 
 from __future__ import annotations

@@ -15,6 +15,7 @@ multipart     uploads in parts
 copies        copy an object
 bulk          delete up to a thousand objects
 versions      whether a bucket keeps versions; which one a request is about
+settings      the settings of buckets: the XML of each entry of `peer.bucketsettings.table`
 tagging       tags of objects and buckets
 lifecycle     rules by which objects expire
 notifications  which events of a bucket's objects are sent to which webhook

@@ -21,8 +21,8 @@ from peer.access.rules import (
     acl_of,
     blocks,
 )
-from peer.objects.heads import ACL
-from peer.s3.answers import NO_CONTENT, xml_answer
+from peer.bucketsettings.table import ACL
+from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.versions import version_header, version_of
@@ -138,13 +138,12 @@ def _granted(kind: str, grantee: Xml, permission: str) -> Xml:
 
 async def get(call: S3Call) -> web.StreamResponse:
     """GetBucketAcl."""
-    _, rights = await call.objects.rights.judging(call.bucket, fresh=True)
-    return await _acl_answer(call, rights.get(ACL, "private"))
+    return await _acl_answer(call, await ACL.read(call.objects, call.bucket) or "private")
 
 
 async def put(call: S3Call) -> web.StreamResponse:
     """PutBucketAcl, only for grants that equal a canned ACL."""
-    await call.objects.rights.change(call.bucket, {ACL: await _asked(call) or None})
+    await ACL.change(call.objects, call.context, call.bucket, await _asked(call) or None)
     return web.Response()
 
 
@@ -163,24 +162,15 @@ async def put_of_object(call: S3Call) -> web.StreamResponse:
     return web.Response(headers=await version_header(call, head.version))
 
 
-async def get_ownership(call: S3Call) -> web.StreamResponse:
-    """GetBucketOwnershipControls. Raises S3Error if the bucket has none."""
-    _, rights = await call.objects.rights.judging(call.bucket, fresh=True)
-    if OWNERSHIP not in rights:
-        raise S3Error("OwnershipControlsNotFoundError", BucketName=call.bucket)
-    return xml_answer("OwnershipControls", element("Rule", element("ObjectOwnership", rights[OWNERSHIP])))
+def answer_ownership(ownership: str) -> web.Response:
+    """GetBucketOwnershipControls."""
+    return xml_answer("OwnershipControls", element("Rule", element("ObjectOwnership", ownership)))
 
 
-async def put_ownership(call: S3Call) -> web.StreamResponse:
-    """PutBucketOwnershipControls. Raises S3Error for BucketOwnerEnforced while the bucket's ACL is not private."""
-    asked = await call.read_xml("OwnershipControls")
-    rule = asked.one("Rule")
-    ownership = None if rule is None else rule.get("ObjectOwnership")
-    checked = checked_ownership(ownership)
-    if checked == ENFORCED and ACL in call.permit.rights:
-        raise S3Error("InvalidBucketAclWithObjectOwnership")
-    await call.objects.rights.change(call.bucket, {OWNERSHIP: checked})
-    return web.Response()
+async def read_ownership(call: S3Call) -> str:
+    """PutBucketOwnershipControls."""
+    rule = (await call.read_xml("OwnershipControls")).one("Rule")
+    return checked_ownership(None if rule is None else rule.get("ObjectOwnership"))
 
 
 def checked_ownership(name: str | None) -> str:
@@ -188,9 +178,3 @@ def checked_ownership(name: str | None) -> str:
     if name not in OWNERSHIPS:
         raise malformed(f"ObjectOwnership is one of {', '.join(OWNERSHIPS)}")
     return name
-
-
-async def delete_ownership(call: S3Call) -> web.StreamResponse:
-    """DeleteBucketOwnershipControls."""
-    await call.objects.rights.change(call.bucket, {OWNERSHIP: None})
-    return web.Response(status=NO_CONTENT)

@@ -7,17 +7,17 @@ import re
 from aiohttp import web
 
 from peer.access.rules import ENFORCED, OWNERSHIP
+from peer.bucketsettings.table import LOCK, TAGGING, TAGS_MOST, VERSIONING, BucketTags, Retention, Versioning
 from peer.objects.buckets import LIST_MOST
-from peer.objects.heads import ACL, ENABLED, Bucket
+from peer.objects.heads import ACL, Bucket
 from peer.objects.levels import need
-from peer.objects.locks import LEVEL, Default
 from peer.s3.acls import OWNERSHIP_HEADER, canned, checked_ownership
 from peer.s3.answers import NO_CONTENT, owner, position_of, time_of, token_of, xml_answer
 from peer.s3.context import REGION, S3Call
 from peer.s3.errors import S3Error
 from peer.s3.locks import is_wanted
 from peer.s3.retries import operation_id
-from peer.s3.tagging import MOST_OF_BUCKET, listed_tags, tag_bucket
+from peer.s3.tagging import listed_tags
 from peer.s3.xml import element
 
 REGION_HEADER = "x-amz-bucket-region"
@@ -90,7 +90,7 @@ async def create(call: S3Call) -> web.StreamResponse:
         wanted = await call.read_xml("CreateBucketConfiguration")
         wanted.only("LocationConstraint", "Tags")
         if (listed := wanted.one("Tags")) is not None:
-            tags = listed_tags(listed, MOST_OF_BUCKET)
+            tags = listed_tags(listed, TAGS_MOST)
         region = wanted.get("LocationConstraint") or REGION
         if not _REGION.fullmatch(region):
             raise S3Error("InvalidLocationConstraint", LocationConstraint=region[:80])
@@ -100,22 +100,20 @@ async def create(call: S3Call) -> web.StreamResponse:
         raise S3Error("InvalidBucketAclWithObjectOwnership")
     with_locks = is_wanted(call)
     if with_locks:
-        need(call.context.replica.epoch, LEVEL)
+        need(call.context.replica.epoch, LOCK.level)
     if tags:
-        need(call.context.replica.epoch, 2)
+        need(call.context.replica.epoch, TAGGING.level)
     tenants, buckets = call.context.accounts.tenants, call.objects.buckets
     _, created = await tenants.create_bucket(buckets, call.bucket, operation=operation_id(call))
     if not created:
         raise S3Error("BucketAlreadyOwnedByYou", BucketName=call.bucket)
-    if (
-        with_locks and Default.of(await buckets.find(call.bucket, fresh=True)) is None
-    ):  # a retry resets nothing
-        await call.objects.buckets.set_versioning(call.bucket, ENABLED)
-        await call.objects.set_locks(call.bucket, Default())
+    if with_locks and await LOCK.read(call.objects, call.bucket) is None:  # a retry resets nothing
+        await VERSIONING.change(call.objects, call.context, call.bucket, Versioning("enabled"))
+        await LOCK.change(call.objects, call.context, call.bucket, Retention())
     if any(wished.values()):
         await call.objects.rights.change(call.bucket, wished)
     if tags:
-        await tag_bucket(call, tags)
+        await TAGGING.change(call.objects, call.context, call.bucket, BucketTags(tags))
     return web.Response(headers={"Location": f"/{call.bucket}"})
 
 

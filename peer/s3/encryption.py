@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from peer.bucketsettings.table import Encrypted
 from peer.objects.heads import Bucket, Head
 from peer.s3.answers import NO_CONTENT, xml_answer
 from peer.s3.context import S3Call
@@ -16,20 +17,19 @@ from peer.s3.xml import element, malformed
 
 HEADER = "x-amz-server-side-encryption"
 ALGORITHM = "AES256"
+MISSING = "ServerSideEncryptionConfigurationNotFoundError"
 OF_AWS = "aws:"
 """The beginning of S3's other algorithms, which need services of AWS."""
 
 
-async def get(call: S3Call) -> web.StreamResponse:
-    """GetBucketEncryption. Raises S3Error (404) if the bucket is not encrypted."""
-    if not (await _bucket(call)).key_number:
-        raise S3Error("ServerSideEncryptionConfigurationNotFoundError", BucketName=call.bucket)
+def answer(_: Encrypted) -> web.Response:
+    """GetBucketEncryption, of a bucket that is encrypted."""
     usual = element("ApplyServerSideEncryptionByDefault", element("SSEAlgorithm", ALGORITHM))
     rule = element("Rule", usual, element("BucketKeyEnabled", False))
     return xml_answer("ServerSideEncryptionConfiguration", rule)
 
 
-async def put(call: S3Call) -> web.StreamResponse:
+async def read(call: S3Call) -> Encrypted:
     """PutBucketEncryption, which changes nothing. Raises S3Error (NotImplemented) unless it asks for AES256 and the
     bucket is already encrypted."""
     asked = await call.read_xml("ServerSideEncryptionConfiguration")
@@ -43,7 +43,7 @@ async def put(call: S3Call) -> web.StreamResponse:
     _confirm(await _bucket(call), usual.need("SSEAlgorithm"))
     if usual.get("KMSMasterKeyID"):
         raise S3Error("InvalidArgument", f"{ALGORITHM} takes no key of a KMS.", ArgumentName="KMSMasterKeyID")
-    return web.Response()
+    return Encrypted(True)
 
 
 async def delete(call: S3Call) -> web.StreamResponse:

@@ -155,8 +155,10 @@ CODES: dict[str, tuple[int, str]] = {
 """The codes of S3 that Atoll uses: status, and S3's message."""
 
 TRANSLATIONS = {
+    "InvalidCors": "MalformedXML",
     "InvalidLifecycle": "InvalidArgument",
     "NoObjectLock": "InvalidRequest",
+    "NoSuchLifecycle": "NoSuchLifecycleConfiguration",
     "NotFound": "NoSuchKey",
     "ObjectLocked": "AccessDenied",
     "RequestHeaderFieldsTooLarge": "RequestHeaderSectionTooLarge",

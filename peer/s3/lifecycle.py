@@ -15,7 +15,7 @@ from peer.http.headers import http_time
 from peer.objects.heads import Head
 from peer.objects.lifecycle import SETTING, Lifecycle
 from peer.objects.multipart import begun_us
-from peer.s3.answers import NO_CONTENT, xml_answer
+from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
 from peer.s3.xml import Node, Xml, element, malformed
@@ -35,44 +35,34 @@ OUTSIDE, INSIDE = "p", "f"
 each rule, so that clients get back the form that they sent."""
 
 
-async def get(call: S3Call) -> web.StreamResponse:
+def answer(lifecycle: Lifecycle) -> web.Response:
     """GetBucketLifecycleConfiguration."""
-    content = await call.objects.settings.get(call.bucket, SETTING)
-    if content is None:
-        raise S3Error("NoSuchLifecycleConfiguration", BucketName=call.bucket)
-    lifecycle = Lifecycle.decode(content)
     forms = lifecycle.source.ljust(len(lifecycle.rules), INSIDE)
     rules = [_written(rule, form) for rule, form in zip(lifecycle.to_map()["rules"], forms, strict=False)]
-    answer = xml_answer("LifecycleConfiguration", *rules)
-    answer.headers[SMALLEST_MOVED] = BY_CLASS if lifecycle.source.endswith(VARIES) else BY_SIZE
-    return answer
+    return xml_answer("LifecycleConfiguration", *rules)
 
 
-async def put(call: S3Call) -> web.StreamResponse:
-    """PutBucketLifecycleConfiguration: replace all rules of the bucket. A rule with a transition is refused
-    (NotImplemented)."""
+def headers(lifecycle: Lifecycle) -> dict[str, str]:
+    """The header that returns what the client has said in SMALLEST_MOVED."""
+    return {SMALLEST_MOVED: BY_CLASS if lifecycle.source.endswith(VARIES) else BY_SIZE}
+
+
+async def read(call: S3Call) -> Lifecycle:
+    """PutBucketLifecycleConfiguration. A rule with a transition is refused (NotImplemented)."""
     smallest = call.headers.get(SMALLEST_MOVED) or BY_SIZE
     if smallest not in (BY_SIZE, BY_CLASS):
         raise S3Error("InvalidRequest", f"{SMALLEST_MOVED} is {BY_SIZE} or {BY_CLASS}.")
     asked = await call.read_xml("LifecycleConfiguration")
     asked.only("Rule")
-    read = [_read(node) for node in asked.all("Rule")]
-    source = "".join(form for _, form in read) + (VARIES if smallest == BY_CLASS else "")
-    lifecycle = Lifecycle.parse({"rules": [rule for rule, _ in read]}, source)
-    await call.objects.set_lifecycle(call.bucket, lifecycle)
-    return web.Response(headers={SMALLEST_MOVED: smallest})
-
-
-async def delete(call: S3Call) -> web.StreamResponse:
-    """DeleteBucketLifecycle: remove all rules, so that nothing expires any more."""
-    await call.objects.set_lifecycle(call.bucket, None)
-    return web.Response(status=NO_CONTENT)
+    rules = [_read(node) for node in asked.all("Rule")]
+    source = "".join(form for _, form in rules) + (VARIES if smallest == BY_CLASS else "")
+    return Lifecycle.parse({"rules": [rule for rule, _ in rules]}, source)
 
 
 def expiration(call: S3Call, head: Head) -> dict[str, str]:
     """The header that says when `head` expires, and by which rule. It assumes that `head` is the current version of the
     request's key. Returns {} if no rule expires it, or if the bucket's rights have no copy of the rules
-    (`Objects.set_lifecycle`)."""
+    (`places.ForUpkeep`)."""
     rules = call.permit.rights.get(SETTING, "")
     expiry = _rules(rules).expiry(call.key, head) if rules else None
     if expiry is None:

@@ -11,6 +11,7 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.access.gate import Permit
 from peer.base.times import LAST_SECOND
+from peer.bucketsettings.table import Retention
 from peer.errors import Denied, Invalid
 from peer.objects.heads import Head
 from peer.objects.locks import COMPLIANCE, DAYS_MOST, GOVERNANCE, LOCK, UNLOCKED, Default, Lock, no_locks
@@ -38,12 +39,8 @@ T = TypeVar("T")
 # --- buckets
 
 
-async def get_configuration(call: S3Call) -> web.StreamResponse:
+def answer(default: Retention) -> web.Response:
     """GetObjectLockConfiguration."""
-    bucket = await call.objects.buckets.find(call.bucket, fresh=True)
-    default = Default.of(bucket)
-    if default is None:
-        raise S3Error("ObjectLockConfigurationNotFoundError", BucketName=call.bucket)
     rule = element(
         "Rule",
         element(
@@ -57,16 +54,14 @@ async def get_configuration(call: S3Call) -> web.StreamResponse:
     return xml_answer("ObjectLockConfiguration", enabled, *([rule] if default.mode else []))
 
 
-async def put_configuration(call: S3Call) -> web.StreamResponse:
-    """PutObjectLockConfiguration: enable object lock, which cannot be undone, and replace the default retention. The
-    bucket's versioning must be enabled. A request without a Rule removes the default."""
+async def read(call: S3Call) -> Retention:
+    """PutObjectLockConfiguration. A request without a Rule removes the default retention."""
     asked = await call.read_xml("ObjectLockConfiguration")
     asked.only("ObjectLockEnabled", "Rule")
     if asked.get("ObjectLockEnabled") != "Enabled":
         raise malformed("ObjectLockEnabled is Enabled")
     rule = asked.one("Rule")
-    await call.objects.set_locks(call.bucket, Default() if rule is None else _default(rule))
-    return web.Response()
+    return Retention() if rule is None else Retention(*_default(rule))
 
 
 def _default(rule: Node) -> Default:

@@ -7,11 +7,12 @@ QueueConfiguration, with `sns` in a TopicConfiguration, and with `lambda` in a C
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from aiohttp import web
 
-from peer.objects.notifications import FUNCTION, QUEUE, TOPIC, Rule, id_of, rules_of, set_rules
+from peer.objects.notifications import FUNCTION, QUEUE, TOPIC, Rule, id_of
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
@@ -28,22 +29,18 @@ UNCHECKED: Final = "x-amz-skip-destination-validation"
 """A header that suppresses test messages. It has no effect, because targets get test messages only from operators."""
 
 
-async def get(call: S3Call) -> web.StreamResponse:
+def answer(rules: Sequence[Rule]) -> web.Response:
     """GetBucketNotificationConfiguration."""
-    found = await call.objects.buckets.find(call.bucket, fresh=True)
-    return xml_answer("NotificationConfiguration", *map(_written, rules_of(found)))
+    return xml_answer("NotificationConfiguration", *map(_written, rules))
 
 
-async def put(call: S3Call) -> web.StreamResponse:
-    """PutBucketNotificationConfiguration: replace all rules of the bucket. An empty document removes them."""
+async def read(call: S3Call) -> Sequence[Rule]:
+    """PutBucketNotificationConfiguration. An empty document removes the rules."""
     asked = await call.read_xml("NotificationConfiguration")
     asked.only(*KINDS, "EventBridgeConfiguration")
     if asked.all("EventBridgeConfiguration"):
         raise S3Error("NotImplemented", "There is no EventBridge here; name a target of Atoll")
-    rules = [_read(name, node) for name in KINDS for node in asked.all(name)]
-    context = call.context
-    await set_rules(context.replica.epoch, context.objects.buckets, call.bucket, rules, context.targets.check)
-    return web.Response()
+    return [_read(name, node) for name in KINDS for node in asked.all(name)]
 
 
 def _read(name: str, node: Node) -> Rule:

@@ -8,13 +8,13 @@ A read ignores other parameters, unless they are sub-resources of S3. A write re
 something that Atoll cannot do. What S3 has and Atoll lacks gets 501; what S3 does not have either gets 400 or 405. The
 server checks headers (`headers.check_headers`) after it has checked that the sender may use the operation.
 
-A new operation is an entry here and a handler in the module of its subject.
+A new operation is an entry here and a handler in the module of its subject. Those of settings come from `settings.FORMS`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeAlias
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, NamedTuple, TypeAlias
 from urllib.parse import unquote_plus
 
 from aiohttp import web
@@ -28,19 +28,16 @@ from peer.s3 import (
     buckets,
     bulk,
     copies,
-    cors,
     encryption,
     forms,
-    lifecycle,
     listing,
     locks,
     multipart,
-    notifications,
     objects,
     policies,
+    settings,
     tagging,
     unset,
-    versions,
 )
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
@@ -70,6 +67,15 @@ def _on(method: str, needs: str, action: str, counted: str, handler: Handler, ta
     return Operation(
         method, frozenset(needs.split()), asked, counted, handler, frozenset(f"{needs} {takes}".split())
     )
+
+
+def _of_setting(form: settings.Form[Any]) -> Iterator[Operation]:
+    setting, parameter = form.setting, form.parameter
+    counted = "bucket" if parameter == "versioning" else "settings"
+    yield _on("GET", parameter, setting.get.name, counted, form.get)
+    yield _on("PUT", parameter, setting.put.name, counted, form.put, form.takes)
+    if setting.delete is not None:
+        yield _on("DELETE", parameter, setting.delete.name, counted, form.delete)
 
 
 def _table(*operations: Operation) -> tuple[Operation, ...]:
@@ -102,51 +108,17 @@ BUCKET = _table(
     _on("HEAD", "", "HeadBucket", "bucket", buckets.head),
     _on("GET", "location", "GetBucketLocation", "bucket", buckets.location),
     _on("DELETE", "", "DeleteBucket", "bucket", buckets.delete),
-    _on("GET", "versioning", "GetBucketVersioning", "bucket", versions.get_versioning),
-    _on("PUT", "versioning", "PutBucketVersioning", "bucket", versions.put_versioning),
     _on("GET", "", "ListBucket", "list_objects", listing.list_v1, f"{PAGE} marker"),
     _on("GET", "list-type", "ListBucket", "list_objects", listing.list_v2, V2_PAGE),
     _on("GET", "versions", "ListBucketVersions", "list_objects", listing.list_versions, VERSIONS_PAGE),
     _on("GET", "uploads", "ListBucketMultipartUploads", "multipart", multipart.list_uploads, UPLOADS_PAGE),
     _on("POST", "", "", "put_object", forms.post),
     _on("POST", "delete", "", "delete_objects", bulk.delete_objects),
-    _on("GET", "tagging", "GetBucketTagging", "settings", tagging.get_of_bucket),
-    _on("PUT", "tagging", "PutBucketTagging", "settings", tagging.put_of_bucket),
-    _on("DELETE", "tagging", "PutBucketTagging", "settings", tagging.delete_of_bucket),
-    _on("GET", "lifecycle", "GetLifecycleConfiguration", "settings", lifecycle.get),
-    _on(
-        "PUT",
-        "lifecycle",
-        "PutLifecycleConfiguration",
-        "settings",
-        lifecycle.put,
-        lifecycle.SMALLEST_MOVED,
-    ),
-    _on("DELETE", "lifecycle", "PutLifecycleConfiguration", "settings", lifecycle.delete),
+    *(operation for form in settings.FORMS for operation in _of_setting(form)),
     _on("GET", "acl", "GetBucketAcl", "settings", acls.get),
     _on("PUT", "acl", "PutBucketAcl", "settings", acls.put, acls.HEADER),
-    _on("GET", "policy", "GetBucketPolicy", "settings", policies.get),
-    _on("PUT", "policy", "PutBucketPolicy", "settings", policies.put, policies.CONFIRM),
-    _on("DELETE", "policy", "DeleteBucketPolicy", "settings", policies.delete),
     _on("GET", "policyStatus", "GetBucketPolicyStatus", "settings", policies.status),
-    _on("GET", "publicAccessBlock", "GetBucketPublicAccessBlock", "settings", policies.get_block),
-    _on("PUT", "publicAccessBlock", "PutBucketPublicAccessBlock", "settings", policies.put_block),
-    _on("DELETE", "publicAccessBlock", "PutBucketPublicAccessBlock", "settings", policies.delete_block),
-    _on("GET", "object-lock", "GetBucketObjectLockConfiguration", "settings", locks.get_configuration),
-    _on("PUT", "object-lock", "PutBucketObjectLockConfiguration", "settings", locks.put_configuration),
-    _on("GET", "cors", "GetBucketCORS", "settings", cors.get),
-    _on("PUT", "cors", "PutBucketCORS", "settings", cors.put),
-    _on("DELETE", "cors", "PutBucketCORS", "settings", cors.delete),
-    _on("GET", "notification", "GetBucketNotification", "settings", notifications.get),
-    _on(
-        "PUT", "notification", "PutBucketNotification", "settings", notifications.put, notifications.UNCHECKED
-    ),
-    _on("GET", "encryption", "GetEncryptionConfiguration", "settings", encryption.get),
-    _on("PUT", "encryption", "PutEncryptionConfiguration", "settings", encryption.put),
     _on("DELETE", "encryption", "PutEncryptionConfiguration", "settings", encryption.delete),
-    _on("GET", "ownershipControls", "GetBucketOwnershipControls", "settings", acls.get_ownership),
-    _on("PUT", "ownershipControls", "PutBucketOwnershipControls", "settings", acls.put_ownership),
-    _on("DELETE", "ownershipControls", "PutBucketOwnershipControls", "settings", acls.delete_ownership),
     *(
         _on("GET", name, f"Get{of}", "settings", handler, "id")
         for name, (of, handler) in unset.OF_BUCKET.items()

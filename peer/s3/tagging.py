@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 
 from aiohttp import web
 
+from peer.bucketsettings.table import TAGS_MOST, BucketTags
 from peer.errors import Invalid
 from peer.http.urls import parse_query
 from peer.objects.tags import MOST as MOST_OF_OBJECT
@@ -20,9 +20,6 @@ from peer.s3.versions import version_header, version_of
 from peer.s3.xml import Node, Xml, element
 
 HEADER = "x-amz-tagging"
-MOST_OF_BUCKET = 50
-SETTING = "tagging"
-"""The setting of a bucket that holds its tags, as a JSON object."""
 
 
 async def get(call: S3Call) -> web.StreamResponse:
@@ -47,29 +44,14 @@ async def delete(call: S3Call) -> web.StreamResponse:
     return web.Response(status=NO_CONTENT, headers=await version_header(call, head.version))
 
 
-async def get_of_bucket(call: S3Call) -> web.StreamResponse:
+def answer(value: BucketTags) -> web.Response:
     """GetBucketTagging."""
-    content = await call.objects.settings.get(call.bucket, SETTING)
-    if content is None:
-        raise S3Error("NoSuchTagSet", BucketName=call.bucket)
-    return xml_answer("Tagging", tag_set(json.loads(content)))
+    return xml_answer("Tagging", tag_set(value.tags))
 
 
-async def put_of_bucket(call: S3Call) -> web.StreamResponse:
-    """PutBucketTagging: replace all tags of the bucket."""
-    await tag_bucket(call, tags_in(await call.read_xml("Tagging"), MOST_OF_BUCKET))
-    return web.Response(status=NO_CONTENT)
-
-
-async def tag_bucket(call: S3Call, tags: dict[str, str] | None) -> None:
-    """Replace the tags of the request's bucket."""
-    await call.objects.settings.set(call.bucket, SETTING, json.dumps(tags or {}).encode())
-
-
-async def delete_of_bucket(call: S3Call) -> web.StreamResponse:
-    """DeleteBucketTagging."""
-    await call.objects.settings.set(call.bucket, SETTING, None)
-    return web.Response(status=NO_CONTENT)
+async def read(call: S3Call) -> BucketTags:
+    """PutBucketTagging."""
+    return BucketTags(tags_in(await call.read_xml("Tagging"), TAGS_MOST) or {})
 
 
 def tags_of(headers: Headers) -> dict[str, str] | None:

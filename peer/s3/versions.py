@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Head, place_in
+from peer.bucketsettings.table import Versioning
+from peer.objects.heads import NEVER, NULL, Head, place_in
 from peer.s3.answers import xml_answer
 from peer.s3.context import S3Call
 from peer.s3.errors import S3Error
@@ -12,18 +13,16 @@ from peer.s3.xml import element, malformed
 
 VERSION_ID = "x-amz-version-id"
 DELETE_MARKER = "x-amz-delete-marker"
-_STATUS = {ENABLED: "Enabled", SUSPENDED: "Suspended"}
+_STATUS = {"enabled": "Enabled", "suspended": "Suspended"}
 
 
-async def get_versioning(call: S3Call) -> web.StreamResponse:
+def answer(value: Versioning) -> web.Response:
     """GetBucketVersioning. The answer has no Status if versioning was never set."""
-    bucket = await call.objects.buckets.find(call.bucket, fresh=True)
-    return xml_answer("VersioningConfiguration", element("Status", _STATUS.get(bucket.versioning)))
+    return xml_answer("VersioningConfiguration", element("Status", _STATUS.get(value.versioning)))
 
 
-async def put_versioning(call: S3Call) -> web.StreamResponse:
-    """PutBucketVersioning: enable or suspend versioning. Raises S3Error (NotImplemented) for MFA Delete, and Conflict
-    for suspending it in a bucket with object lock."""
+async def read(call: S3Call) -> Versioning:
+    """PutBucketVersioning. MFA Delete is refused (NotImplemented)."""
     wanted = await call.read_xml("VersioningConfiguration")
     wanted.only("Status", "MfaDelete")
     mfa = wanted.get("MfaDelete") or "Disabled"
@@ -31,12 +30,10 @@ async def put_versioning(call: S3Call) -> web.StreamResponse:
         raise S3Error("NotImplemented", "Atoll does not implement MFA Delete.")
     if mfa != "Disabled":
         raise malformed("MfaDelete is Enabled or Disabled")
-    status = wanted.get("Status")
+    status = wanted.get("Status") or ""
     if status not in _STATUS.values():
         raise S3Error("IllegalVersioningConfigurationException")
-    wished = next(one for one, name in _STATUS.items() if name == status)
-    await call.objects.buckets.set_versioning(call.bucket, wished)
-    return web.Response()
+    return Versioning(status.lower())
 
 
 def version_of(call: S3Call) -> str | None:

@@ -75,6 +75,9 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.notifications": peer_rooms("notifications", "objects", "accounts", "replication", "rpc.resolver"),
     "peer.recovery": (*peer_rooms("recovery", "storage", "replication", "objects"), "ring"),
     "peer.access": peer_rooms("access", "accounts", "objects", "replication"),
+    "peer.bucketsettings": peer_rooms(
+        "bucketsettings", "access", "notifications", "accounts", "objects", "replication"
+    ),
     "peer.http": peer_rooms("http", "tls", "access", "objects", "accounts", "replication.replica"),
     "peer.status": (
         *peer_rooms("status", "membership", "objects", "replication", "storage", "tls"),
@@ -86,6 +89,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         *peer_rooms(
             "api",
             "http",
+            "bucketsettings",
             "access",
             "status",
             "objects",
@@ -97,7 +101,9 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "ring",
     ),
     "peer.s3": (
-        *peer_rooms("s3", "http", "access", "objects", "replication", "accounts", "notifications"),
+        *peer_rooms(
+            "s3", "http", "bucketsettings", "access", "objects", "replication", "accounts", "notifications"
+        ),
         "ring",
     ),
     "peer.metrics": ("peer", "ring"),

@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator, Mapping
 
 import click
 from click.core import ParameterSource
 
+from peer.client.profile import Profile
+from peer.errors import AtollError, Invalid, NotFound
+from tools.cli.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws
 from tools.cli.candidates import buckets, targets, tenants
 from tools.cli.common_options import connects, current, lists
-from tools.cli.env_command import s3_access
+from tools.cli.env_command import s3_access, s3_addresses
 from tools.cli.limits import limits, limits_text
-from tools.cli.output import Column, count_text, emit, emit_one, size_text, write
-from tools.cli.session import BucketName, connect, note
-
-if TYPE_CHECKING:
-    from tools.importing.places import Place
-
-Json = Mapping[str, Any]
+from tools.cli.output import Column, count_text, emit, emit_one, json_text, size_text, write
+from tools.cli.rules import excludes
+from tools.cli.session import BucketName, client_of, connect, note, resolve
 
 
 @click.group()
@@ -39,23 +37,20 @@ def bucket() -> None:
 def lifecycle(name: str, source: str | None, remove: bool) -> None:
     """Show, set or remove the rules by which objects, old versions and unfinished uploads expire.
 
-    `-o json` prints the rules in the form that --set reads. Setting rules in the form of `aws s3api` needs an access
-    key; `atoll login` is not enough.
+    `-o json` prints the rules in the form that --set reads.
     """
     if remove and source is not None:
         raise click.UsageError("--set and --remove exclude each other")
     rules = None if source is None else _read(source, '{"rules": [...]}')
     if rules is not None and "Rules" in rules:
-        place = _s3(f"bucket lifecycle {name}", f"lifecycle rules of {name}")
-        place.ask("put_bucket_lifecycle_configuration", Bucket=name, LifecycleConfiguration=dict(rules))
-        note(f"the lifecycle rules of {name} were set")
-        return
+        rules = _converted(lifecycle_from_aws, rules, f"lifecycle rules of {name}")
     with connect() as client:
         if remove or rules is not None:
             client.set_lifecycle(name, rules)
             note(f"the lifecycle rules of {name} were {'removed' if remove else 'set'}")
-            return
-        found = client.lifecycle(name)
+            if current().output == "table":
+                return
+        found = {"rules": []} if remove else client.lifecycle(name)
     if current().output == "json":
         emit_one(found, name, [])
         return
@@ -143,28 +138,29 @@ def _lock_text(lock: Json | None) -> str:
 @click.option("--remove", is_flag=True, help="Remove the policy. ACLs and share links still apply.")
 @connects
 def policy(name: str, public: str | None, source: str | None, remove: bool) -> None:
-    """Show, set or remove a bucket's policy: what others may do in it, through S3.
+    """Show, set or remove a bucket's policy: what others may do in it through S3, and what nobody may.
 
-    --public and --set replace the whole policy. This command needs an access key; `atoll login` is not enough.
+    --public and --set replace the whole policy.
 
     \b
       atoll bucket policy demo --public site/     # a website's files
     """
     _at_most_one(public is not None, source is not None, remove)
-    place = _s3(f"bucket policy {name}", f"policy of {name}")
-    if remove:
-        place.ask("delete_bucket_policy", Bucket=name)
-    elif public is None and source is None:
-        write(place.ask("get_bucket_policy", Bucket=name)["Policy"])
+    profile = resolve(current())
+    if public is None and source is None and not remove:
+        write(_shown(profile, name, "policy")["policy"])
         return
-    else:
-        document = _public(name, public) if source is None else _read(source, '{"Statement": [...]}')
-        place.ask("put_bucket_policy", Bucket=name, Policy=json.dumps(document))
+    address = ""
+    if public is not None:
+        with client_of(profile, current()) as client:
+            address = s3_addresses(client.members(), profile.endpoints)[0]
+    document = _public(name, public) if source is None else _read(source, '{"Statement": [...]}')
+    _change(profile, name, "policy", None if remove else {"policy": json.dumps(document)})
     if public is not None:
         what = f"objects of {name} whose keys begin with {public}" if public else f"all objects of {name}"
         if "*" in public or "?" in public:
             what += " (* stands for any text, ? for any character)"
-        note(f"everybody may read {what}: {place.urls[0]}/{name}/{public}")
+        note(f"everybody may read {what}: {address}/{name}/{public}")
         return
     note(f"the policy of {name} was {'removed' if remove else 'set'}")
 
@@ -178,22 +174,53 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
 @click.option("--remove", is_flag=True, help="Remove all rules.")
 @connects
 def cors(name: str, source: str | None, remove: bool) -> None:
-    """Show, set or remove a bucket's CORS rules: which websites may use it from a browser, through S3.
-
-    This command needs an access key; `atoll login` is not enough.
-    """
+    """Show, set or remove a bucket's CORS rules: which websites may use it from a browser, through S3."""
     _at_most_one(source is not None, remove)
-    place = _s3(f"bucket cors {name}", f"CORS rules of {name}")
-    if remove:
-        place.ask("delete_bucket_cors", Bucket=name)
-    elif source is None:
-        write(json.dumps({"CORSRules": place.ask("get_bucket_cors", Bucket=name)["CORSRules"]}, indent=2))
+    profile = resolve(current())
+    if source is None and not remove:
+        write(json.dumps(cors_to_aws(_shown(profile, name, "cors")), indent=2))
         return
-    else:
-        place.ask(
-            "put_bucket_cors", Bucket=name, CORSConfiguration=dict(_read(source, '{"CORSRules": [...]}'))
-        )
+    rules = None if source is None else _read(source, '{"CORSRules": [...]}')
+    _change(
+        profile,
+        name,
+        "cors",
+        None if rules is None else _converted(cors_from_aws, rules, f"CORS rules of {name}"),
+    )
     note(f"the CORS rules of {name} were {'removed' if remove else 'set'}")
+
+
+@bucket.command()
+@click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
+@click.argument("called", metavar="SETTING")
+@click.option(
+    "--set", "source", type=click.Path(allow_dash=True), metavar="FILE",
+    help="Replace the setting by the content of this JSON file; - for stdin.",
+)  # fmt: skip
+@click.option("--remove", is_flag=True, help="Remove the setting.")
+@excludes("--set", "--remove")
+@connects
+def setting(name: str, called: str, source: str | None, remove: bool) -> None:
+    """Show, set or remove any setting of a bucket, in the JSON of its route /v1/buckets/BUCKET/SETTING.
+
+    \b
+      echo '{"tags": {"team": "web"}}' | atoll bucket setting demo tagging --set -
+      echo '{"block_public_policy": true}' | atoll bucket setting demo public-access-block --set -
+    """
+    value = None if source is None else _read(source, '{"tags": {...}}')
+    try:
+        with connect() as client:
+            if value is None and not remove:
+                write(json_text(client.bucket_setting(name, called), indent=2))
+                return
+            client.set_bucket_setting(name, called, value)
+    except Invalid as error:
+        if error.code == "NoSuchPath":
+            raise NotFound(f"this peer knows no setting {called!r}; check the name, or upgrade it") from None
+        if error.status == 405:
+            raise Invalid(f"this peer cannot do that with {called!r}: {error}") from None
+        raise
+    note(f"the setting {called} of {name} was {'removed' if remove else 'set'}")
 
 
 EVENTS = {"put": "s3:ObjectCreated:*", "delete": "s3:ObjectRemoved:*", "expire": "s3:LifecycleExpiration:*"}
@@ -236,8 +263,10 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
             left = list(_without(rules, wanted, named if chosen else None))
             client.set_notifications(name, {"rules": left})
             note(_removal_text(name, rules, left))
-            return
-        if target is not None:
+            if current().output == "table":
+                return
+            rules = left
+        elif target is not None:
             about = {"target": target, "prefix": prefix, "suffix": suffix}
             rules = [rule for rule in rules if about != {part: rule.get(part, "") for part in about}]
             rules.append(about | {"events": named})
@@ -293,19 +322,61 @@ def _at_most_one(*given: bool) -> None:
         raise click.UsageError("give only one option that changes the setting")
 
 
-def _s3(command: str, about: str) -> Place:
-    """An S3 client for the cluster's living peers, for settings that only the S3 API has. Asks the cluster for their
-    addresses. Raises Invalid if there is no access key, Unavailable if no peer is alive.
+def _converted(convert: Callable[[Json], Json], given: Json, about: str) -> Json:
+    try:
+        return convert(given)
+    except Invalid as error:
+        raise Invalid(f"{about}: {error}") from None
 
-    `command`: the user's command, for the hint in the message about a missing key. `about`: the start of the client's
-    error messages.
-    """
+
+# Earlier peers have policy and CORS rules only on their S3 port.
+
+
+def _shown(profile: Profile, name: str, called: str) -> Json:
+    try:
+        with client_of(profile, current()) as client:
+            return client.bucket_setting(name, called)
+    except NotFound as error:
+        if error.code != "NoSuchPath":
+            raise
+    found = _ask_s3(profile, name, called, "get")
+    return (
+        cors_from_aws({"CORSRules": found["CORSRules"]}) if called == "cors" else {"policy": found["Policy"]}
+    )
+
+
+def _change(profile: Profile, name: str, called: str, value: Json | None) -> None:
+    try:
+        with client_of(profile, current()) as client:
+            return client.set_bucket_setting(name, called, value)
+    except AtollError as error:
+        if error.status == 501:  # such as a condition that Atoll lacks: the exit code is that of bad input
+            raise Invalid(str(error), code=error.code) from None
+        if error.code != "NoSuchPath":
+            raise
+    if value is None:
+        _ask_s3(profile, name, called, "delete")
+    elif called == "cors":
+        _ask_s3(profile, name, called, "put", CORSConfiguration=cors_to_aws(value))
+    else:
+        _ask_s3(profile, name, called, "put", Policy=value["policy"])
+
+
+def _ask_s3(profile: Profile, name: str, called: str, verb: str, **arguments: object) -> Json:
+    about = f"{'CORS rules' if called == 'cors' else called} of {name}"
+    if not profile.access_key:
+        raise Invalid(
+            f"{about}: this peer is of an earlier version, which serves this only to S3 clients, and they need an access"
+            " key. Upgrade the peer, or create a key with `atoll key create -o json > key.json`, and run"
+            f" `atoll --credentials-file key.json bucket {called} {name}`"
+        )
     from tools.importing.places import Place  # imported here, as boto3 is slow to import
 
-    profile, addresses = s3_access(command)
-    return Place(
+    _, addresses = s3_access(f"bucket {called} {name}", profile)
+    place = Place(
         addresses, profile.access_key, profile.secret_key, jobs=1, ca_file=profile.ca_file, name=about
     )
+    return place.ask(f"{verb}_bucket_{called}", Bucket=name, **arguments)
 
 
 def _public(name: str, prefix: str | None) -> Json:

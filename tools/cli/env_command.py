@@ -55,14 +55,14 @@ def env() -> None:
         write("\n".join(f"export {name}={shlex.quote(value or '')}" for name, value in values.items()))
 
 
-def s3_access(command: str) -> tuple[Profile, list[str]]:
+def s3_access(command: str, profile: Profile | None = None) -> tuple[Profile, list[str]]:
     """What S3 clients need to reach the cluster that the options name: its profile with an access key, and the S3 addresses
     of the living peers.
 
-    `command`: the user's command, for the message. Raises Invalid if there is no access key, Unavailable if no peer is
-    alive. A profile's stored key does not count while the profile has a session.
+    `command`: the user's command, for the message. `profile`: if the options are resolved already. Raises Invalid if
+    there is no access key, Unavailable if no peer is alive. A profile's stored key does not count while it has a session.
     """
-    profile = resolve(current())
+    profile = profile or resolve(current())
     if not profile.access_key:
         raise Invalid(
             "S3 clients need an access key, and none is given: create one with `atoll key create -o json > key.json`, "

@@ -27,9 +27,8 @@ def login(user: str | None, password_file: str | None) -> None:
     """Sign in. Commands that use this profile then act for this user, until `atoll logout` or until the session expires.
 
     The session is stored in the profile, and is used instead of its keys. Keys in options or variables override the
-    session. While you are signed in, `env`, `import`, `bucket policy` and `bucket cors` need such keys. With --endpoint
-    URL a profile is created if there is none for that host and cluster; the first profile becomes the default.
-    ATOLL_PASSWORD may hold the password.
+    session. While you are signed in, `env` and `import` need such keys. With --endpoint URL a profile is created if there
+    is none for that host and cluster; the first profile becomes the default. ATOLL_PASSWORD may hold the password.
     """
     settings = current()
     found = replace(resolve(settings), access_key=None, secret_key=None, token=None)

@@ -22,7 +22,7 @@ from peer.objects.callers import as_system
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Found
 from peer.objects.lifecycle import SETTING, Lifecycle
-from peer.objects.notifications import set_rules
+from peer.objects.notifications import RULES, stored
 from tools.sim import expiry, linear
 from tools.sim.belief import Belief
 from tools.sim.cluster import Cluster, Gone, NotServing, SimPeer
@@ -253,8 +253,8 @@ class ObjectWorld:
 
     async def _notify(self, peer: SimPeer, bucket: str) -> None:
         """Configure the bucket to send its events to the run's target."""
-        assert peer.replica is not None
-        await set_rules(peer.replica.epoch, self.stores[peer.name].objects.buckets, bucket, [RULE])
+        buckets = self.stores[peer.name].objects.buckets
+        await buckets.set_more(await buckets.find(bucket, fresh=True), RULES, stored([RULE]), obeyed=True)
 
     async def _until_serving(self) -> None:
         """Wait until every peer serves and the ring is final. After SERVING_S, add a problem and return."""

@@ -26,6 +26,7 @@ from botocore.credentials import Credentials
 
 from peer.access.actions import Action
 from peer.api.routes import ROUTES
+from peer.bucketsettings.table import SETTINGS
 from peer.s3.routes import BUCKET, OBJECT, SERVICE, Operation
 from tests.support.cluster_world import Answer, ClusterWorld
 from tests.support.webhook_world import Hook
@@ -137,16 +138,20 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "HEAD /v1/buckets/{bucket}/objects/{key}": (contents(),),
     "DELETE /v1/buckets/{bucket}/objects/{key}": (contents(), contents("?version=null")),
     "GET /v1/buckets/{bucket}/versions": (contents(),),
+    **{  # every setting of a bucket; the entries below give some of them a valid body
+        f"{method} {path}": (contents(body={} if method == "PUT" else None),)
+        for path in (f"/v1/buckets/{{bucket}}/{setting.name}" for setting in SETTINGS if setting.type)
+        for method in ROUTES[path]
+    },
+    "PUT /v1/buckets/{bucket}/tagging": (contents(body={"tags": {"a": "stolen"}}),),
     "PUT /v1/buckets/{bucket}/encryption": (contents(body={"encrypted": True}),),
+    "GET /v1/buckets/{bucket}/versioning": (contents(narrowed=200),),  # as the bucket itself shows it
     "PUT /v1/buckets/{bucket}/versioning": (contents(body={"versioning": "suspended"}),),
     "PUT /v1/buckets/{bucket}/lock": (contents(body={}),),
     "GET /v1/buckets/{bucket}/tags/{key}": (contents(),),
     "PUT /v1/buckets/{bucket}/tags/{key}": (contents(body={"tags": {"a": "stolen"}}),),
     "DELETE /v1/buckets/{bucket}/tags/{key}": (contents(),),
-    "GET /v1/buckets/{bucket}/lifecycle": (contents(),),
     "PUT /v1/buckets/{bucket}/lifecycle": (contents(body={"rules": [{"expire": {"days": 1}}]}),),
-    "DELETE /v1/buckets/{bucket}/lifecycle": (contents(),),
-    "GET /v1/buckets/{bucket}/notifications": (contents(),),
     "PUT /v1/buckets/{bucket}/notifications": (contents(body={"rules": []}),),
     "GET /v1/buckets/{bucket}/uploads": (contents(),),
     "POST /v1/buckets/{bucket}/uploads/{key}": (contents(), contents("?upload=<upload>", path=UPLOAD)),
@@ -227,7 +232,7 @@ class Scene:
         bucket = self.real["bucket"]
         paths = [
             f"/v1/buckets/{bucket}{part}"
-            for part in ("", "/versions", "/uploads", "/lifecycle", "/tags/known")
+            for part in ("", "/versions", "/uploads", "/lifecycle", "/tagging", "/tags/known")
         ]
         paths += [
             "/v1/buckets",
@@ -237,7 +242,7 @@ class Scene:
             f"/v1/buckets/{bucket}/objects?metadata=true",
         ]
         found = [self.made("GET", path) for path in paths]
-        for share in found[7]["shares"]:
+        for share in found[paths.index("/v1/shares")]["shares"]:
             share.pop("url")  # contains the address of the answering peer
         return found
 
@@ -269,6 +274,7 @@ def scene(cluster: ClusterWorld) -> Iterator[Scene]:
     scene.made("PUT", f"{bucket}/objects/open/door", "x")
     scene.made("PUT", f"{bucket}/tags/known", {"tags": {"a": "hidden-tag"}})
     scene.made("PUT", f"{bucket}/lifecycle", {"rules": [{"id": "hidden-rule", "expire": {"days": 9}}]})
+    scene.made("PUT", f"{bucket}/tagging", {"tags": {"a": "hidden-tag"}})
     upload = scene.made("POST", f"{bucket}/uploads/partly")["upload"]
     share = scene.made("POST", "/v1/shares", {"bucket": f"box-{mark}", "key": "known"})
     session = scene.made("POST", "/v1/auth/login", {"user": ann, "password": PASSWORD})["token"]
@@ -363,6 +369,8 @@ VIEWS = {
     "GET /v1/cluster/workers",
 }
 """The routes that viewers may use and other users may not."""
+RESCUES = ("PUT /v1/buckets/{bucket}/policy", "DELETE /v1/buckets/{bucket}/policy")
+"""The root key can replace the policy of any bucket (GATE-3)."""
 CREATES = "PUT /v1/buckets/{bucket}"
 """The only route whose answer differs for a used name, as all tenants share the names of buckets."""
 
@@ -380,7 +388,7 @@ def _may(who: str, one: Try, name: str) -> bool:
     if who == "a viewer":  # has access to the views of the cluster
         return name in VIEWS
     if who == "an operator":  # manages accounts and buckets, without access to objects
-        return one.kind in (OPERATORS, OWN) or name == "GET /v1/buckets/{bucket}"
+        return one.kind in (OPERATORS, OWN) or name == "GET /v1/buckets/{bucket}" or name in RESCUES
     return False
 
 

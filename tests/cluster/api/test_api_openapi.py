@@ -10,6 +10,7 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from peer.api.routes import ROUTES
+from peer.bucketsettings.table import SETTINGS
 from peer.objects.metadata import HEADERS as KEPT
 from tests.support.cluster_world import ClusterWorld
 from tests.support.openapi_check import DOCUMENT, check, operation, resolved
@@ -130,6 +131,7 @@ def calls(bucket: str) -> list[tuple[str, str, str, bytes | None, dict[str, str]
     part = b'--B\r\nContent-Disposition: form-data; name="file"; filename="f"\r\n\r\nx\r\n--B--\r\n'
     meta = {"Content-Type": "text/plain", "x-atoll-meta-a": "b"}
     large = b"x" * 300_000
+    of_settings = [f"{one}/{setting.name}" for setting in SETTINGS if setting.type]
     return [
         ("PUT", one, "", b"{}", {}, 200),
         ("PUT", one, "", b"{", {}, 400),
@@ -203,6 +205,8 @@ def calls(bucket: str) -> list[tuple[str, str, str, bytes | None, dict[str, str]
         ("DELETE", one, "", None, {}, 204),
         ("DELETE", one, "", None, {}, 404),
         ("GET", many, "", None, {}, 404),
+        # test_bucket_settings.py checks the other answers of these.
+        *((method, path, "", None, {}, 404) for path in of_settings for method in ROUTES[path]),
     ]
 
 

@@ -20,9 +20,9 @@ from tests.support.losing_relay import Relay, losing_relay
 from tests.support.waiting import wait_until
 from tests.support.webhook_world import Hook
 
-READS = """access_keys audit bucket buckets cluster epochs events faults get health history lifecycle list list_page
-log lookup members node nodes notifications ready ring same_bytes shares stat tags targets tenant tenants uploads
-usage user users versions views workers"""
+READS = """access_keys audit bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
+list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets
+tenant tenants uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"
 UNKNOWN = object()
 """The result of a write that has raised UnknownOutcome."""
@@ -243,6 +243,14 @@ def test_rules_of_a_bucket_are_not_set_again(s: Stage) -> None:
         _setting(s, "set_notifications", lambda: s.other.notifications(box), box, mine=mine, theirs=theirs)
         s.other.set_notifications(box, **theirs)
         s.other.delete_target(box)
+
+
+@writes("set_bucket_setting")
+def test_a_setting_of_a_bucket_is_not_set_again(s: Stage) -> None:
+    box = s.bucket()
+    mine, theirs = {"value": {"tags": {"a": "1"}}}, {"value": {"tags": {"a": "1", "b": "2"}}}
+    read = lambda: s.other.bucket_setting(box, "tagging")  # noqa: E731
+    _setting(s, "set_bucket_setting", read, box, "tagging", mine=mine, theirs=theirs)
 
 
 @writes("change_user", "change_tenant")

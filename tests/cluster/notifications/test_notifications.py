@@ -18,6 +18,7 @@ from aiohttp import web
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from peer.accounts.sealing import Sealer
+from peer.bucketsettings.table import NOTIFICATIONS
 from peer.errors import AtollError, Conflict, Invalid, NotFound, UnknownOutcome
 from peer.notifications import sender
 from peer.notifications.guard import check_url, refusal
@@ -27,12 +28,13 @@ from peer.notifications.webhook import Webhooks, body_of, id_of, signature
 from peer.objects.callers import CALLER, ROOT
 from peer.objects.events import CLIENT, DONE, Event, column_of, events_space
 from peer.objects.heads import ENABLED
-from peer.objects.notifications import Rule, set_rules
+from peer.objects.notifications import Rule
 from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT, NO_GATE
 from peer.replication.registers import scan
 from tests.support.accounts_world import CLUSTER_KEY
 from tests.support.objects_told import ALL, Told
+from tests.support.objects_world import configure
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import World, error_of
 from tests.support.waiting import until
@@ -150,7 +152,7 @@ def simulate(scenario: Callable[[World, Sending], Awaitable[None]], *rules: Rule
         await it.a.buckets.create("bucket", 2)
         await it.targets[0].create("hooks", "https://hooks.example/in")
         await it.targets[1].create("other", "https://other.example/in")
-        await set_rules(it.replicas[0].epoch, it.a.buckets, "bucket", rules or (Rule("all", "hooks", ALL),))
+        await configure(it.a, NOTIFICATIONS, rules or (Rule("all", "hooks", ALL),))
         try:
             await scenario(world, it)
         finally:

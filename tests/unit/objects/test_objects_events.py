@@ -6,19 +6,22 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from peer.bucketsettings.table import NOTIFICATIONS
 from peer.errors import AtollError, Conflict, Invalid, NotFound, Unavailable, UnknownOutcome
 from peer.notifications.settling import happened
 from peer.objects.callers import CALLER, ROOT, SYSTEM
 from peer.objects.conditions import Conditions
 from peer.objects.events import ANNOUNCED, DONE, EVENTS_ID
 from peer.objects.heads import ENABLED, NEVER
-from peer.objects.notifications import CREATED, EXPIRED, REMOVED, TOPIC, Rule, check, parse, set_rules
+from peer.objects.notifications import CREATED, EXPIRED, REMOVED, TOPIC, Rule, check, parse
 from peer.objects.store import Objects
 from peer.replication.messages import ACCEPT
 from tests.support.objects_told import ALL, KEY, Told
+from tests.support.objects_world import configure
 from tests.support.replication_chunks import LARGE, Store, simulate_stores
 from tests.support.replication_world import World, error_of
 
@@ -35,7 +38,7 @@ def simulate(scenario: Scenario, versioning: int = NEVER, *rules: Rule) -> None:
         await told.a.buckets.create("bucket", 2)
         if versioning != NEVER:
             await told.a.buckets.set_versioning("bucket", versioning)
-        await set_rules(told.replicas[0].epoch, told.a.buckets, "bucket", rules or (HOOKS,))
+        await configure(told.a, NOTIFICATIONS, rules or (HOOKS,))
         await scenario(world, told)
 
     simulate_stores(run)
@@ -264,8 +267,10 @@ def test_a_put_without_a_matching_rule_costs_no_extra_register_change() -> None:
         await it.put(it.a)
         assert await cost(b"other") == 1 and await cost(KEY) in (2, 3)
         older = replace(it.replicas[0].epoch, format_level=2)
-        assert (await error_of(set_rules(older, it.a.buckets, "bucket", ()))).status == 501
-        await set_rules(it.replicas[0].epoch, it.a.buckets, "bucket", ())
+        assert (
+            await error_of(configure(it.a, NOTIFICATIONS, (), SimpleNamespace(epoch=older)))
+        ).status == 501
+        await configure(it.a, NOTIFICATIONS, ())
         assert await cost(KEY) == 1 and (await it.known()).more is None
 
     simulate(scenario, NEVER, Rule("some", "hooks", ALL, "a/"))

@@ -11,11 +11,13 @@ from typing import Any
 import pytest
 
 from peer.base.times import DAY_US
+from peer.bucketsettings import table
 from peer.errors import AtollError, Denied, NotFound
 from peer.objects.heads import ENABLED, INLINE, Head
 from peer.objects.locks import GOVERNANCE, LOCK, LOCKED, Default, Lock, locked_as_due
 from tests.support.objects_tended import Cluster
 from tests.support.objects_versioned import KEY, Versioned, simulate
+from tests.support.objects_world import configure
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import World, error_of
 
@@ -26,7 +28,7 @@ def test_of_a_racing_legal_hold_and_removal_exactly_one_succeeds() -> None:
     seen = set()
 
     async def scenario(world: World, it: Versioned) -> None:
-        await it.a.set_locks("bucket", Default())
+        await configure(it.a, table.LOCK, table.Retention())
         for current in (True, False) * 20:
             version = await it.put(it.a, b"one")
             if not current:
@@ -53,7 +55,7 @@ def test_a_new_default_retention_applies_despite_a_cached_bucket() -> None:
 
     async def scenario(world: World, it: Versioned) -> None:
         await it.put(it.b, b"before")  # from now on this gateway has the bucket cached
-        await it.a.set_locks("bucket", Default(GOVERNANCE, days=3))
+        await configure(it.a, table.LOCK, table.Retention(GOVERNANCE, days=3))
         version = await it.put(it.b, b"after")
         head = (await it.c.find("bucket", KEY, version=version)).head
         assert Lock.of(head.more) == Lock(GOVERNANCE, head.modified_us + 3 * DAY_US)
@@ -71,7 +73,7 @@ def test_lifecycle_rules_do_not_remove_locked_versions() -> None:
         it = Cluster(world, stores)
         await it.a.buckets.create("bucket", 2)
         await it.a.buckets.set_versioning("bucket", ENABLED)
-        await it.a.set_locks("bucket", Default())
+        await configure(it.a, table.LOCK, table.Retention())
         held, free = await it.put(b"k", lock=Lock(held=True)), await it.put(b"k")
         await it.put(b"k")
         await it.set_rules({"expire_old": {"days": 1}})
@@ -90,7 +92,7 @@ def test_locks_are_refused_below_format_level_3() -> None:
     async def scenario(world: World, it: Versioned) -> None:
         epochs = it.a._replica.epochs
         epochs.current = replace(epochs.current, format_level=2)  # type: ignore[misc]
-        error = await error_of(it.a.set_locks("bucket", Default()))
+        error = await error_of(configure(it.a, table.LOCK, table.Retention()))
         assert isinstance(error, AtollError) and error.status == 501
 
     simulate(scenario)

@@ -4,6 +4,7 @@
 import { random } from "../core/random.js";
 import { signal } from "../core/signal.js";
 import { ask, at, Problem, user } from "../link/api.js";
+import { setSetting } from "../link/settings.js";
 
 /** `versions`: it keeps what is deleted or replaced. `suspended`: it did so earlier, and still has those versions.
  * @typedef {{name: string, title: string, versions: boolean, suspended: boolean}} Drive */
@@ -79,8 +80,8 @@ export async function make(title, end = random(4)) {
     },
   ];
   try {
-    const bucket = await ask(at(name, "versioning"), { method: "PUT", json: { versioning: "enabled" } });
-    await ask(at(name, "lifecycle"), { method: "PUT", json: { rules } });
+    const bucket = await setSetting(name, "versioning", { versioning: "enabled" });
+    await setSetting(name, "lifecycle", { rules });
     return driveOf({ ...bucket, title });
   } catch (error) {
     await ask(at(name), { method: "DELETE" }).catch(() => {});

@@ -1,7 +1,7 @@
 /** Says what becomes of a drive's deleted files, by its versioning and its lifecycle rules. */
 
 import { counted } from "../core/format.js";
-import { ask, at, Problem } from "../link/api.js";
+import { setting } from "../link/settings.js";
 
 /** A lifecycle rule as the API shows it, as far as it concerns old versions.
  * @typedef {{enabled: boolean, filter?: object, expire_old?: {days: number, keep?: number}}} Rule */
@@ -23,7 +23,4 @@ export function howLong(rules) {
  * time if the rules cannot be read.
  * @param {string} bucket @returns {Promise<string>} */
 export const stays = (bucket) =>
-  ask(at(bucket, "lifecycle")).then(
-    ({ rules }) => howLong(rules),
-    (error) => error instanceof Problem && error.code === "NoSuchLifecycle" ? howLong([]) : "as an old version",
-  );
+  setting(bucket, "lifecycle").then((found) => howLong(found?.rules ?? []), () => "as an old version");

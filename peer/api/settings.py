@@ -1,0 +1,85 @@
+"""/v1/buckets/{bucket}/NAME for each setting of `peer.bucketsettings.table`: GET, PUT, and DELETE if it can be removed."""
+
+from __future__ import annotations
+
+import inspect
+from contextlib import suppress
+from typing import Any, Final
+
+from peer.api import buckets
+from peer.api.arguments import read_json
+from peer.api.context import Call
+from peer.api.declare import JSON, Answer, Raw, route
+from peer.api.encryption import need_masters
+from peer.bucketsettings.setting import Setting
+from peer.bucketsettings.table import ENCRYPTION, LOCK, SETTINGS, VERSIONING, Encrypted
+from peer.errors import AtollError, NotFound
+from peer.objects.upkeep import Upkeep
+
+OF_ENTRY: Final = (VERSIONING, LOCK, ENCRYPTION)
+"""The settings whose PUT answers with the whole bucket, not with the setting."""
+
+
+def _declare(setting: Setting[Any]) -> None:
+    own, missing = setting.json, setting.missing
+
+    async def get(call: Call, bucket: str) -> Any:
+        value = await setting.read(call.objects, bucket)
+        if value is None:
+            assert missing is not None
+            raise NotFound(f"bucket {bucket!r} has no {missing.what}", code=missing.code)
+        return own.show(value) if own else value
+
+    async def put(call: Call, bucket: str, body: Any = None) -> Any:
+        value = own.parse(await read_json(call)) if own else body
+        if setting is ENCRYPTION and value.encrypted:
+            await _encrypt(call, bucket)
+        else:
+            await setting.change(call.objects, call.context, bucket, value)
+        if setting in OF_ENTRY:
+            return buckets.entry_of(await call.objects.buckets.find(bucket, fresh=True))
+        return own.show(value) if own else value
+
+    async def put_own(call: Call, bucket: str) -> Any:
+        return await put(call, bucket)
+
+    async def delete(call: Call, bucket: str) -> None:
+        await setting.change(call.objects, call.context, bucket, None)
+
+    path, name = f"/v1/buckets/{{bucket}}/{setting.name}", setting.name.title().replace("-", "")
+    about = get.__doc__ = inspect.getdoc(setting.type) or ""
+    put.__doc__ = put_own.__doc__ = f"Set {about[:1].lower()}{about[1:]}"
+    unset = [(404, f"NoSuchBucket; {missing.code} if the bucket has no {missing.what}.")] if missing else []
+    route(
+        f"GET {path}", "get_bucket", setting.get, id=f"get{name}", returns=setting.type, errors=unset,
+    )(get)  # fmt: skip
+    route(
+        f"PUT {path}", "put_bucket", setting.put, id="encryptBucket" if setting is ENCRYPTION else f"set{name}",
+        body=None if own else setting.type, raw=Raw("", {JSON: setting.type}) if own else None,
+        returns=buckets.Bucket if setting in OF_ENTRY else setting.type,
+        errors=[(409, setting.conflict)] if setting.conflict else [],
+    )(put_own if own else put)  # fmt: skip
+    if setting.delete is not None:
+        assert missing is not None, "a setting that can be removed can be missing"
+        route(
+            f"DELETE {path}", "put_bucket", setting.delete, id=f"delete{name}",
+            summary=f"Remove the {missing.what}.", answers=[Answer(204, f"The bucket has no {missing.what}.")],
+        )(delete)  # fmt: skip
+
+
+async def _encrypt(call: Call, bucket: str) -> None:
+    """Only this port can ask whether all peers have the master key, so only it switches encryption on."""
+    call.audit("bucket.encrypt", bucket)
+    await call.objects.buckets.find(
+        bucket, fresh=True
+    )  # first, so that others learn nothing about master keys
+    await need_masters(call)
+    await call.objects.keys.set_up()
+    await ENCRYPTION.change(call.objects, call.context, bucket, Encrypted(True))
+    with suppress(AtollError):  # upkeep begins by itself, within an hour
+        await call.context.workers.command("start", Upkeep.name, None, 0.0)
+
+
+for _setting in SETTINGS:
+    if _setting.type is not None:
+        _declare(_setting)

@@ -1,0 +1,96 @@
+"""CORS rules: which pages of other sites may use a bucket through a browser. `peer.s3.cors` answers by them."""
+
+from __future__ import annotations
+
+import json
+import re
+from functools import lru_cache
+from typing import Annotated, Final
+
+from msgspec import Struct, field
+
+from peer.access.policy import Pattern
+from peer.base.shapes import about
+from peer.bucketsettings.setting import Change
+from peer.errors import Invalid
+
+NAME: Final = "cors"
+"""The name of the rules among the rights of a bucket."""
+MOST: Final = 100
+METHODS: Final = ("GET", "PUT", "HEAD", "POST", "DELETE")
+AGE_MOST_S: Final = 999_999_999
+
+
+class CorsRule(Struct, kw_only=True, omit_defaults=True):
+    """In `origins` and `headers`, one `*` stands for any characters, `?` for one, and case is ignored."""
+
+    id: str = ""
+    origins: Annotated[list[str], about(minItems=1)]
+    methods: Annotated[list[Annotated[str, about(enum=METHODS)]], about(minItems=1)]
+    headers: list[str] = field(default_factory=list)
+    """The headers that a page may send."""
+    exposed: list[str] = field(default_factory=list)
+    """The headers of answers that a page may read."""
+    max_age_s: Annotated[int, about(minimum=0, maximum=AGE_MOST_S)] | None = None
+    """How long a browser may keep the answer to its preflight request."""
+
+    def fits(self, origin: str, method: str, headers: list[str]) -> bool:
+        """Whether the rule allows this method with these headers to a page from this origin."""
+        return (
+            method in self.methods
+            and _matches(self.origins, origin)
+            and all(_matches(self.headers, name) for name in headers)
+        )
+
+
+class Cors(Struct):
+    """Which pages of other sites may use the bucket through the S3 port.
+
+    The first rule that matches decides. Rules give no rights.
+    """
+
+    rules: Annotated[list[CorsRule], about(minItems=1, maxItems=MOST)]
+
+
+_STORED: Final = ("id", "origins", "methods", "headers", "exposed", "max_age_s")
+"""A rule is stored as a JSON list of these fields."""
+
+
+async def check(wanted: Cors, _: Change) -> str:
+    """Return the rules as they are stored."""
+    for rule in wanted.rules:
+        _check(rule)
+    if not 1 <= len(wanted.rules) <= MOST:
+        raise _wrong(f"a bucket has 1 to {MOST} CORS rules")
+    return json.dumps([[getattr(rule, name) for name in _STORED] for rule in wanted.rules])
+
+
+@lru_cache(1000)
+def load(text: str) -> Cors:
+    """Read stored rules."""
+    return Cors([CorsRule(**dict(zip(_STORED, fields, strict=True))) for fields in json.loads(text)])
+
+
+def _check(rule: CorsRule) -> None:
+    if not rule.origins or not rule.methods:
+        raise _wrong("a CORS rule allows at least one origin and one method")
+    for method in rule.methods:
+        if method not in METHODS:
+            raise Invalid(
+                f"found unsupported HTTP method in CORS config. Unsupported method is {method[:80]}"
+            )
+    for pattern in (*rule.origins, *rule.headers):
+        if pattern.count("*") > 1:
+            raise Invalid(f'"{pattern[:80]}" can not have more than one wildcard')
+    if not all(name.isascii() and name.isprintable() for name in (*rule.headers, *rule.exposed)):
+        raise _wrong("names of headers are ASCII")
+    if not 0 <= (rule.max_age_s or 0) <= AGE_MOST_S:
+        raise _wrong(f"the maximum age is 0 to {AGE_MOST_S:,} seconds")
+
+
+def _matches(patterns: list[str], text: str) -> bool:
+    return any(Pattern(pattern, re.IGNORECASE).matches(text) for pattern in patterns)
+
+
+def _wrong(why: str) -> Invalid:
+    return Invalid(why, code="InvalidCors")

@@ -1,0 +1,53 @@
+"""What a new policy of a bucket has to pass. `peer.access.policy` has the language."""
+
+from __future__ import annotations
+
+import json
+
+from msgspec import Struct
+
+from peer.access.policy import check_actions, malformed, names_in
+from peer.access.rules import BLOCK_POLICY, blocks, owner_of, read_policy
+from peer.bucketsettings.setting import Change, Parts
+from peer.errors import Denied, Invalid, NotFound
+
+
+class BucketPolicy(Struct):
+    """What others may do in the bucket, and what nobody may."""
+
+    policy: str
+    """A policy in the JSON of S3, as a text of up to 20 KiB. It is returned as it was set."""
+
+
+async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
+    """Return the policy's text, and the ids of its principals as JSON. Under BlockPublicPolicy a public one is refused."""
+    text, bucket = wanted.policy, change.bucket.name
+    principals = json.dumps({name: await _id_of(change.parts, name) for name in sorted(names_in(text))})
+    policy = read_policy(text, bucket, principals)
+    check_actions(text)
+    for statement in policy.statements:
+        statement.check_applies(bucket)
+    _, rights = await change.objects.rights.judging(bucket)
+    if policy.is_public and BLOCK_POLICY in blocks(rights):
+        raise Denied("the policy is public, and the bucket's BlockPublicPolicy prevents such policies")
+    return text, principals
+
+
+async def _id_of(parts: Parts, name: str) -> str:
+    """Return the id of a principal, which remains that of this tenant or user even if another one gets the name later.
+    Any 64 letters and digits count as a canonical id, and are returned unchecked."""
+    if len(name) == 64 and name.isalnum():
+        return name
+    account, _, path = name.removeprefix("arn:aws:iam::").partition(":")
+    kind, _, user = path.partition("/")
+    accounts, cluster = parts.accounts, parts.replica.epoch.cluster_id
+    try:
+        tenant = await accounts.tenants.find(account)
+        if kind in ("", "root") and not user:
+            return owner_of(cluster, tenant.id)
+        found = await accounts.users.find(user)
+        if kind == "user" and found.tenant == tenant.id:
+            return f"{owner_of(cluster, tenant.id)}/{found.id.hex()}"
+    except (NotFound, Invalid, UnicodeEncodeError):  # JSON can hold half of a character, which no name has
+        pass
+    raise malformed(f"Invalid principal in policy: {name[:80]}")

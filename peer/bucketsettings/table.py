@@ -1,0 +1,284 @@
+"""The table of bucket settings: first the type and the check of each, then SETTINGS.
+
+A new setting is a type, a check and an entry here. That gives it API routes, their description, and
+`atoll bucket setting BUCKET NAME`. If S3 has it, its XML is an entry in `peer.s3.settings`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Annotated, Any, Final
+
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from peer.access import rules as rights
+from peer.access.actions import Action
+from peer.accounts.records import UNLIMITED, Limits
+from peer.base.shapes import Count, about
+from peer.bucketsettings import cors, policies, rules
+from peer.bucketsettings.places import ForUpkeep, InField, InRecord, InRegister, InRights, InRightsWith
+from peer.bucketsettings.setting import Change, Missing, OwnJson, Setting
+from peer.errors import Conflict, Invalid
+from peer.objects import heads, locks, notifications
+from peer.objects.buckets import Buckets
+from peer.objects.lifecycle import Lifecycle
+from peer.objects.tags import NAME_CHARACTERS, VALUE_CHARACTERS, check_tags
+
+# --- versioning
+
+STATES: Final = {heads.NEVER: "off", heads.ENABLED: "enabled", heads.SUSPENDED: "suspended"}
+State = Annotated[str, about(enum=list(STATES.values()))]
+
+
+class Versioning(Struct):
+    """Whether the bucket keeps the versions that writes replace.
+
+    When a change is answered, no peer writes by the old setting. Versions that were kept stay until they are removed.
+    """
+
+    versioning: State
+    """Only a bucket that never kept versions is off."""
+
+
+async def _versioning(wanted: Versioning, _: Change) -> int:
+    for state in (heads.ENABLED, heads.SUSPENDED):
+        if STATES[state] == wanted.versioning:
+            return state
+    raise Invalid(
+        f"versioning is enabled or suspended, not {wanted.versioning[:80]!r}", code="InvalidArgument"
+    )
+
+
+VERSIONING: Final = Setting[Versioning](
+    name="versioning", type=Versioning, level=2, place=InField("versioning", Buckets.set_versioning),
+    check=_versioning, load=lambda state: Versioning(STATES[state]),
+    get=Action.GetBucketVersioning, put=Action.PutBucketVersioning,
+    conflict="InvalidBucketState: a bucket with object lock must keep its versions.",
+)  # fmt: skip
+
+# --- object lock
+
+
+class Retention(Struct):
+    """Object lock: the retention that new versions get.
+
+    A bucket that keeps versions can have locks, for good. S3 clients lock single versions.
+    """
+
+    mode: Annotated[str, about(enum=["", *locks.MODES])] = ""
+    """Empty for no retention."""
+    days: Count = 0
+    years: Count = 0
+    """Instead of days."""
+
+
+async def _lock(wanted: Retention, change: Change) -> list[Any]:
+    default = locks.Default(*astuple(wanted)).check()
+    if change.bucket.versioning != heads.ENABLED:  # LOCK-2
+        raise Conflict(
+            "only a bucket that keeps versions can have locks; enable versioning first",
+            code="InvalidBucketState",
+            status=409,
+        )
+    return list(default)
+
+
+LOCK: Final = Setting[Retention](
+    name="lock", type=Retention, level=locks.LEVEL, place=InRecord(locks.LOCK),
+    check=_lock, load=lambda stored: Retention(*stored),
+    get=Action.GetBucketObjectLockConfiguration, put=Action.PutBucketObjectLockConfiguration,
+    missing=Missing(code="ObjectLockConfigurationNotFoundError", what="object lock"),
+    conflict="InvalidBucketState: the bucket does not keep versions.",
+)  # fmt: skip
+
+# --- encryption
+
+
+class Encrypted(Struct):
+    """Whether what is written to the bucket is encrypted, and in the background what it holds.
+
+    When a change is answered, no peer adds a plain object. It cannot be undone.
+    """
+
+    encrypted: bool
+
+
+async def _encryption(wanted: Encrypted, _: Change) -> bool:
+    if not wanted.encrypted:
+        raise Invalid(
+            "a bucket cannot be decrypted; copy its objects to another one that is not encrypted",
+            code="InvalidArgument",
+        )
+    return True
+
+
+ENCRYPTION: Final = Setting[Encrypted](
+    name="encryption", type=Encrypted, level=3,
+    place=InField("key_number", lambda buckets, name, _: buckets.encrypt(name)),
+    check=_encryption, load=lambda key_number: Encrypted(key_number != 0),
+    get=Action.GetEncryptionConfiguration, put=Action.PutEncryptionConfiguration,
+    conflict="EncryptionKeyMissing: a living peer lacks the newest master key.",
+)  # fmt: skip
+
+# --- lifecycle rules
+
+
+async def _as_it_is(wanted: object, _: Change) -> object:
+    return wanted
+
+
+LIFECYCLE: Final = Setting[Lifecycle](
+    name="lifecycle", type=rules.Lifecycle, json=OwnJson(Lifecycle.parse, Lifecycle.to_map), level=2, place=ForUpkeep(),
+    check=_as_it_is, load=Lifecycle.decode,  # only `Lifecycle.parse` makes rules, and checks them
+    get=Action.GetLifecycleConfiguration, put=Action.PutLifecycleConfiguration,
+    delete=Action.PutLifecycleConfiguration, missing=Missing(code="NoSuchLifecycle", what="lifecycle rules"),
+)  # fmt: skip
+
+# --- notifications
+
+
+async def _notifications(wanted: Sequence[notifications.Rule], change: Change) -> list[Any] | None:
+    notifications.check(wanted)
+    await change.parts.targets.check(wanted, change.bucket.tenant)
+    return notifications.stored(wanted)
+
+
+NOTIFICATIONS: Final = Setting[Sequence[notifications.Rule]](
+    name="notifications", type=rules.Notifications, json=OwnJson(notifications.parse, notifications.to_map),
+    level=notifications.LEVEL, place=InRecord(notifications.RULES), check=_notifications, load=notifications.loaded,
+    get=Action.GetBucketNotification, put=Action.PutBucketNotification,
+)  # fmt: skip
+
+# --- policy and CORS
+
+POLICY: Final = Setting[policies.BucketPolicy](
+    name="policy", type=policies.BucketPolicy, level=3, place=InRightsWith(rights.POLICY, rights.PRINCIPALS),
+    check=policies.check, load=policies.BucketPolicy,
+    get=Action.GetBucketPolicy, put=Action.PutBucketPolicy, delete=Action.DeleteBucketPolicy,
+    missing=Missing(code="NoSuchBucketPolicy", what="policy"),
+)  # fmt: skip
+
+CORS: Final = Setting[cors.Cors](
+    name="cors", type=cors.Cors, level=3, place=InRights(cors.NAME), check=cors.check, load=cors.load,
+    get=Action.GetBucketCORS, put=Action.PutBucketCORS, delete=Action.PutBucketCORS,
+    missing=Missing(code="NoSuchCORSConfiguration", what="CORS rules"),
+)  # fmt: skip
+
+# --- the public access block
+
+
+class PublicAccessBlock(Struct):
+    """The switches that keep the bucket from being public. One that a request leaves out is turned off."""
+
+    block_public_acls: bool = False
+    """Refuse new public ACLs."""
+    ignore_public_acls: bool = False
+    """Public ACLs have no effect."""
+    block_public_policy: bool = False
+    """Refuse a new public policy."""
+    restrict_public_buckets: bool = False
+    """Under a public policy, refuse everybody outside the bucket's tenant."""
+
+
+SWITCHES: Final = (rights.BLOCK_ACLS, rights.IGNORE_ACLS, rights.BLOCK_POLICY, rights.RESTRICT)
+"""S3's names for the fields of PublicAccessBlock, in their order."""
+
+
+async def _block(wanted: PublicAccessBlock, _: Change) -> str:
+    return " ".join(name for name, on in zip(SWITCHES, astuple(wanted), strict=True) if on)
+
+
+BLOCK: Final = Setting[PublicAccessBlock](
+    name="public-access-block", type=PublicAccessBlock, level=3, place=InRights(rights.BLOCK),
+    check=_block, load=lambda on: PublicAccessBlock(*(name in on.split() for name in SWITCHES)),
+    get=Action.GetBucketPublicAccessBlock, put=Action.PutBucketPublicAccessBlock,
+    delete=Action.PutBucketPublicAccessBlock,
+    missing=Missing(code="NoSuchPublicAccessBlockConfiguration", what="public access block"),
+)  # fmt: skip
+
+# --- tags
+
+TAGS_MOST: Final = 50
+_TAGS = about(maxProperties=TAGS_MOST, propertyNames={"minLength": 1, "maxLength": NAME_CHARACTERS})
+
+
+class BucketTags(Struct):
+    """The tags of the bucket itself."""
+
+    tags: Annotated[dict[str, Annotated[str, about(maxLength=VALUE_CHARACTERS)]], _TAGS]
+
+
+async def _tags(wanted: BucketTags, _: Change) -> bytes:
+    return json.dumps(check_tags(wanted.tags, TAGS_MOST, "a bucket") or {}).encode()
+
+
+TAGGING: Final = Setting[BucketTags](
+    name="tagging", type=BucketTags, level=2, place=InRegister("tagging"),
+    check=_tags, load=lambda stored: BucketTags(json.loads(stored)),
+    get=Action.GetBucketTagging, put=Action.PutBucketTagging, delete=Action.PutBucketTagging,
+    missing=Missing(code="NoSuchTagSet", what="tags"),
+)  # fmt: skip
+
+# --- only on the S3 port: ACL and object ownership
+
+ACL: Final = Setting[str](
+    name="acl", type=None, level=3, place=InRights(heads.ACL),
+    check=_as_it_is, load=lambda acl: acl or "private",  # `peer.s3.acls` checks it like that of an object
+    get=Action.GetBucketAcl, put=Action.PutBucketAcl,
+)  # fmt: skip
+
+
+async def _ownership(wanted: str, change: Change) -> str:
+    if wanted == rights.ENFORCED and await ACL.place.read(change.objects, change.bucket):
+        raise Invalid(
+            "bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting",
+            code="InvalidBucketAclWithObjectOwnership",
+        )
+    return wanted
+
+
+OWNERSHIP: Final = Setting[str](
+    name="ownership", type=None, level=3, place=InRights(rights.OWNERSHIP), check=_ownership, load=str,
+    get=Action.GetBucketOwnershipControls, put=Action.PutBucketOwnershipControls,
+    delete=Action.PutBucketOwnershipControls,
+    missing=Missing(code="OwnershipControlsNotFoundError", what="object ownership"),
+)  # fmt: skip
+
+# --- only as fields of the API's bucket: title and limits
+
+TITLE_CHARACTERS: Final = 100
+
+
+def checked_title(given: str) -> str:
+    """Return a title without spaces at its ends. Raises Invalid."""
+    if not given.isprintable() or len(given) > TITLE_CHARACTERS:
+        raise Invalid(
+            f"title is a text of up to {TITLE_CHARACTERS} printable characters", code="InvalidArgument"
+        )
+    return given.strip()
+
+
+async def _title(wanted: str, _: Change) -> str | None:
+    return checked_title(wanted) or None
+
+
+TITLE: Final = Setting[str](
+    name="title", type=None, level=2, place=InRecord("title", obeyed=False),
+    check=_title, load=lambda title: title or "", get=Action.DescribeBucket, put=Action.PutBucketTitle,
+)  # fmt: skip
+
+
+async def _limits(wanted: Limits, _: Change) -> list[int] | None:
+    return None if wanted == UNLIMITED else list(wanted)
+
+
+LIMITS: Final = Setting[Limits](
+    name="limits", type=None, level=3, place=InRecord(heads.LIMITS),
+    check=_limits, load=lambda stored: Limits(*stored or UNLIMITED), get=Action.DescribeBucket, put=Action.ManageBucket,
+)  # fmt: skip
+
+SETTINGS: Final[Sequence[Setting[Any]]] = (
+    VERSIONING, LOCK, ENCRYPTION, LIFECYCLE, NOTIFICATIONS, POLICY, CORS, BLOCK, TAGGING, ACL, OWNERSHIP, TITLE, LIMITS,
+)  # fmt: skip

@@ -1,0 +1,77 @@
+"""The settings of buckets (`peer.bucketsettings.table`) as S3 has them: FORMS, and the handlers that serve them all."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Generic, TypeVar
+
+from aiohttp import web
+
+from peer.bucketsettings import table
+from peer.bucketsettings.setting import Setting
+from peer.s3 import acls, cors, encryption, lifecycle, locks, notifications, policies, tagging, versions
+from peer.s3.answers import NO_CONTENT
+from peer.s3.context import S3Call
+from peer.s3.errors import TRANSLATIONS, S3Error
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Form(Generic[T]):
+    """A setting on the S3 port. `parameter` selects its operations; `read` parses a PUT, and `answer` makes a GET's."""
+
+    setting: Setting[T]
+    parameter: str
+    read: Callable[[S3Call], Awaitable[T]]
+    answer: Callable[[T], web.Response]
+    status: int = 200
+    """Of a PUT."""
+    takes: str = ""
+    """The headers that a PUT accepts."""
+    headers: Callable[[T], dict[str, str]] = lambda _: {}
+    """Of the answers to GET and PUT."""
+    missing: tuple[T, str] | None = None
+    """A value that S3 reports as not set, and the code for that."""
+
+    async def get(self, call: S3Call) -> web.StreamResponse:
+        value = await self.setting.read(call.objects, call.bucket)
+        if self.missing is not None and value == self.missing[0]:
+            raise S3Error(self.missing[1], BucketName=call.bucket)
+        if value is None:
+            assert self.setting.missing is not None
+            code = self.setting.missing.code
+            raise S3Error(TRANSLATIONS.get(code, code), BucketName=call.bucket)
+        answer = self.answer(value)
+        answer.headers.update(self.headers(value))
+        return answer
+
+    async def put(self, call: S3Call) -> web.StreamResponse:
+        value = await self.read(call)
+        await self.setting.change(call.objects, call.context, call.bucket, value)
+        return web.Response(status=self.status, headers=self.headers(value))
+
+    async def delete(self, call: S3Call) -> web.StreamResponse:
+        await self.setting.change(call.objects, call.context, call.bucket, None)
+        return web.Response(status=NO_CONTENT)
+
+
+FORMS: Final[Sequence[Form[Any]]] = (
+    Form(table.VERSIONING, "versioning", versions.read, versions.answer),
+    Form(table.LOCK, "object-lock", locks.read, locks.answer),
+    Form(
+        table.ENCRYPTION, "encryption", encryption.read, encryption.answer,
+        missing=(table.Encrypted(False), encryption.MISSING),
+    ),
+    Form(
+        table.LIFECYCLE, "lifecycle", lifecycle.read, lifecycle.answer,
+        takes=lifecycle.SMALLEST_MOVED, headers=lifecycle.headers,
+    ),
+    Form(table.NOTIFICATIONS, "notification", notifications.read, notifications.answer, takes=notifications.UNCHECKED),
+    Form(table.POLICY, "policy", policies.read, policies.answer, NO_CONTENT, takes=policies.CONFIRM),
+    Form(table.CORS, "cors", cors.read, cors.answer),
+    Form(table.BLOCK, "publicAccessBlock", policies.read_block, policies.answer_block),
+    Form(table.TAGGING, "tagging", tagging.read, tagging.answer, NO_CONTENT),
+    Form(table.OWNERSHIP, "ownershipControls", acls.read_ownership, acls.answer_ownership),
+)  # fmt: skip

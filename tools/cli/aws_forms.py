@@ -1,0 +1,118 @@
+"""Settings of buckets in the JSON of `aws s3api`, turned into that of the HTTP API and back. The peers check the values."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, time
+from typing import Any
+
+from peer.errors import Invalid
+
+Json = Mapping[str, Any]
+
+_CORS = {
+    "ID": "id",
+    "AllowedHeaders": "headers",
+    "AllowedMethods": "methods",
+    "AllowedOrigins": "origins",
+    "ExposeHeaders": "exposed",
+    "MaxAgeSeconds": "max_age_s",
+}
+_SIZES = {"ObjectSizeGreaterThan": "larger_than", "ObjectSizeLessThan": "smaller_than"}
+_EXPIRATION = {"Days": "days", "Date": "date", "ExpiredObjectDeleteMarker": "markers"}
+_PERIODS = {
+    "NoncurrentVersionExpiration": ("expire_old", {"NoncurrentDays": "days", "NewerNoncurrentVersions": "keep"}),
+    "AbortIncompleteMultipartUpload": ("abort_uploads", {"DaysAfterInitiation": "days"}),
+}  # fmt: skip
+_MOVES = ("Transitions", "NoncurrentVersionTransitions")
+
+
+def cors_to_aws(cors: Json) -> Json:
+    """The CORS rules of the API as `aws s3api get-bucket-cors` prints them."""
+    rules = [{aws: rule[ours] for aws, ours in _CORS.items() if ours in rule} for rule in cors["rules"]]
+    return {"CORSRules": rules}
+
+
+def cors_from_aws(given: Json) -> Json:
+    """The CORS rules of `aws s3api put-bucket-cors` as the API takes them. Raises Invalid."""
+    rules = _listed(_only(given, "the document", "CORSRules"), "CORSRules")
+    return {"rules": [_renamed(rule, "a rule", _CORS, "AllowedMethods", "AllowedOrigins") for rule in rules]}
+
+
+def lifecycle_from_aws(given: Json) -> Json:
+    """The rules of `aws s3api put-bucket-lifecycle-configuration` as the API takes them. Raises Invalid."""
+    return {"rules": [_rule(rule) for rule in _listed(_only(given, "the document", "Rules"), "Rules")]}
+
+
+def _rule(given: Any) -> Json:
+    given = _only(given, "a rule", "ID", "Status", "Prefix", "Filter", "Expiration", *_PERIODS, *_MOVES)
+    if any(given.get(name) for name in _MOVES):
+        raise Invalid("there is one storage class, so no rule can move objects to another one")
+    if given.get("Status") not in ("Enabled", "Disabled"):
+        raise Invalid("a rule's Status is Enabled or Disabled")
+    if "Filter" in given and "Prefix" in given:
+        raise Invalid("a rule has a Filter or a Prefix, not both")
+    expire = _renamed(given.get("Expiration", {}), "Expiration", _EXPIRATION)
+    if "date" in expire:
+        expire["date"] = _day(expire["date"])
+    rule = {
+        "id": given.get("ID") or None,
+        "enabled": given["Status"] == "Enabled",
+        "filter": _conditions(given.get("Filter", {"Prefix": given.get("Prefix", "")})) or None,
+        "expire_markers": expire.pop("markers", None),
+        "expire": expire or None,
+    }
+    for aws, (ours, names) in _PERIODS.items():
+        if aws in given:
+            rule[ours] = _renamed(given[aws], aws, names)
+    return rule
+
+
+def _conditions(given: Any) -> Json:
+    if isinstance(given, dict) and given.keys() == {"And"}:
+        given = _only(given["And"], "And", "Prefix", "Tags", *_SIZES)
+    else:
+        given = _only(given, "a Filter without And", "Prefix", "Tag", *_SIZES)
+    found = {ours: given[aws] for aws, ours in _SIZES.items() if aws in given}
+    if given.get("Prefix", "") != "":
+        found["prefix"] = given["Prefix"]
+    for tag in [given["Tag"]] if "Tag" in given else _listed({"Tags": [], **given}, "Tags"):
+        key = _renamed(tag, "a Tag", {"Key": "key", "Value": "value"}, "Key", "Value")["key"]
+        if not isinstance(key, str) or key in found.setdefault("tags", {}):
+            raise Invalid("the tags of a Filter have different texts as their Key")
+        found["tags"][key] = tag["Value"]
+    return found
+
+
+def _day(given: Any) -> str:
+    try:
+        when = datetime.fromisoformat(given) if isinstance(given, str) else datetime.fromtimestamp(given, UTC)
+        when = when.astimezone(UTC) if when.tzinfo else when
+        if when.time() == time() and given is not False:
+            return when.date().isoformat()
+    except (ValueError, TypeError, OverflowError, OSError):
+        pass
+    raise Invalid(f"a Date is at midnight UTC, as in 2027-01-31T00:00:00Z, not {str(given)[:80]}")
+
+
+def _only(given: Any, what: str, *names: str) -> Json:
+    if not isinstance(given, dict):
+        raise Invalid(f"{what} is an object, as in {{}}")
+    if unknown := given.keys() - set(names):
+        raise Invalid(f"{what} has no field {min(unknown)[:80]!r}; it takes {', '.join(names)}")
+    if nulls := [name for name, value in given.items() if value is None]:  # the API would leave them out
+        raise Invalid(f"{what}: {nulls[0]} must not be null")
+    return given
+
+
+def _renamed(given: Any, what: str, names: Mapping[str, str], *needed: str) -> dict[str, Any]:
+    found = {names[name]: value for name, value in _only(given, what, *names).items()}
+    if missing := [name for name in needed if name not in given]:
+        raise Invalid(f"{what} lacks {' and '.join(missing)}")
+    return found
+
+
+def _listed(given: Json, name: str) -> list[Any]:
+    if not isinstance(found := given.get(name), list):
+        raise Invalid(f"give {name} as a list")
+    return found
