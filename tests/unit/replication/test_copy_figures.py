@@ -1,7 +1,7 @@
 """The cost of comparing two peers: with many rows and few differences, the bytes exchanged grow with the differences alone.
 
 The databases and messages are real. Only the network is left out, and packed messages are counted instead. `pytest -s -m ""
-tests/unit/replication/test_copy_figures.py` prints the figures, also for a million rows (docs/benchmarks.md).
+tests/unit/replication/test_copy_figures.py` prints the figures, also for a million rows.
 """
 
 from __future__ import annotations
