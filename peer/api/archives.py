@@ -4,6 +4,8 @@ The address of an archive says what is in it. So any peer can make the archive, 
 
 ARCHIVE-3  The versions of the objects are chosen before the first byte is sent. If one of them cannot be read any more,
     or was replaced in a bucket without versions, the connection is closed before the announced length is reached.
+ARCHIVE-4  The gate judges each object when the archive is planned, and again before the object is sent. One that the sender
+    may not read refuses the whole archive, which is never silently incomplete.
 """
 
 from __future__ import annotations
@@ -17,22 +19,28 @@ import zlib
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from functools import partial
-from itertools import islice
-from typing import Final, NamedTuple
+from itertools import filterfalse, islice
+from typing import Annotated, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from aiohttp import web
+from msgspec import Meta, Struct
 
+from peer.access.actions import Action
+from peer.access.facts import Does
+from peer.access.gate import Permit
 from peer.accounts.passes import SIGNED_S
-from peer.accounts.principal import READ
-from peer.api.arguments import Fields, read_json
 from peer.api.context import Call
+from peer.api.declare import Answer, route
+from peer.api.headers import DISPOSITION
+from peer.api.objects import permitted_page
+from peer.base.shapes import Count, about
 from peer.console.archive import Archive, Member, Plan, plan
 from peer.errors import AtollError, Invalid, NotFound, Unavailable
 from peer.http.bodies import Transfer
 from peer.http.dispositions import disposition
 from peer.http.headers import UNTRUSTED
-from peer.http.sending import Permit, copy_out
+from peer.http.sending import copy_out
 from peer.http.urls import decode_name
 from peer.objects.heads import Found, Head
 from peer.objects.listing import list_objects
@@ -51,6 +59,10 @@ WRITTEN_BYTES: Final = 64 * 1024
 """Bytes are collected up to this size, so that small files are sent together."""
 ZERO: Final = b"\xc0\x80"
 """Stands for a zero byte within a packed name, because zero bytes separate the names. UTF-8 never has these bytes."""
+_FOLDER: Final = "The folder, as in `2026/`. Without it the whole bucket."
+_ZIP: Final = (
+    "The zip file, not compressed. If a part of it cannot be read, the connection ends before Content-Length."
+)
 
 
 class Selection(NamedTuple):
@@ -73,6 +85,10 @@ class Selection(NamedTuple):
         `prefix`."""
         return [self.prefix + name.encode() for name in self.names] or [self.prefix]
 
+    def is_folder(self, key: bytes) -> bool:
+        """Whether one of `keys` stands for all objects below it."""
+        return not self.names or key.endswith(b"/")
+
 
 class ArchivedObject(NamedTuple):
     """An object that will be sent."""
@@ -85,23 +101,44 @@ class ArchivedObject(NamedTuple):
     """None in a bucket that keeps no versions."""
 
 
+class WantedArchive(Struct):
+    bucket: str
+    prefix: Annotated[str, about(_FOLDER)] = ""
+    title: str | None = None
+    """What the file is called, without `.zip`."""
+    names: (
+        Annotated[list[Annotated[str, Meta(min_length=1)]], Meta(min_length=1, max_length=NAMES_MOST)] | None
+    ) = None
+    """Only these below the prefix, by the rest of their keys. One that ends with a slash is a folder."""
+
+
+class PlannedArchive(Struct):
+    """What the archive will have. Nothing is stored for it."""
+
+    path: str
+    objects: Count
+    bytes: Count
+    """Of all objects together."""
+    length: Count
+    """Bytes of the zip file."""
+    for_s: int | None
+    """For how long the address needs no credentials; null if it does."""
+
+
 # --- requests
 
 
-async def plan_archive(call: Call) -> web.StreamResponse:
-    """Answer with the number and size of the objects that the body selects, and the URL path that sends their archive.
-    For a sender with a session, the path is signed.
+@route(
+    "POST /v1/archives", "list_objects", Action.GetObject, by_handler=True, what="the archive", most=4 * SELECTED_BYTES,
+    secret=True, errors=[404],
+)  # fmt: skip
+async def plan_archive(call: Call, body: WantedArchive) -> PlannedArchive:
+    """What a zip file of a folder, or of a selection in it, would have, and the address that sends it.
 
-    If the names do not fit into a URL, the path lists what is left out instead (`_inverted`). Raises Invalid
-    (SelectionTooLarge) if that fails too, and as `_planned`.
-    """
-    call.only()
-    asked = Fields(await read_json(call, 4 * SELECTED_BYTES), "the archive")
-    bucket, prefix, title = asked.need("bucket"), asked.text("prefix") or "", asked.text("title")
-    names = asked.words("names", NAMES_MOST) or []
-    asked.end()
-    selection = Selection(bucket, prefix.encode(), tuple(names))
-    path = ARCHIVES + quote(f"{title or _title(selection)}.zip".replace("/", "_"), safe="")
+    For a sender with a session, the address needs no credentials; it ends with the session."""
+    names = tuple(body.names or ())
+    selection = Selection(body.bucket, body.prefix.encode(), names)
+    path = ARCHIVES + quote(f"{body.title or _title(selection)}.zip".replace("/", "_"), safe="")
     if len(path + _query(selection)) > ADDRESS_MOST:
         selection = await _inverted(call, selection)
     address = f"{path}?{_query(selection)}"
@@ -113,29 +150,21 @@ async def plan_archive(call: Call) -> web.StreamResponse:
     if call.principal.session:
         seal = call.context.accounts.passes.issue(call.principal, _sealed(address))
         address += f"&signed={seal}"
-    async with _planned(call, selection) as (stored, planned):
-        told = {
-            "path": address,
-            "objects": len(stored),
-            "bytes": sum(one.size for one in stored),
-            "length": planned.length,
-            "for_s": SIGNED_S if call.principal.session else None,
-        }
-    return web.json_response(told, headers={"Cache-Control": "no-store"})
+    async with _planned(call, selection) as (_, stored, planned):
+        size = sum(one.size for one in stored)
+        return PlannedArchive(
+            address, len(stored), size, planned.length, SIGNED_S if call.principal.session else None
+        )
 
 
 async def _inverted(call: Call, selection: Selection) -> Selection:
     """Describe the selection by what it leaves out of its folder, which is shorter if nearly all is selected. It then
     also includes names that are added to the folder later. Return it unchanged if that is not possible: one of the
-    names is not there, or the folder is too large. Raises Denied unless the sender may read the whole folder."""
-    call.principal.need(READ, selection.bucket, selection.prefix)
+    names is not there, or the folder is too large. The sender must be allowed to list the whole folder."""
     behind, there = len(selection.prefix), set[str]()
     after: bytes | None = b""
     while after is not None and len(there) < NAMES_MOST:
-        page = await list_objects(
-            call.context.objects, call.context.replica, selection.bucket,
-            prefix=selection.prefix, delimiter=b"/", after=after, limit=MAX_LIMIT,
-        )  # fmt: skip
+        _, page = await permitted_page(call, selection.bucket, selection.prefix, b"/", after)
         there.update(key[behind:].decode() for key in (*(key for key, _ in page.objects), *page.prefixes))
         after = page.next
     there.discard("")  # the folder itself
@@ -144,16 +173,31 @@ async def _inverted(call: Call, selection: Selection) -> Selection:
     return selection._replace(names=(), but=tuple(sorted(there.difference(selection.names))))
 
 
-async def get_archive(call: Call, name: str) -> web.StreamResponse:
-    """Answer with a zip file of the objects that the query selects. `name`: the file name of the download."""
-    call.only("bucket", "prefix", "names", "but")
-    return await send_archive(call, _selection(call.query), name)
+@route(
+    "GET /v1/archives/{archive}", "get_archive", Action.GetObject, by_handler=True,
+    answers=[Answer(200, _ZIP, [DISPOSITION], {"application/zip": None})],
+)  # fmt: skip
+@route(
+    "HEAD /v1/archives/{archive}", "get_archive", Action.GetObject, by_handler=True, id="headArchive",
+    summary="How long the zip file is.", answers=[Answer(200, "The headers of the zip file.", [DISPOSITION])],
+)  # fmt: skip
+async def get_archive(
+    call: Call, archive: Annotated[str, about("What the file is called.")], *, bucket: str,
+    prefix: Annotated[str, about(_FOLDER)] = "",
+    names: Annotated[str, about("A selection in it, as POST /v1/archives packs it.")] = "",
+    but: Annotated[str, about("What of the folder is left out, packed in the same way.")] = "",
+) -> web.StreamResponse:  # fmt: skip
+    """A folder, or a selection, as a zip file.
+
+    Names that some disks cannot keep are changed, and listed in it. If the sender may not read one of the objects, the whole
+    request is refused."""
+    return await send_archive(call, _selection(bucket, prefix, names, but), archive)
 
 
 async def get_signed_archive(call: Call, path: str, seal: str) -> web.StreamResponse:
     """Check the signature of an archive's URL, act for the user who signed, and answer with the zip file. This is for
     browsers, which send no other credentials. `seal`: the signature; `path`: the path as it was sent."""
-    selection = _selection(call.query)
+    selection = _selection(*map(call.argument, ("bucket", "prefix", "names", "but")))
     address = path + "?" + _query(selection)
     call.act_for(await call.context.accounts.credentials.of_pass(seal, _sealed(address)))
     call.operation = "get_archive"
@@ -185,9 +229,7 @@ def _query(selection: Selection) -> str:
     return urlencode({name: value for name, value in told.items() if value}, quote_via=quote)
 
 
-def _selection(query: dict[str, str]) -> Selection:
-    """Return the selection that these parameters describe. Raises Invalid."""
-    bucket, prefix, names, but = (query.get(name, "") for name in ("bucket", "prefix", "names", "but"))
+def _selection(bucket: str, prefix: str, names: str, but: str) -> Selection:
     if not bucket:
         raise Invalid("name the bucket, as in ?bucket=photos&prefix=2026/", code="InvalidArgument")
     return Selection(bucket, prefix.encode(), _unpacked(names), _unpacked(but))
@@ -223,20 +265,22 @@ def _unpacked(packed: str) -> tuple[str, ...]:
 @contextlib.asynccontextmanager
 async def _planned(
     call: Call, selection: Selection, *, guest: bool = False
-) -> AsyncIterator[tuple[list[ArchivedObject], Plan]]:
-    """Yield the selected objects, each once, and the plan of their archive. Their names count towards the peer's limit
-    (`context.ArchiveNames`), in steps of MAX_LIMIT, until the block ends. `guest`: the sender has only a share link.
-
-    Raises Denied; NotFound if there is no object, or a named one is missing; Invalid for more than NAMES_MOST objects;
-    Unavailable, also if the peer's limit is reached.
-    """
+) -> AsyncIterator[tuple[Permit, list[ArchivedObject], Plan]]:
+    """Yield a permit for the bucket, the selected objects, each once, and the plan of their archive. Their names count
+    towards the peer's limit (`context.ArchiveNames`), in steps of MAX_LIMIT, until the block ends. `guest`: the sender has
+    only a share link."""
+    bucket = selection.bucket
     for key in selection.keys:
-        call.principal.need(READ, selection.bucket, key)
+        if selection.is_folder(key):
+            permit = await call.need(Action.ListBucket, bucket, does=Does(prefix=key))
+        else:
+            permit = await call.need(Action.GetObject, bucket, key)
     found: dict[bytes, ArchivedObject] = {}
     room, held = call.context.archived, 0
     try:
-        async with contextlib.aclosing(_stored(call, selection)) as every:
-            async for one in every:
+        async with contextlib.aclosing(_stored(call, permit, selection)) as every:
+            async for key, head in every:
+                await _need_object(call, permit, bucket, key, head)
                 if len(found) == NAMES_MOST:
                     raise Invalid(
                         f"an archive has at most {NAMES_MOST:,} files; select fewer, or use `atoll get -r`",
@@ -245,13 +289,20 @@ async def _planned(
                 if len(found) == held:
                     room.take(MAX_LIMIT, guest=guest)
                     held += MAX_LIMIT
-                found[one.key] = one
+                version = None if head.is_null else head.version
+                found[key] = ArchivedObject(key, head.size, head.modified_us, head.etag, version)
         if not found:
             raise NotFound("there is no file in this folder", code="NoSuchKey")
         stored = list(found.values())
-        yield stored, await asyncio.to_thread(_plan, stored, len(selection.folder))
+        yield permit, stored, await asyncio.to_thread(_plan, stored, len(selection.folder))
     finally:
         room.give(held, guest=guest)
+
+
+async def _need_object(call: Call, permit: Permit, bucket: str, key: bytes, head: Head) -> None:
+    """Raise Denied unless the sender may read this object (ARCHIVE-4). A permit for each would keep all heads in memory."""
+    if not await permit.allows(Action.GetObject, key, head):
+        await call.need(Action.GetObject, bucket, key, does=Does(head=head))
 
 
 def _plan(stored: list[ArchivedObject], behind: int) -> Plan:
@@ -269,52 +320,49 @@ def _name(one: ArchivedObject, behind: int) -> str:
     )  # else it would be unpacked as a folder
 
 
-async def _stored(call: Call, selection: Selection) -> AsyncGenerator[ArchivedObject]:
-    """Yield the objects of a selection; overlapping names yield an object twice. An empty object that stands for a
-    folder is left out if the folder is the selection's own, or has other objects. Raises NotFound if an object that is
-    named singly is missing."""
-    single, but = [], frozenset(selection.but)
-    for key in selection.keys:
-        if selection.names and not key.endswith(b"/"):
-            single.append(key)
-            continue
-        async for one in _objects_below(call, selection.bucket, key):
-            name, slash, _ = one.key[len(selection.prefix) :].decode().partition("/")
-            if name + slash not in but and (one.size or one.key != selection.folder):
-                yield one
-    objects = call.context.objects
-    finds = (partial(objects.find, selection.bucket, key, inline=False) for key in single)
+async def _stored(call: Call, permit: Permit, selection: Selection) -> AsyncGenerator[tuple[bytes, Head]]:
+    """Yield the objects of a selection; overlapping names yield an object twice. An empty object that stands for the
+    selection's own folder is left out. Raises NotFound if an object that is named singly is missing."""
+    but = frozenset(selection.but)
+    for folder in filter(selection.is_folder, selection.keys):
+        async for key, head in _objects_below(call, permit, selection.bucket, folder):
+            name, slash, _ = key[len(selection.prefix) :].decode().partition("/")
+            if name + slash not in but and (head.size or key != selection.folder):
+                yield key, head
+    single = filterfalse(selection.is_folder, selection.keys)
+    finds = (partial(permit.objects.find, selection.bucket, key, inline=False) for key in single)
     async with contextlib.aclosing(_find_ahead(finds)) as heads:
         async for found in heads:
-            yield _note(found.key, found.head)
+            yield found.key, found.head
 
 
-async def _objects_below(call: Call, bucket: str, prefix: bytes) -> AsyncGenerator[ArchivedObject]:
+async def _objects_below(
+    call: Call, permit: Permit, bucket: str, prefix: bytes
+) -> AsyncGenerator[tuple[bytes, Head]]:
     """All objects below a prefix. An empty object that stands for a folder is left out if the folder has other objects."""
-    folder: ArchivedObject | None = None
+    folder: tuple[bytes, Head] | None = None
     after: bytes | None = b""
     while after is not None:
         page = await list_objects(
-            call.context.objects, call.context.replica, bucket,
-            prefix=prefix, delimiter=b"", after=after, limit=MAX_LIMIT,
-        )  # fmt: skip
+            permit.objects,
+            call.context.replica,
+            bucket,
+            prefix=prefix,
+            delimiter=b"",
+            after=after,
+            limit=MAX_LIMIT,
+        )
         for key, head in page.objects:
-            if folder is not None and not key.startswith(folder.key):
+            if folder is not None and not key.startswith(folder[0]):
                 yield folder
             folder = None
-            one = _note(key, head)
             if key.endswith(b"/") and not head.size:
-                folder = one
+                folder = key, head
             else:
-                yield one
+                yield key, head
         after = page.next
     if folder is not None:
         yield folder
-
-
-def _note(key: bytes, head: Head) -> ArchivedObject:
-    """What an archive needs of an object's head."""
-    return ArchivedObject(key, head.size, head.modified_us, head.etag, None if head.is_null else head.version)
 
 
 async def _find_ahead(finds: Iterator[Callable[[], Awaitable[Found]]]) -> AsyncGenerator[Found]:
@@ -337,15 +385,15 @@ async def _find_ahead(finds: Iterator[Callable[[], Awaitable[Found]]]) -> AsyncG
 
 
 async def send_archive(
-    call: Call, selection: Selection, name: str, permit: Permit | None = None
+    call: Call, selection: Selection, name: str, count: Callable[[], Awaitable[None]] | None = None
 ) -> web.StreamResponse:
     """Answer with the archive as a download with the file name `name`; for HEAD with its headers.
 
-    `permit` is for share links. It is called before the first byte, except for HEAD, and can refuse with an error. With
+    `count` is for share links. It is called before the first byte, except for HEAD, and can refuse with an error. With
     it, the archive counts towards the limit for guests. An error after the first byte aborts the connection
     (ARCHIVE-3).
     """
-    async with _planned(call, selection, guest=permit is not None) as (stored, planned):
+    async with _planned(call, selection, guest=count is not None) as (permit, stored, planned):
         headers = {
             "Content-Type": "application/zip",
             "Content-Disposition": disposition("attachment", name) or "attachment",
@@ -356,11 +404,11 @@ async def send_archive(
         }
         if call.method == "HEAD":
             return web.Response(headers=headers)
-        finds = (partial(_unchanged, call, selection.bucket, one) for one in stored)
+        finds = (partial(_unchanged, call, permit, selection.bucket, one) for one in stored)
         async with contextlib.aclosing(_find_ahead(finds)) as heads:
             first = await anext(heads)
-            if permit is not None:
-                await permit()
+            if count is not None:
+                await count()
             sending = _Sending(call, headers)
             try:
                 await sending.begin()
@@ -378,10 +426,11 @@ async def send_archive(
                 sending.transfer.done()
 
 
-async def _unchanged(call: Call, bucket: str, one: ArchivedObject) -> Found:
+async def _unchanged(call: Call, permit: Permit, bucket: str, one: ArchivedObject) -> Found:
     """Look up the planned version of the object again, and return it. Raises NotFound if it is gone, and Unavailable
     (ObjectReplaced) if its size or ETag has changed since the archive was planned (ARCHIVE-3)."""
-    found = await call.context.objects.find(bucket, one.key, version=one.version)
+    found = await permit.objects.find(bucket, one.key, version=one.version)
+    await _need_object(call, permit, bucket, one.key, found.head)
     if (found.head.size, found.head.etag) != (one.size, one.etag):
         raise Unavailable(
             f"{one.key[:80].decode('utf-8', 'replace')!r} was replaced while the archive was being sent; download it again",

@@ -2,60 +2,111 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Final
 
-from aiohttp import web
+from msgspec import UNSET, Meta, Struct, UnsetType
 
-from peer.accounts.principal import WRITE
-from peer.api.arguments import Fields, read_json
+from peer.access.actions import Action
+from peer.access.gate import forbidden
 from peer.api.context import Call
+from peer.api.declare import OPERATION, route
 from peer.api.errors import error_fields, member_names
 from peer.api.objects import operation_of
-from peer.errors import AtollError, Invalid
+from peer.base.shapes import about
+from peer.errors import AtollError
 from peer.http.conditions import parse_etags
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion
 from peer.objects.names import check_key
+from peer.objects.store import Deleted
 
-KEYS_MOST = 1000
-JSON_BYTES = 8 << 20
+KEYS_MOST: Final = 1000
+JSON_BYTES: Final = 8 << 20
 """Enough for KEYS_MOST keys of full length, escaped."""
+_FORMS: Final = [
+    {"required": names, "properties": {name: {} for name in names}}
+    for names in (["key", "existed", "version", "marker"], ["key", "error"])
+]
+"""The fields that a result has together. msgspec describes no union of records without a tag."""
 
 
-async def delete_objects(call: Call, bucket: str) -> web.StreamResponse:
-    """Delete the objects or versions that the JSON body lists under `objects`, at most 1,000. In a bucket that keeps
-    versions, an entry without `version` adds a delete marker.
+class UnwantedObject(Struct):
+    key: str
+    version: str | None = None
+    """Remove this version for good. Without it the current object is deleted."""
+    if_match: str | None = None
+    """Only if the object has this ETag, or one of these, as in If-Match."""
 
-    The status is 200 even if some could not be deleted: the answer has a result for each. If an entry is malformed, or
-    the sender may not write its key, the whole request is refused and nothing is deleted.
-    """
-    call.only()
+
+class UnwantedObjects(Struct):
+    objects: Annotated[list[UnwantedObject], Meta(min_length=1, max_length=KEYS_MOST)]
+
+
+class DeletionError(Struct):
+    code: str
+    message: str
+    retry: bool
+
+
+class DeletionResult(Struct):
+    key: str
+    existed: bool | UnsetType = UNSET
+    """Whether there was such an object."""
+    version: str | UnsetType | None = UNSET
+    """The delete marker that hides the object now, or the version that was removed."""
+    marker: bool | UnsetType = UNSET
+    """Whether version is a delete marker."""
+    error: DeletionError | UnsetType = UNSET
+
+
+class DeletionResults(Struct):
+    """What became of each object."""
+
+    results: Annotated[list[DeletionResult], about(allOf=[{"items": {"anyOf": _FORMS}}])]
+
+
+@route(
+    "POST /v1/buckets/{bucket}/delete", "delete_objects", Action.DeleteObject, by_handler=True, most=JSON_BYTES,
+    headers=[OPERATION],
+)  # fmt: skip
+async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> DeletionResults:
+    """Delete up to 1,000 objects.
+
+    There is a result for each, in the order of the request. The status is 200 also if some could not be deleted, or the
+    bucket's policy denies it. An object that does not exist counts as deleted. While no majority answers, the rest is not
+    tried. A malformed entry, or one outside the grants of the access key, refuses the whole request."""
     operation = operation_of(call.request.headers)
-    asked = Fields(await read_json(call, JSON_BYTES), "the body")
-    entries = asked.objects("objects", KEYS_MOST)
-    asked.end()
-    if entries is None:
-        raise Invalid('name the objects to delete, as in {"objects": [{"key": "a"}]}', code="InvalidArgument")
-    unwanted = [_unwanted(entry) for entry in entries]
+    unwanted = [_deletion(one) for one in body.objects]
+    gate, sender, action = call.context.gate, call.principal, Action.DeleteObject
     for one in unwanted:
-        call.principal.need(WRITE, bucket, one.key)
-    results = await call.context.deletions.run(bucket, unwanted, operation)
-    names = member_names(call.context.replica)
-    answers = []
-    for one, result in zip(unwanted, results, strict=True):
-        answer: dict[str, Any] = {"key": one.key.decode()}
+        gate.check(sender, action, bucket, one.key)
+    await gate.find(sender, bucket, fresh=True)
+    permits = {
+        at: permit
+        for at, one in enumerate(unwanted)
+        if (permit := await gate.offer(sender, action, bucket, one.key, one.version, call))
+    }
+    done: dict[int, Deleted | AtollError] = {}
+    if permits:
+        deletions = next(iter(permits.values())).deletions
+        done.update(
+            zip(
+                permits, await deletions.run(bucket, [unwanted[at] for at in permits], operation), strict=True
+            )
+        )
+    names, results = member_names(call.context.replica), []
+    for at, one in enumerate(unwanted):
+        result = done[at] if at in done else forbidden(action, bucket, one.key)
         if isinstance(result, AtollError):
-            answer |= {"error": error_fields(result, names)}
+            results.append(
+                DeletionResult(one.key.decode(), error=DeletionError(**error_fields(result, names)))
+            )
         else:
-            answer |= {"existed": result.existed, "version": result.version, "marker": result.marker}
-        answers.append(answer)
-    return web.json_response({"results": answers})
+            results.append(DeletionResult(one.key.decode(), result.existed, result.version, result.marker))
+    return DeletionResults(results)
 
 
-def _unwanted(entry: Fields) -> Deletion:
-    """Return one entry of the body: a key to delete, perhaps one version of it, under a condition. Raises Invalid."""
-    key = check_key(entry.need("key").encode())
-    version, if_match = entry.text("version"), entry.text("if_match")
-    entry.end()
-    conditions = None if if_match is None else Conditions(parse_etags(if_match, "if_match"))
-    return Deletion(key, version, conditions)
+def _deletion(asked: UnwantedObject) -> Deletion:
+    key = check_key(asked.key.encode())
+    conditions = None if asked.if_match is None else Conditions(parse_etags(asked.if_match, "if_match"))
+    return Deletion(key, asked.version, conditions)

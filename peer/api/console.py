@@ -213,8 +213,10 @@ async def signed(call: Call, path: str) -> web.StreamResponse:
     address = _address(path if rest else path + _in_path(key), call.query.get("version"))
     call.act_for(await call.context.accounts.credentials.of_pass(seal, address))
     call.operation = "head_object" if call.method == "HEAD" else "get_object"
-    bucket = decode_name(name)
-    found = await call.context.objects.find(bucket, key, inline=False, version=call.query.get("version"))
+    bucket, version = decode_name(name), call.query.get("version")
+    call.permit = await call.need(Action.GetObject, bucket, key, version)
+    call.only("version")
+    found = await call.objects.find(bucket, key, inline=False, version=version)
     kind = found.head.content_type
     is_plain = kind.partition(";")[0].strip().lower() == "text/plain"
     # Any other text could be a page with scripts. Browsers save what they are not told to show.
@@ -224,7 +226,7 @@ async def signed(call: Call, path: str) -> web.StreamResponse:
         "Content-Disposition": disposition or "attachment",
         "Cache-Control": "private, no-cache",
     }
-    return await get_object(call, bucket, key)
+    return await get_object(call, bucket, key, version=version)
 
 
 class ObjectToSign(Struct):

@@ -2,102 +2,143 @@
 
 from __future__ import annotations
 
-from aiohttp import web
+from typing import Any, Final
+
+from msgspec import Struct
 from multidict import CIMultiDict
 
-from peer.accounts.principal import READ, WRITE
-from peer.api.arguments import Fields, read_json
+from peer.access.actions import Action
+from peer.access.facts import Does
+from peer.access.gate import Permit
 from peer.api.context import Call
-from peer.api.objects import DEFAULT_TYPE, METADATA_PREFIX, operation_of
+from peer.api.declare import OPERATION, Answer, Reply, route
+from peer.api.headers import CONDITIONS, DEFAULT_TYPE, ETAG, METADATA_PREFIX
+from peer.api.objects import DURABLE, Stored, operation_of
 from peer.errors import Invalid, NotFound
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.headers import content_type_of, metadata_of
 from peer.objects.conditions import Conditions
-from peer.objects.copies import Changes, Moved
+from peer.objects.copies import Changes
 from peer.objects.heads import Found, Head
 from peer.objects.metadata import HEADERS, RESERVED, split
 from peer.objects.names import check_key
 from peer.objects.tags import check_tags
 
+_BOTH: Final[dict[str, Any]] = {
+    "by_handler": True,
+    "headers": [*CONDITIONS, OPERATION],
+    "answers": [Answer(200, DURABLE, [ETAG])],
+    "errors": [409, 412],
+}
 
-async def copy_object(call: Call, bucket: str) -> web.StreamResponse:
-    """Copy an object of this bucket, or one of its versions, to the bucket and key that the body names. The body can
-    replace the content type, tags, stored headers and metadata. Conditions in the request's headers apply to the
-    target."""
-    call.only()
-    asked = Fields(await read_json(call), "the body")
-    source, version, to_bucket, to_key = _names(asked, bucket)
-    call.principal.need(READ, bucket, source)
-    call.principal.need(WRITE, to_bucket, to_key)
-    content_type, tags = asked.text("content_type"), asked.texts("tags")
-    if tags is not None:
-        tags = check_tags(tags) or {}
-    described, own = asked.texts("headers"), asked.texts("metadata")
-    found = await _found(call, bucket, source, asked, version)
-    metadata = None if described is None and own is None else _metadata(found.head, described, own)
-    if content_type is not None:
-        content_type = content_type_of({"Content-Type": content_type}, DEFAULT_TYPE)
-    changes = Changes(content_type, metadata, tags)
-    headers = call.request.headers
-    head = await call.context.objects.copies.copy(
-        found,
-        to_bucket,
-        to_key,
-        changes,
-        conditions=write_conditions(headers),
-        operation=operation_of(headers),
+
+class Move(Struct):
+    key: str
+    """The object in this bucket."""
+    to_bucket: str | None = None
+    """This bucket if it is missing."""
+    to_key: str | None = None
+    """The same key if it is missing."""
+    if_match: str | None = None
+    """Only if the source has this ETag, or one of these, as in If-Match."""
+
+
+class Copy(Move):
+    version: str | None = None
+    """Copy this version. Without it the current object is copied."""
+    content_type: str | None = None
+    headers: dict[str, str] | None = None
+    """Cache-Control, Content-Disposition, Content-Encoding, Content-Language and Expires of the copy."""
+    metadata: dict[str, str] | None = None
+    """User metadata of the copy."""
+    tags: dict[str, str] | None = None
+    """Tags of the copy."""
+
+
+class Copied(Stored):
+    bucket: str
+    version: str
+    """The id of the new version; null if the bucket keeps none."""
+
+
+class Moved(Copied):
+    removed: bool
+    """Whether the source is gone. It stays if it was replaced or changed meanwhile."""
+
+
+@route("POST /v1/buckets/{bucket}/copy", "copy_object", Action.PutObject, **_BOTH)
+async def copy_object(call: Call, bucket: str, body: Copy) -> Reply[Copied]:
+    """Copy an object of this bucket.
+
+    No bytes move. The conditions in the headers are about the target. What is not given stays as the source has it."""
+    key, to_bucket, to_key = _names(body, bucket)
+    tags = None if body.tags is None else check_tags(body.tags) or {}
+    describes = body.headers is not None or body.metadata is not None
+    does = Does(source=(bucket, key), replaces_metadata=describes or body.content_type is not None)
+    source = await call.need(Action.GetObject, bucket, key, body.version)
+    await call.need(Action.PutObject, to_bucket, to_key, does=does._replace(tags_later=True))
+    found = await _found(source, bucket, key, body.version, body.if_match)
+    metadata = _metadata(found.head, body.headers, body.metadata) if describes else None
+    kind = (
+        None
+        if body.content_type is None
+        else content_type_of({"Content-Type": body.content_type}, DEFAULT_TYPE)
     )
-    return web.json_response(_copy_fields(to_bucket, to_key, head), headers={"ETag": f'"{head.etag}"'})
-
-
-async def move_object(call: Call, bucket: str) -> web.StreamResponse:
-    """Copy an object of this bucket, then delete it here unless it has changed since. In a bucket that keeps versions,
-    the deletion adds a delete marker. Conditions in the headers apply to the target.
-
-    A retry with the same operation id succeeds although the source is gone, if the target exists and still remembers
-    that id (`Copies.made_by`).
-    """
-    call.only()
-    asked = Fields(await read_json(call), "the body")
-    source, _, to_bucket, to_key = _names(asked, bucket, versions=False)
-    call.principal.need(READ, bucket, source)
-    call.principal.need(WRITE, bucket, source)
-    call.principal.need(WRITE, to_bucket, to_key)
+    stored_tags = found.head.tags or {} if tags is None else tags
+    target = await call.need(Action.PutObject, to_bucket, to_key, does=does._replace(tags=stored_tags))
     headers = call.request.headers
-    operation, copies = operation_of(headers), call.context.objects.copies
+    head = await target.objects.copies.copy(
+        found, to_bucket, to_key, Changes(kind, metadata, tags), conditions=write_conditions(headers),
+        operation=operation_of(headers),
+    )  # fmt: skip
+    copied = Copied(to_key.decode(), head.size, head.etag, to_bucket, head.version)
+    return Reply(copied, headers={"ETag": f'"{head.etag}"'})
+
+
+@route("POST /v1/buckets/{bucket}/move", "copy_object", Action.PutObject, **_BOTH)
+async def move_object(call: Call, bucket: str, body: Move) -> Reply[Moved]:
+    """Give an object of this bucket another name.
+
+    The object is copied, then deleted here if it is still the one that was copied. If that is interrupted, both are
+    there. The conditions in the headers are about the target. A retry with the same X-Atoll-Operation succeeds although
+    the source is gone."""
+    key, to_bucket, to_key = _names(body, bucket)
+    does = Does(source=(bucket, key))
+    source = await call.need(Action.GetObject, bucket, key)
+    await call.need(Action.DeleteObject, bucket, key)
+    target = await call.need(Action.PutObject, to_bucket, to_key, does=does._replace(tags_later=True))
+    headers = call.request.headers
+    operation = operation_of(headers)
     try:
-        found = await _found(call, bucket, source, asked, None)
+        found = await _found(source, bucket, key, None, body.if_match)
     except NotFound:
-        head = await copies.made_by(to_bucket, to_key, operation)
-        if head is None:
+        made = await target.objects.copies.made_by(to_bucket, to_key, operation)
+        if made is None:
             raise
-        moved = Moved(head, True)
+        head, removed = made, True
     else:
-        moved = await copies.move(
+        target = await call.need(
+            Action.PutObject, to_bucket, to_key, does=does._replace(tags=found.head.tags or {})
+        )
+        head, removed = await target.objects.copies.move(
             found, to_bucket, to_key, conditions=write_conditions(headers), operation=operation
         )
-    answer = _copy_fields(to_bucket, to_key, moved.head) | {"removed": moved.removed}
-    return web.json_response(answer, headers={"ETag": f'"{moved.head.etag}"'})
+    moved = Moved(to_key.decode(), head.size, head.etag, to_bucket, head.version, removed)
+    return Reply(moved, headers={"ETag": f'"{head.etag}"'})
 
 
-def _names(asked: Fields, bucket: str, *, versions: bool = True) -> tuple[bytes, str | None, str, bytes]:
-    """Read (source key, source version, target bucket, target key) from the body. The target's bucket or key defaults
-    to the source's; Invalid is raised if both are missing. Without `versions`, no version is read."""
-    key = check_key(asked.need("key").encode())
-    version = asked.text("version") if versions else None
-    to_bucket, to_key = asked.text("to_bucket"), asked.text("to_key")
-    if to_bucket is None and to_key is None:
+def _names(asked: Move, bucket: str) -> tuple[bytes, str, bytes]:
+    """The source's key, and the target's bucket and key."""
+    key = check_key(asked.key.encode())
+    if asked.to_bucket is None and asked.to_key is None:
         raise Invalid("give the target: to_key, to_bucket or both", code="InvalidArgument")
-    return key, version, to_bucket or bucket, key if to_key is None else check_key(to_key.encode())
+    return key, asked.to_bucket or bucket, key if asked.to_key is None else check_key(asked.to_key.encode())
 
 
-async def _found(call: Call, bucket: str, key: bytes, asked: Fields, version: str | None) -> Found:
-    """Look up the source of a copy. Call it after all fields of `asked` except `if_match` were read: any other that is
-    left raises Invalid. Raises NotFound, and Conflict if the source's ETag does not match `if_match`."""
-    if_match = asked.text("if_match")
-    asked.end()
+async def _found(permit: Permit, bucket: str, key: bytes, version: str | None, if_match: str | None) -> Found:
+    """Look up the source. Raises Conflict if its ETag does not match."""
     wanted = None if if_match is None else Conditions(parse_etags(if_match, "if_match"))
-    found = await call.context.objects.find(bucket, key, version=version)
+    found = await permit.objects.find(bucket, key, version=version)
     if wanted is not None and (refusal := wanted.refusal(found.head)):
         raise refusal
     return found
@@ -127,14 +168,3 @@ def _kept(headers: CIMultiDict[str], own: dict[str, str]) -> dict[str, str]:
     for name, value in own.items():
         headers.add(METADATA_PREFIX + name, value)
     return metadata_of(headers, METADATA_PREFIX) or {}
-
-
-def _copy_fields(bucket: str, key: bytes, head: Head) -> dict[str, object]:
-    """The JSON that describes the new object in the answer to a copy or a move."""
-    return {
-        "bucket": bucket,
-        "key": key.decode(),
-        "size": head.size,
-        "etag": head.etag,
-        "version": head.version,
-    }

@@ -8,14 +8,18 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any, Final
+from typing import Annotated, Final
 
-from aiohttp import web
 from aiohttp.multipart import BodyPartReader, MultipartReader
+from msgspec import UNSET, Struct, UnsetType
 
-from peer.accounts.principal import WRITE
+from peer.access.actions import Action
+from peer.access.gate import Permit
 from peer.api.context import Call
-from peer.api.objects import DEFAULT_TYPE, operation_of
+from peer.api.declare import OPERATION, Header, Raw, route
+from peer.api.headers import DEFAULT_TYPE
+from peer.api.objects import Stored, operation_of
+from peer.base.shapes import about
 from peer.errors import AtollError, Conflict, Invalid
 from peer.http.bodies import BODY_ERRORS, Body
 from peer.http.conditions import write_conditions
@@ -28,17 +32,32 @@ ONLY_NEW: Final = Conditions(if_none_match=frozenset("*"))
 SMALL: Final = 64 << 10
 """A file up to this size is read completely before it is stored."""
 AT_ONCE: Final = 8
+_FILES: Final = {"type": "array", "items": {"type": "string", "format": "binary"}}
+_FORM: Final = {
+    "multipart/form-data": {"type": "object", "properties": {"file": _FILES}, "required": ["file"]}
+}
 
 
-async def upload_form(call: Call, bucket: str) -> web.StreamResponse:
-    """Store the files of a form (multipart/form-data). Each `file` field with a file name becomes an object. Its key is
-    the parameter `prefix`, followed by that name without leading slashes.
+class StoredFiles(Struct):
+    """The files that were stored, in the form's order."""
 
-    Small files are stored several at a time. If one fails, the error names up to ten that are stored nevertheless. With
-    If-None-Match: *, files whose keys exist are left out and listed in the answer. If all of them exist, the status is
-    412.
-    """
-    call.only("prefix")
+    objects: list[Stored]
+    taken: list[str] | UnsetType = UNSET
+    """With If-None-Match: the keys that exist already. Nothing was stored under them."""
+
+
+@route(
+    "POST /v1/buckets/{bucket}/upload", "upload_form", Action.PutObject, by_handler=True, raw=Raw("The form.", _FORM),
+    headers=[Header("If-None-Match", "Only *: replace no object.", r"^\*$"), OPERATION], errors=[409, 412],
+)  # fmt: skip
+async def upload_form(
+    call: Call, bucket: str, *, prefix: Annotated[str, about("Put before each file name.")] = ""
+) -> StoredFiles:
+    """Store the files of a form, as curl -F file=@NAME sends them.
+
+    Each field named file is stored under its file name; other fields are skipped. A field may have a Content-Digest of its
+    own. An error names the files that are stored all the same. With If-None-Match: *, files whose names are taken are left
+    out; if all are, that is 412."""
     request = call.request
     if not request.headers.get("Content-Type", "").lower().startswith("multipart/form-data"):
         raise Invalid(
@@ -48,14 +67,15 @@ async def upload_form(call: Call, bucket: str) -> web.StreamResponse:
     if conditions not in (None, ONLY_NEW):
         raise Invalid("the only condition for a form is If-None-Match: *", code="InvalidArgument")
     operation = operation_of(request.headers)
-    await call.context.objects.buckets.find(bucket)
+    await call.context.gate.find(call.principal, bucket)
     body = Body(request, call.context.transfers)
     body.ask()
-    filing = FormFiles(call, bucket, conditions, operation)
+    filing = FormFiles(bucket, conditions, operation)
     try:
         async with filing:
-            async for part, key in _files(call, bucket, body):
-                await filing.take(key, FormPart(part, body, request.content), part.headers)
+            async for part, key in _files(call, prefix, body):
+                permit = await call.need(Action.PutObject, bucket, key)
+                await filing.take(permit, key, FormPart(part, body, request.content), part.headers)
     except (ValueError, AssertionError, *BODY_ERRORS) as error:
         raise Invalid(
             f"the form is malformed or was cut off: {error}{_stored_before(filing.stored)}",
@@ -76,14 +96,12 @@ async def upload_form(call: Call, bucket: str) -> web.StreamResponse:
             "the form has no `file` field with a file name; send one as curl -F file=@NAME does",
             code="InvalidArgument",
         )
-    return web.json_response({"objects": stored} | ({"taken": taken} if taken else {}))
+    return StoredFiles(stored, taken or UNSET)
 
 
-async def _files(call: Call, bucket: str, body: Body) -> AsyncIterator[tuple[BodyPartReader, bytes]]:
-    """Yield the `file` fields of a form that have a file name, each with its key; skip other fields. Raises Invalid,
-    and Denied at a key that the sender may not write."""
+async def _files(call: Call, prefix: str, body: Body) -> AsyncIterator[tuple[BodyPartReader, bytes]]:
+    """Yield the `file` fields of a form that have a file name, each with its key; skip other fields."""
     reader = MultipartReader(call.request.headers, call.request.content)
-    prefix = call.argument("prefix")
     fields = 0
     while True:
         body.waits()
@@ -101,29 +119,26 @@ async def _files(call: Call, bucket: str, body: Body) -> AsyncIterator[tuple[Bod
             continue
         if part.headers.get("Content-Transfer-Encoding", "binary").lower() not in ("binary", "8bit", "7bit"):
             raise Invalid("send fields without Content-Transfer-Encoding", code="InvalidArgument")
-        key = (prefix + filename.lstrip("/")).encode("utf-8", "surrogateescape")
-        call.principal.need(WRITE, bucket, key)
-        yield part, key
+        yield part, (prefix + filename.lstrip("/")).encode("utf-8", "surrogateescape")
 
 
 class FormFiles:
     """Stores the files of one form. Each waits for the disks of several peers, so small files are read completely, and up
     to AT_ONCE of them are stored at the same time."""
 
-    def __init__(self, call: Call, bucket: str, conditions: Conditions | None, operation: bytes) -> None:
+    def __init__(self, bucket: str, conditions: Conditions | None, operation: bytes) -> None:
         """`conditions` apply to each file. `operation`: the form's id, from which each file gets its own; b"" for none."""
-        self._call = call
         self._bucket = bucket
         self._conditions = conditions
         self._operation = operation
         self._seen: Counter[bytes] = Counter()
         self._under_way: dict[bytes, asyncio.Task[None]] = {}
-        self._results: dict[int, dict[str, Any] | str] = {}
+        self._results: dict[int, Stored | str] = {}
         """Results by the position of the files in the form: the object, or only its key if it existed already."""
         self._error: BaseException | None = None
 
     @property
-    def stored(self) -> list[dict[str, Any]]:
+    def stored(self) -> list[Stored]:
         """Key, size and ETag of the files stored so far, in the order of the form."""
         return [told for _, told in sorted(self._results.items()) if not isinstance(told, str)]
 
@@ -132,7 +147,7 @@ class FormFiles:
         """The keys of the files that were left out because they existed already, in the order of the form."""
         return [told for _, told in sorted(self._results.items()) if isinstance(told, str)]
 
-    async def take(self, key: bytes, source: FormPart, headers: Mapping[str, str]) -> None:
+    async def take(self, permit: Permit, key: bytes, source: FormPart, headers: Mapping[str, str]) -> None:
         """Store the next file. One of up to SMALL bytes is only read here, and stored in the background. Its error is
         raised by a later `take`, or by `__aexit__`. Waits while AT_ONCE files, or one with this key, are being
         stored."""
@@ -147,7 +162,7 @@ class FormFiles:
             await asyncio.wait(self._under_way.values(), return_when=asyncio.FIRST_COMPLETED)
         if self._error is not None:
             raise self._error
-        storing = self._store(number, key, start, start.size if whole else None, kind, time)
+        storing = self._store(permit, number, key, start, start.size if whole else None, kind, time)
         if not whole:
             return await storing
         task = self._under_way[key] = asyncio.create_task(storing)
@@ -155,14 +170,14 @@ class FormFiles:
         return None
 
     async def _store(
-        self, number: int, key: bytes, body: ReadAhead, size: int | None, kind: str, time: int
+        self, permit: Permit, number: int, key: bytes, body: ReadAhead, size: int | None, kind: str, time: int
     ) -> None:
         """Store one file, and note it as `stored`, or as `taken` if the condition fails. `number`: its position in the
         form. `size`: None if unknown. `kind`: its content type. `time`: 1 for the form's first file with this key, 2
         for the second, and so on."""
         operation = self._operation and _operation(self._operation, time, key)
         try:
-            head = await self._call.context.objects.put(
+            head = await permit.objects.put(
                 self._bucket, key, body, size=size, content_type=kind, conditions=self._conditions,
                 operation=operation,
             )  # fmt: skip
@@ -171,7 +186,7 @@ class FormFiles:
                 raise
             self._results[number] = key.decode()
         else:
-            self._results[number] = {"key": key.decode(), "size": head.size, "etag": head.etag}
+            self._results[number] = Stored(key.decode(), head.size, head.etag)
 
     def _done(self, key: bytes, task: asyncio.Task[None]) -> None:
         """Remove a finished task from those under way, and keep its error if it is the first one."""
@@ -234,10 +249,10 @@ def _operation(form: bytes, time: int, key: bytes) -> bytes:
     return hashlib.sha256(form + time.to_bytes(4, "big") + key).digest()[: len(form)]
 
 
-def _stored_before(stored: list[dict[str, Any]]) -> str:
+def _stored_before(stored: list[Stored]) -> str:
     """The end of an error's message: the first ten files of the form that are stored nevertheless and how many more, or
     that none is."""
     if not stored:
         return "; nothing was stored"
-    keys = ", ".join(repr(entry["key"]) for entry in stored[:10])
+    keys = ", ".join(repr(entry.key) for entry in stored[:10])
     return f"; stored before it: {keys}" + (f" and {len(stored) - 10} more" if len(stored) > 10 else "")

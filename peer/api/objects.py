@@ -2,16 +2,38 @@
 
 from __future__ import annotations
 
-import json
 import re
-from typing import Any
+from typing import Annotated, Any, Final, TypeAlias
 
 from aiohttp import web
+from msgspec import UNSET, Meta, Struct, UnsetType
 
-from peer.api.arguments import truth
+from peer.access.actions import Action
+from peer.access.facts import PLAIN, Does
+from peer.access.gate import Permit
 from peer.api.context import Call
-from peer.api.tags import tags_header, tags_of
-from peer.api.versions import deletion_headers, version_header
+from peer.api.declare import JSON, OPERATION, Answer, Header, Raw, Reply, route
+from peer.api.headers import (
+    CACHING,
+    CONDITIONS,
+    CUT,
+    DEFAULT_TYPE,
+    DIGESTS,
+    ETAG,
+    METADATA_PREFIX,
+    OF_GET,
+    OF_HEAD,
+    RANGE,
+    RANGES,
+    STORED,
+    TAGS,
+    VALIDATORS,
+    VERSION,
+    tags_header,
+    tags_of,
+    version_header,
+)
+from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
 from peer.errors import Invalid
 from peer.http.bodies import Body
@@ -20,28 +42,79 @@ from peer.http.digests import md5_in, sha256_in
 from peer.http.dispositions import disposition_of
 from peer.http.headers import UNTRUSTED, content_type_of, metadata_of, object_headers
 from peer.http.sending import answer_object
-from peer.http.urls import parse_int
-from peer.objects.heads import Head
-from peer.objects.listing import list_objects
+from peer.objects import listing
 from peer.objects.metadata import split
 from peer.objects.pages import MAX_LIMIT
 
-DEFAULT_TYPE = "application/octet-stream"
-METADATA_PREFIX = "x-atoll-meta-"
-OPERATION = "X-Atoll-Operation"
-CUT = "x-atoll-cut"
-"""A header and an optional field of heads: the rule by which a client has cut an object into parts. With the rule,
-clients can compute the ETag from the bytes. Peers store it, but do not use it."""
-_quoted = json.JSONEncoder().encode
-"""Text as `json.dumps` writes it, in a third of the time."""
-_CUT = re.compile(r"[0-9a-z]{1,16}")
-_OPERATION = re.compile(r"[0-9a-fA-F]{16}")
+OBJECT: Final = "/v1/buckets/{bucket}/objects/{key}"
+DURABLE: Final = "Stored, durable on a majority of its owners."
+BYTES: Final = {"*/*": {"description": "The bytes, under the Content-Type they were stored with."}}
+_SENT: Final = (*VALIDATORS, RANGES, *STORED, VERSION, CUT)
+_UNCHANGED: Final = Answer(304, "The client has it already.", (*VALIDATORS, *CACHING))
+_DELETED: Final = Header(
+    VERSION.name, "The delete marker that hides the object now, or the version that was removed."
+)
+_MARKER: Final = Header("x-atoll-delete-marker", f"true if {VERSION.name} is a delete marker.", "^true$")
+_OPERATION: Final = re.compile(OPERATION.pattern)
+
+ETag: TypeAlias = Annotated[str, about("Without quotes.", pattern=ETAG.pattern.replace('"', ""))]
+VersionId: TypeAlias = Annotated[
+    str | None,
+    about(
+        "A version id, or null for the one from before versions were kept. By default the current version."
+    ),
+]
+Prefix: TypeAlias = Annotated[bytes, about("Only keys that begin with this.")]
+Delimiter: TypeAlias = Annotated[
+    bytes,
+    about(
+        "Keys that contain it after the prefix are rolled up into prefixes, up to and including its first place."
+    ),
+]
+After: TypeAlias = Annotated[
+    bytes, about("Continue after this key or common prefix, as the page before says.")
+]
+Limit: TypeAlias = Annotated[
+    int, Meta(ge=0, le=MAX_LIMIT, description="The most entries and prefixes of a page.")
+]
 
 
-async def put_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Store the body as an object, if the conditions and checksums in the headers hold. An earlier object with this key
-    is lost, unless the bucket's versioning keeps it as an old version."""
-    call.only()
+class Stored(Struct):
+    key: str
+    size: Count
+    etag: ETag
+
+
+class Object(Struct, gc=False):
+    key: str
+    size: Count
+    etag: ETag
+    modified: Time
+    content_type: str
+    metadata: dict[str, str] | UnsetType = UNSET
+    """The entries of x-atoll-meta-*, if they were asked for. Empty if the bucket's policy denies reading the object."""
+    cut: str | UnsetType = UNSET
+    """As x-atoll-cut."""
+
+
+class Listing(Struct):
+    """A page of keys."""
+
+    objects: list[Object]
+    prefixes: list[str]
+    next: str | None
+    """Send it as after to go on; null at the end."""
+
+
+@route(
+    f"PUT {OBJECT}", "put_object", Action.PutObject, by_handler=True, headers=[*CONDITIONS, OPERATION, *STORED, *DIGESTS],
+    raw=Raw(f"The bytes. Content-Type is kept (256 bytes at most); by default it is {DEFAULT_TYPE}.", {"*/*": None}),
+    answers=[Answer(200, DURABLE, [ETAG, VERSION, TAGS])], errors=[409, 412, 417],
+)  # fmt: skip
+async def put_object(call: Call, bucket: str, key: bytes) -> Reply[Stored]:
+    """Store an object, replacing what is there.
+
+    The earlier object is lost, unless the bucket's versioning keeps it."""
     request = call.request
     headers = request.headers
     if "Content-Range" in headers:
@@ -50,116 +123,132 @@ async def put_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
     metadata = metadata_of(headers, METADATA_PREFIX)
     conditions = write_conditions(headers)
     operation = operation_of(headers)
-    tags = tags_of(headers)
+    tags = tags_of(headers) if TAGS.name in headers else None
+    permit = await call.need(Action.PutObject, bucket, key, None, Does(tags=tags) if tags else PLAIN)
     body = Body(request, call.context.transfers)
     try:
         body.expect(md5_in(headers), sha256_in(headers))
-        head = await call.context.objects.put(
-            bucket,
-            key,
-            body,
-            size=body.size,
-            content_type=content_type,
-            metadata=metadata,
-            conditions=conditions,
-            operation=operation,
-            tags=tags,
-        )
+        head = await permit.objects.put(
+            bucket, key, body, size=body.size, content_type=content_type, metadata=metadata, conditions=conditions,
+            operation=operation, tags=tags,
+        )  # fmt: skip
     finally:
         body.done()
-    answer = json.dumps({"key": key.decode(), "size": head.size, "etag": head.etag}).encode()
-    told = {"ETag": f'"{head.etag}"', "Content-Type": "application/json"} | version_header(head)
-    told |= tags_header(head.tags)
-    return web.Response(body=answer, headers=told)
+    told = {"ETag": f'"{head.etag}"', "Content-Type": JSON} | version_header(head) | tags_header(head.tags)
+    return Reply(Stored(key.decode(), head.size, head.etag), headers=told)
 
 
-async def get_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Answer with an object, or its `version`; for HEAD with its headers. Conditions and ranges are handled by
-    `answer_object`."""
-    call.only("version")
-    request, version = call.request, call.query.get("version")
-    found = await call.context.objects.find(bucket, key, inline=request.method == "GET", version=version)
+@route(
+    f"GET {OBJECT}", "get_object", Action.GetObject, headers=OF_GET, errors=[405, 412, 416, 500],
+    answers=[
+        Answer(200, "The whole object.", _SENT, BYTES),
+        Answer(206, "The bytes that Range asks for.", (*_SENT, RANGE), BYTES), _UNCHANGED,
+    ],
+)  # fmt: skip
+@route(
+    f"HEAD {OBJECT}", "head_object", Action.GetObject, id="headObject", summary="The headers of the whole object.",
+    headers=OF_HEAD, answers=[Answer(200, "The object's headers.", _SENT), _UNCHANGED], errors=[405, 412],
+)  # fmt: skip
+async def get_object(call: Call, bucket: str, key: bytes, *, version: VersionId = None) -> web.StreamResponse:
+    """An object, or a part of it.
+
+    Every byte is checked against its hash before it is sent. An answer that cannot be finished ends short of its
+    Content-Length."""
+    request, permit = call.request, call.permit
+    found = await permit.objects.find(bucket, key, inline=request.method == "GET", version=version)
     head = found.head
-    headers = object_headers(head, METADATA_PREFIX) | version_header(head) | tags_header(head.tags)
-    headers |= _cut_header(head) | UNTRUSTED
+    headers = object_headers(head, METADATA_PREFIX) | version_header(head) | UNTRUSTED
+    if head.tags and await permit.allows(Action.GetObjectTagging):
+        headers |= tags_header(head.tags)
+    if head.more and CUT.name in head.more:
+        headers[CUT.name] = str(head.more[CUT.name])
     if "%" in request.raw_path.rpartition("/")[2] and (made := disposition_of(key)):
         headers.setdefault("Content-Disposition", made)
     return await answer_object(call, found, headers)
 
 
-async def delete_object(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Delete an object; in a bucket that keeps versions, add a delete marker. While versioning is suspended, the marker
-    replaces the null version, which is lost. With `version`, delete that version for good."""
-    call.only("version")
-    headers, version = call.request.headers, call.query.get("version")
-    deleted = await call.context.objects.delete(
+@route(
+    f"DELETE {OBJECT}", "delete_object", Action.DeleteObject, headers=[*CONDITIONS, OPERATION],
+    answers=[Answer(204, "It is not there.", [_DELETED, _MARKER])], errors=[409, 412],
+)  # fmt: skip
+async def delete_object(call: Call, bucket: str, key: bytes, *, version: VersionId = None) -> Reply[None]:
+    """Delete an object; no error if there is none.
+
+    In a bucket that keeps versions, a delete marker hides it. While versioning is suspended, the marker replaces the null
+    version. With version, that version is removed for good."""
+    headers = call.request.headers
+    deleted = await call.objects.delete(
         bucket, key, write_conditions(headers), operation_of(headers), version
     )
-    return web.Response(status=204, headers=deletion_headers(deleted))
+    told = {} if deleted.version is None else {_DELETED.name: deleted.version}
+    return Reply(None, headers=told | ({_MARKER.name: "true"} if deleted.marker else {}))
 
 
-async def list_bucket(call: Call, bucket: str) -> web.StreamResponse:
-    """List a page of a bucket's objects, sorted by key. Keys that have the `delimiter` after the `prefix` are rolled up
-    into `prefixes`. With `metadata=true`, the objects include their user metadata."""
-    call.only("prefix", "delimiter", "after", "limit", "metadata")
-    limit = parse_int(call.argument("limit", str(MAX_LIMIT)), "limit", 0, MAX_LIMIT)
-    with_metadata = truth(call, "metadata")
-    listing = await list_objects(
-        call.context.objects,
+@route("GET /v1/buckets/{bucket}/objects", "list_objects", Action.ListBucket, by_handler=True)
+async def list_objects(
+    call: Call, bucket: str, *, prefix: Prefix = b"", delimiter: Delimiter = b"", after: After = b"",
+    limit: Limit = MAX_LIMIT, metadata: Annotated[bool, about("Each object comes with its user metadata.")] = False,
+) -> Reply[Listing]:  # fmt: skip
+    """A page of a bucket's keys, in byte order.
+
+    A page holds every key of its range that was there throughout the request, and none that was absent throughout it."""
+    permit, page = await permitted_page(call, bucket, prefix, delimiter, after, limit)
+    told = listing_of(page)
+    for entry, (key, head) in zip(told.objects, page.objects, strict=True):
+        if head.more and CUT.name in head.more:
+            entry.cut = str(head.more[CUT.name])
+        if metadata:
+            readable = permit.allows_all or await permit.allows(Action.GetObject, key, head)
+            entry.metadata = split(head.metadata)[1] if readable else {}
+    return Reply(told, headers={"Content-Type": JSON})
+
+
+async def permitted_page(
+    call: Call, bucket: str, prefix: bytes, delimiter: bytes, after: bytes, limit: int = MAX_LIMIT
+) -> tuple[Permit, listing.Listing]:
+    """Ask the gate for a listing, and return its permit and the page."""
+    permit = await call.need(
+        Action.ListBucket, bucket, does=Does(prefix=prefix, delimiter=delimiter, limit=limit)
+    )
+    return permit, await listing.list_objects(
+        permit.objects,
         call.context.replica,
         bucket,
-        prefix=call.argument("prefix").encode(),
-        delimiter=call.argument("delimiter").encode(),
-        after=call.argument("after").encode(),
+        prefix=prefix,
+        delimiter=delimiter,
+        after=after,
         limit=limit,
     )
-    rest = {
-        "prefixes": [prefix.decode("utf-8", "replace") for prefix in listing.prefixes],
-        "next": None if listing.next is None else listing.next.decode("utf-8", "replace"),
-    }
-    entries = ", ".join([_entry(key, head, with_metadata) for key, head in listing.objects])
-    answer = f'{{"objects": [{entries}], {json.dumps(rest)[1:]}'
-    return web.Response(body=answer.encode(), headers={"Content-Type": "application/json"})
 
 
-def _entry(key: bytes, head: Head, with_metadata: bool) -> str:
-    """An object on a page, as JSON. It is written without a dict for speed, because a page has a thousand objects."""
-    more = ""
-    if with_metadata:
-        more = f', "metadata": {json.dumps(split(head.metadata)[1])}'
-    if head.more and (cut := _cut_header(head)):
-        more += f', "cut": {json.dumps(cut[CUT])}'
-    return (
-        f'{{"key": {_quoted(key.decode("utf-8", "replace"))}, "size": {head.size}, "etag": {_quoted(head.etag)},'
-        f' "modified": "{iso_time(head.modified_us)}", "content_type": {_quoted(head.content_type)}{more}}}'
+def listing_of(page: listing.Listing) -> Listing:
+    """A page as an answer, without the objects' optional fields."""
+    objects = [
+        Object(
+            key.decode("utf-8", "replace"),
+            head.size,
+            head.etag,
+            iso_time(head.modified_us),
+            head.content_type,
+        )
+        for key, head in page.objects
+    ]
+    return Listing(
+        objects, [text_of(one) for one in page.prefixes], None if page.next is None else text_of(page.next)
     )
 
 
-def cut_of(headers: Any) -> dict[str, str] | None:
-    """Return {CUT: rule} for the optional fields of a head (`more`); None without the header CUT. The rule is a short
-    name for how the client has chosen the sizes of an object's parts. Raises Invalid."""
-    given = headers.get(CUT)
-    if given is None:
-        return None
-    if not _CUT.fullmatch(given):
-        raise Invalid(f"{CUT}: give 1 to 16 letters and digits", code="InvalidArgument")
-    return {CUT: given}
-
-
-def _cut_header(head: Head) -> dict[str, str]:
-    """The header CUT with the rule by which the object was cut into parts; {} if it has none."""
-    cut = (head.more or {}).get(CUT)
-    return {} if cut is None else {CUT: str(cut)}
+def text_of(key: bytes) -> str:
+    return key.decode("utf-8", "replace")
 
 
 def operation_of(headers: Any) -> bytes:
-    """Return the idempotency key of a write: 8 bytes, sent in hex in the header OPERATION, which a client chooses
-    at random and repeats in retries. b"" without the header. Raises Invalid."""
-    given = headers.get(OPERATION)
+    """The idempotency key of a write: the 8 bytes in the header OPERATION; b"" without it."""
+    given = headers.get(OPERATION.name)
     if given is None:
         return b""
     if not _OPERATION.fullmatch(given):
         raise Invalid(
-            f"{OPERATION}: give 16 hex digits, drawn at random for each write", code="InvalidArgument"
+            f"{OPERATION.name}: give 16 hex digits, drawn at random for each write", code="InvalidArgument"
         )
     return bytes.fromhex(given)

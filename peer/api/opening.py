@@ -12,18 +12,26 @@ import binascii
 import codecs
 import contextlib
 from collections.abc import Awaitable
-from typing import Any, Final
+from functools import partial
+from typing import Annotated, Final, NamedTuple, TypeAlias, TypeVar
 from urllib.parse import parse_qs
 
 from aiohttp import web
+from msgspec import Meta
 
+from peer.access.actions import Action
+from peer.access.facts import Does
+from peer.access.gate import Forbidden, Permit
 from peer.accounts.links import PasswordNeeded, no_link, used_up
 from peer.accounts.records import Grant, Link
 from peer.api.archives import Selection, send_archive
-from peer.api.arguments import read_body, truth
+from peer.api.arguments import read_body
 from peer.api.console import over_tls
 from peer.api.context import Call
-from peer.base.times import iso_time
+from peer.api.declare import JSON, Answer, Raw, Reply, route
+from peer.api.headers import CONTENT, OF_GET, OF_HEAD, RANGE, RANGES, VALIDATORS
+from peer.api.objects import BYTES, Listing, listing_of, permitted_page, text_of
+from peer.base.shapes import about
 from peer.console.headers import SECRET, STORED, link_headers
 from peer.console.linkpage import (
     TEXT,
@@ -37,15 +45,15 @@ from peer.console.linkpage import (
     password_page,
     style_hash,
 )
-from peer.errors import AtollError, NotFound, Unavailable
+from peer.errors import AtollError, Denied, NotFound, Unavailable
 from peer.http.dispositions import disposition, names_in
 from peer.http.headers import UNTRUSTED, object_headers
 from peer.http.sending import answer_object
-from peer.http.urls import parse_int
+from peer.objects import listing
 from peer.objects.heads import Found
-from peer.objects.listing import Listing, list_objects
 from peer.objects.pages import MAX_LIMIT
 
+T = TypeVar("T")
 HIDDEN = ("Expires",)
 """Headers of an object that are left out, because they say how long caches may keep it."""
 TEXT_BYTES: Final = 64 * 1024
@@ -67,24 +75,85 @@ WHY: Final = {
     ),
 }
 """Errors for people: what happened, and what to do."""
+_SENT: Final = (*VALIDATORS, RANGES, *CONTENT)
+_OPENED: Final = Answer(
+    200, "The object as an attachment, or the list of a prefix. Browsers (Accept: text/html) get pages, also for errors.",
+    _SENT, BYTES | {JSON: Listing, "text/html": None, "application/zip": None},
+)  # fmt: skip
+_PART: Final = Answer(206, "The bytes that Range asks for.", (*_SENT, RANGE), BYTES)
+_UNCHANGED: Final = Answer(304, "The client has it already.", VALIDATORS)
+_ERRORS: Final = (
+    (401, "PasswordNeeded, WrongPassword: send the link's password as that of HTTP Basic, with any name."),
+    (410, "LinkExpired. LinkUsedUp: all downloads were made."),
+    429,
+)
+_OF_READS: Final = (
+    *_ERRORS,
+    (403, "The bucket's policy denies this to the user who made the link."),
+    412,
+    500,
+)
+_FORM: Final = {"type": "object", "required": ["password"], "properties": {"password": {"type": "string"}}}
+
+Token: TypeAlias = Annotated[str, about("The secret in the link's address.")]
+Below: TypeAlias = Annotated[
+    bytes,
+    about("The key without the shared prefix's folder: with the prefix `a/b`, `bc` means the key `a/bc`."),
+]
+Opened: TypeAlias = web.StreamResponse | Reply[Listing]
 
 
-async def open_link(call: Call, token: str, name: bytes) -> web.StreamResponse:
-    """Answer with what a link opens; a browser gets errors as a page (`_for_people`).
+class _Wanted(NamedTuple):
+    """The query of `open_link`."""
 
-    `name`: the path after the token, relative to the shared prefix's folder. With the prefix `a/b`, the name `bc` means
-    the key `a/bc`. For a link to one object, `name` must be empty.
-    """
-    return await _for_people(call, _open(call, token, name))
+    after: bytes
+    limit: int
+    delimiter: bytes
+    download: bool
+    show: bool
+    zip: bool
 
 
-async def take_password(call: Call, token: str, name: bytes) -> web.StreamResponse:
-    """Check the password from the form, and redirect to the same path. A cookie for this link alone remembers that the
-    password was right. `name` is not used."""
+async def open_link(
+    call: Call, token: Token, key: Below = b"", *,
+    after: Annotated[bytes, about("Of a list: continue after this name.")] = b"",
+    limit: Annotated[int, Meta(ge=1, le=MAX_LIMIT, description="Of a list: at most so many names.")] = MAX_LIMIT,
+    delimiter: Annotated[str, about("Of a list: fold names at this text; empty for all names below.")] = "/",
+    download: Annotated[bool, about("Of an object: the bytes as an attachment, also for a browser.")] = False,
+    show: Annotated[bool, about("Of an object: for the page to show it, if it is a picture, film, sound or PDF.")] = False,
+    zip_: Annotated[bool, about("Of a folder: everything in it as one zip file, which counts as one download.")] = False,
+) -> Opened:  # fmt: skip
+    """What a share link opens.
+
+    Below a shared prefix, a key names an object, or with a slash at its end the list of a folder."""
+    return await _for_people(
+        call, _open(call, token, key, _Wanted(after, limit, delimiter.encode(), download, show, zip_))
+    )
+
+
+async def unlock_link(call: Call, token: Token, key: Below = b"") -> web.StreamResponse:
+    """The password of a link, as its page sends it. A cookie for this link alone remembers it."""
     return await _for_people(call, _enter(call, token))
 
 
-async def _for_people(call: Call, answer: Awaitable[web.StreamResponse]) -> web.StreamResponse:
+for _path, _id in (("/s/{token}", "Link"), ("/s/{token}/{key}", "LinkBelow")):
+    # The handlers refuse unknown parameters themselves, so that browsers get that error as a page.
+    _route = partial(route, by_handler=True, any_query=True)
+    _route(
+        f"GET {_path}", "get_object", Action.GetObject, id=f"open{_id}", headers=OF_GET,
+        answers=[_OPENED, _PART, _UNCHANGED], errors=[*_OF_READS, 416],
+    )(open_link)  # fmt: skip
+    _route(
+        f"HEAD {_path}", "head_object", Action.GetObject, id=f"head{_id}", summary="The headers of what a link opens.",
+        headers=OF_HEAD, answers=[Answer(200, "The headers.", _SENT, {}), _UNCHANGED], errors=_OF_READS,
+    )(open_link)  # fmt: skip
+    _route(
+        f"POST {_path}", "sign_in", Action.Anybody, id=f"unlock{_id}", errors=_ERRORS,
+        raw=Raw("The form.", {"application/x-www-form-urlencoded": _FORM}), answers=[Answer(303, "The link is open.")],
+    )(unlock_link)  # fmt: skip
+
+
+async def _for_people(call: Call, answer: Awaitable[T]) -> T | web.Response:
     """Await and return the answer. If it raises an AtollError and a browser asks for a page, return a page that
     explains the error, or asks for the password. For other clients the error is raised."""
     try:
@@ -153,10 +222,8 @@ def _password(header: str | None) -> str | None:
 # --- an object
 
 
-async def _open(call: Call, token: str, name: bytes) -> web.StreamResponse:
-    """Find the link of a token, act for its user, and answer with what the link opens. `name`: the path after the
-    token, relative to the shared prefix's folder. Raises PasswordNeeded unless the password, if there is one, is proven
-    by Basic authentication or the cookie; Denied after too many wrong passwords; NotFound if the link is not valid."""
+async def _open(call: Call, token: str, name: bytes, wanted: _Wanted) -> Opened:
+    """Find the link of a token, act for its user within what the link shares, and answer with what it opens."""
     links, credentials = call.context.accounts.links, call.context.accounts.credentials
     headers, proof = call.request.headers, call.request.cookies.get(_cookie(token), "")
     link = await links.open(token, _password(headers.get("Authorization")), call.origin.network, proof)
@@ -165,14 +232,19 @@ async def _open(call: Call, token: str, name: bytes) -> web.StreamResponse:
     if principal is None:
         raise no_link()
     call.act_for(principal)
-    if not link.is_prefix:
-        if name:
-            raise no_link()
-        return await _object(call, link, link.key, link.version or None)
+    if name and not link.is_prefix:
+        raise no_link()
     key = _folder(link) + name
-    if key.endswith(b"/") or not name:
-        return await _list(call, link, link.key if link.key.startswith(key) else key)
-    return await _object(call, link, key, None)
+    try:
+        if not link.is_prefix:
+            return await _object(call, link, link.key, link.version or None, wanted)
+        if key.endswith(b"/") or not name:
+            return await _list(call, link, link.key if link.key.startswith(key) else key, wanted)
+        return await _object(call, link, key, None, wanted)
+    except NotFound as error:
+        raise _hidden(error) from None
+    except Forbidden:  # its message names the bucket
+        raise Denied("this may not be read through the link; ask the person who sent it") from None
 
 
 def _folder(link: Link) -> bytes:
@@ -180,7 +252,9 @@ def _folder(link: Link) -> bytes:
     return link.key[: link.key.rfind(b"/") + 1]
 
 
-async def _object(call: Call, link: Link, key: bytes, version: str | None) -> web.StreamResponse:
+async def _object(
+    call: Call, link: Link, key: bytes, version: str | None, wanted: _Wanted
+) -> web.StreamResponse:
     """Answer with the object as a download. A browser gets the object's page instead, unless the query has `download`
     or `show`. With `show`, the content is sent as the page's preview.
 
@@ -189,14 +263,11 @@ async def _object(call: Call, link: Link, key: bytes, version: str | None) -> we
     """
     call.only("download", "show")
     _check(link, key)
-    shows, reads = truth(call, "show"), call.method == "GET"
-    try:
-        found = await call.context.objects.find(link.bucket, key, inline=reads, version=version)
-    except NotFound as error:
-        raise _hidden(error) from None
-    await _same_bucket(call, link)
-    if _is_person(call) and not shows and not truth(call, "download"):
-        return await _file(call, link, key, found)
+    permit, shows = await call.need(Action.GetObject, link.bucket, key, version), wanted.show
+    found = await permit.objects.find(link.bucket, key, inline=call.method == "GET", version=version)
+    await _same_bucket(permit, link)
+    if _is_person(call) and not shows and not wanted.download:
+        return await _file(permit, link, key, found)
     headers = _headers(found, key)
     if shows and kind_of(found.head.content_type) not in (TEXT, ""):
         headers["Content-Disposition"] = headers["Content-Disposition"].replace("attachment", "inline", 1)
@@ -207,15 +278,15 @@ async def _object(call: Call, link: Link, key: bytes, version: str | None) -> we
     if call.method == "HEAD":
         await links.check(link, network, content)
 
-    async def permit() -> None:
+    async def count() -> None:
         """Count the download (`Links.count`, which may refuse it), unless it is a preview of a link without a limit."""
         if link.most or not shows:
             await links.count(link, network, content, continued="Range" in call.request.headers)
 
-    return await answer_object(call, found, headers, permit)
+    return await answer_object(call, found, headers, count)
 
 
-async def _file(call: Call, link: Link, key: bytes, found: Found) -> web.StreamResponse:
+async def _file(permit: Permit, link: Link, key: bytes, found: Found) -> web.StreamResponse:
     """Return the page of an object. If downloads are limited, it has no preview, because a preview would count as a
     download. Raises NotFound (410) if none is left."""
     head, left = found.head, _left(link)
@@ -225,7 +296,7 @@ async def _file(call: Call, link: Link, key: bytes, found: Found) -> web.StreamR
         file_page(
             File(
                 _name(found, key), head.size, head.modified_us, head.content_type,
-                await _beginning(call, found) if is_text else "", previews, left, link.is_prefix,
+                await _beginning(permit, found) if is_text else "", previews, left, link.is_prefix,
             )
         )
     )  # fmt: skip
@@ -240,11 +311,11 @@ def _left(link: Link) -> int | None:
     return link.most - link.used
 
 
-async def _beginning(call: Call, found: Found) -> str:
+async def _beginning(permit: Permit, found: Found) -> str:
     """Return the object's first TEXT_BYTES, decoded as UTF-8; "" if a zero byte near its start shows it to be
     binary."""
     read = b""
-    pieces = call.context.objects.read(found, 0, min(found.head.size, TEXT_BYTES), ahead=False)
+    pieces = permit.objects.read(found, 0, min(found.head.size, TEXT_BYTES), ahead=False)
     async with contextlib.aclosing(pieces) as every:
         async for piece in every:
             read += piece.data
@@ -259,17 +330,17 @@ def _check(link: Link, key: bytes) -> None:
         raise NotFound("this link has no such object", code="NoSuchKey")
 
 
-async def _same_bucket(call: Call, link: Link) -> None:
+async def _same_bucket(permit: Permit, link: Link) -> None:
     """Raise NotFound if the link's bucket was deleted and another one created under its name. Call it after a read in
     the bucket, because that read refreshes a stale cached record of the bucket."""
-    if (await call.context.objects.buckets.find(link.bucket)).id != link.bucket_id:
+    if (await permit.objects.buckets.find(link.bucket)).id != link.bucket_id:
         raise no_link()
 
 
 def _hidden(error: NotFound) -> NotFound:
     """The error to show to a guest in place of `error`. It names neither bucket nor key, and reports a missing bucket
     as a missing link."""
-    if error.code in ("NoSuchLink", "LinkUsedUp"):
+    if error.code in ("NoSuchLink", "LinkExpired", "LinkUsedUp"):
         return error
     if error.code == "NoSuchBucket":
         return no_link()
@@ -298,7 +369,7 @@ def _name(found: Found, key: bytes) -> str:
 # --- a prefix
 
 
-async def _list(call: Call, link: Link, prefix: bytes) -> web.StreamResponse:
+async def _list(call: Call, link: Link, prefix: bytes, wanted: _Wanted) -> Opened:
     """Answer with up to `limit` objects and folders below a prefix: as HTML for people, else as JSON. With `zip`, send
     all objects as a zip file. If the link is used up, the page and the zip file raise NotFound (410), but the JSON is
     still sent."""
@@ -306,80 +377,42 @@ async def _list(call: Call, link: Link, prefix: bytes) -> web.StreamResponse:
     _check(link, prefix)
     folder = prefix[: prefix.rfind(b"/") + 1]
     title = folder.rstrip(b"/").rpartition(b"/")[2].decode("utf-8", "replace") or "Shared files"
-    if truth(call, "zip"):
+    if wanted.zip:
         return await _whole(call, link, prefix, title)
-    after = call.argument("after").encode()
-    try:
-        listing = await list_objects(
-            call.context.objects,
-            call.context.replica,
-            link.bucket,
-            prefix=prefix,
-            delimiter=call.argument("delimiter", "/").encode(),
-            after=folder + after if after else b"",
-            limit=parse_int(call.argument("limit", str(MAX_LIMIT)), "limit", 1, MAX_LIMIT),
-        )
-    except NotFound as error:
-        raise _hidden(error) from None
-    await _same_bucket(call, link)
+    after = wanted.after and folder + wanted.after
+    permit, whole = await permitted_page(call, link.bucket, prefix, wanted.delimiter, after, wanted.limit)
+    await _same_bucket(permit, link)
+    page = _within(whole, len(folder))
     if not _is_person(call):
-        return web.json_response(_listing_fields(listing, len(folder)), headers=SECRET)
+        return Reply(listing_of(page), headers=SECRET)
     last = call.request.raw_path.partition("?")[0].rpartition("/")[2]
     here = f"./{last}" if not last or last.upper().endswith("%2F") else f"./{last}/"
-    entries = [Entry(name.decode("utf-8", "replace")) for name in _behind(listing.prefixes, folder)]
+    entries = [Entry(text_of(name)) for name in page.prefixes]
     entries += [
-        Entry(key[len(folder) :].decode("utf-8", "replace"), head.size, head.modified_us, head.content_type)
-        for key, head in listing.objects
-        if len(key) > len(folder)  # without the key of the folder itself
+        Entry(text_of(name), head.size, head.modified_us, head.content_type) for name, head in page.objects
     ]
-    goes_on = None if listing.next is None else listing.next[len(folder) :].decode("utf-8", "replace")
+    goes_on = None if page.next is None else text_of(page.next)
     return _page(folder_page(Folder(title, here, entries, folder == _folder(link), goes_on, _left(link))))
 
 
-def _behind(keys: list[bytes], folder: bytes) -> list[bytes]:
-    """The keys without their prefix `folder`."""
-    return [key[len(folder) :] for key in keys]
+def _within(page: listing.Listing, behind: int) -> listing.Listing:
+    """A page whose names omit their first `behind` bytes, without the object that stands for the folder itself."""
+    objects = [(key[behind:], head) for key, head in page.objects if len(key) > behind]
+    return listing.Listing(
+        objects, [prefix[behind:] for prefix in page.prefixes], page.next and page.next[behind:]
+    )
 
 
 async def _whole(call: Call, link: Link, prefix: bytes, title: str) -> web.StreamResponse:
     """Answer with all objects below a prefix as one zip file, which counts as one download. Raises Invalid for more
     than `archives.NAMES_MOST` objects."""
     call.operation = "get_archive"
-    await call.context.accounts.links.check(
-        link, call.origin.network
-    )  # refuse before all objects are looked up
+    links, network = call.context.accounts.links, call.origin.network
+    await links.check(link, network)  # refuse before all objects are looked up
+    permit = await call.need(Action.ListBucket, link.bucket, does=Does(prefix=prefix))
 
-    async def permit() -> None:
-        """Count one download. Raises NotFound if the link is used up, or its bucket was deleted or replaced."""
-        await _same_bucket(call, link)
-        await call.context.accounts.links.count(link, call.origin.network, b"zip\0" + prefix, continued=False)
+    async def count() -> None:
+        await _same_bucket(permit, link)
+        await links.count(link, network, b"zip\0" + prefix, continued=False)
 
-    try:
-        return await send_archive(call, Selection(link.bucket, prefix), f"{title}.zip", permit)
-    except NotFound as error:
-        raise _hidden(error) from None
-
-
-def _listing_fields(listing: Listing, behind: int) -> dict[str, Any]:
-    """A listing as JSON. Names omit their first `behind` bytes. The object that stands for the folder itself is left
-    out."""
-
-    def name(key: bytes) -> str:
-        """The key as text, without its first `behind` bytes."""
-        return key[behind:].decode("utf-8", "replace")
-
-    return {
-        "objects": [
-            {
-                "key": name(key),
-                "size": head.size,
-                "etag": head.etag,
-                "modified": iso_time(head.modified_us),
-                "content_type": head.content_type,
-            }
-            for key, head in listing.objects
-            if len(key) > behind  # without the key of the folder itself
-        ],
-        "prefixes": [name(prefix) for prefix in listing.prefixes],
-        "next": None if listing.next is None else name(listing.next),
-    }
+    return await send_archive(call, Selection(link.bucket, prefix), f"{title}.zip", count)

@@ -1,221 +1,291 @@
-"""/v1/buckets/{bucket}/uploads, /v1/buckets/{bucket}/uploads/{key} and /v1/uploads: objects that arrive in parts.
-
-A POST without `upload` begins an upload, with the headers of a put, and answers with its id. A POST with `upload`
-completes that upload.
-"""
+"""/v1/buckets/{bucket}/uploads, /v1/buckets/{bucket}/uploads/{key} and /v1/uploads: objects that arrive in parts."""
 
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
+from typing import Annotated, Final, TypeAlias
 
-from aiohttp import web
+from msgspec import UNSET, Meta, Struct, UnsetType
 
-from peer.accounts.principal import READ
-from peer.api.arguments import Fields, read_json
+from peer.access.actions import Action
+from peer.access.facts import Does
+from peer.access.gate import Forbidden
 from peer.api.context import Call
 from peer.api.copies import own_metadata
-from peer.api.objects import DEFAULT_TYPE, METADATA_PREFIX, cut_of
-from peer.api.tags import tags_of
-from peer.api.versions import version_header
+from peer.api.declare import Answer, Later, Raw, Reply, route
+from peer.api.headers import (
+    CONDITIONS,
+    CUT,
+    DEFAULT_TYPE,
+    DIGESTS,
+    ETAG,
+    METADATA_PREFIX,
+    STORED,
+    VERSION,
+    cut_of,
+    tags_of,
+    version_header,
+)
+from peer.api.objects import DURABLE, After, Delimiter, Limit, Prefix, Stored, text_of
+from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
 from peer.errors import Invalid, NotFound
 from peer.http.bodies import Body
 from peer.http.conditions import parse_etags, write_conditions
 from peer.http.digests import md5_in, sha256_in
 from peer.http.headers import content_type_of, metadata_of
-from peer.http.urls import parse_int
+from peer.objects import parts
 from peer.objects.completion import RequestedPart
 from peer.objects.metadata import split
-from peer.objects.multipart import UnfinishedUpload
 from peer.objects.pages import MAX_LIMIT
-from peer.objects.parts import PARTS_MOST, Part
+from peer.objects.parts import PARTS_MOST
 from peer.objects.upload import Sealed
 
-JSON_BYTES = 2 << 20
+JSON_BYTES: Final = 2 << 20
 """Enough for a list of 10,000 parts."""
-SHA256 = "sha256"
+SHA256: Final = "sha256"
 """The name under which a part's SHA-256 is stored, as for S3 clients."""
-BUCKETS_MOST = 50
+BUCKETS_MOST: Final = 50
 """Buckets that one request looks through for the sender's own uploads."""
+_PATH: Final = "/v1/buckets/{bucket}/uploads/{key}"
+
+UploadId: TypeAlias = Annotated[str, Meta(min_length=1, description="The upload's id.")]
+AfterUpload: TypeAlias = Annotated[str, about("With after: continue after this upload of the key.")]
 
 
-async def own_uploads(call: Call) -> web.StreamResponse:
-    """List the uploads that the sender's user has begun and not finished, bucket by bucket.
+class Upload(Struct):
+    key: str
+    upload: str
+    begun: Time
 
-    A page ends after BUCKETS_MOST buckets, so it may be empty although more follow. Buckets and keys that the grants of
-    an access key hide are skipped, and `next` never names them."""
-    call.only("bucket", "after", "after_upload", "limit")
-    limit = parse_int(call.argument("limit", str(MAX_LIMIT)), "limit", 1, MAX_LIMIT)
-    objects, first = call.context.objects, call.argument("bucket")
-    after_key, after_upload = call.argument("after").encode(), call.argument("after_upload")
-    listed, rest = await objects.buckets.list(first, BUCKETS_MOST, call.principal.knows)
+
+class NextUploads(Struct):
+    after: str
+    after_upload: str
+
+
+class Uploads(Struct):
+    """A page of uploads."""
+
+    uploads: list[Upload]
+    prefixes: list[str]
+    next: NextUploads | None
+    """The arguments of the next page."""
+
+
+class OwnUpload(Upload):
+    bucket: str
+    metadata: dict[str, str]
+    """User metadata of the object."""
+
+
+class NextOwnUploads(Struct):
+    bucket: str
+    after: str | UnsetType = UNSET
+    after_upload: str | UnsetType = UNSET
+
+
+class OwnUploads(Struct):
+    """A page of uploads."""
+
+    uploads: list[OwnUpload]
+    next: NextOwnUploads | None
+    """The arguments of the next page."""
+
+
+class NewUpload(Struct):
+    key: str
+    upload: str
+    """The id of the new upload."""
+
+
+class Part(Struct):
+    number: int
+    size: Count
+    etag: str
+    modified: Time
+    sha256: str | UnsetType = UNSET
+    """The SHA-256 in base64, if the part was sent with one."""
+
+
+class Parts(Struct):
+    """What the object will be, and a page of its parts."""
+
+    content_type: str
+    headers: dict[str, str]
+    """Cache-Control and the like, as they were given when the upload began."""
+    metadata: dict[str, str]
+    """User metadata."""
+    tags: dict[str, str]
+    parts: list[Part]
+    next: int | None
+    """The after of the next page."""
+
+
+class WantedPart(Struct):
+    number: int
+    etag: str
+
+
+class Completion(Struct):
+    parts: Annotated[list[WantedPart], Meta(min_length=1, max_length=PARTS_MOST)] | None = None
+    metadata: dict[str, str] | None = None
+    """User metadata of the object, in place of what the upload was begun with."""
+
+
+@route("GET /v1/uploads", "list_objects", Action.ListAllMyBuckets)
+async def list_own_uploads(
+    call: Call, *, bucket: Annotated[str, about("Begin in this bucket.")] = "", after: After = b"",
+    after_upload: AfterUpload = "",
+    limit: Annotated[int, Meta(ge=1, le=MAX_LIMIT, description="The most uploads of a page.")] = MAX_LIMIT,
+) -> OwnUploads:  # fmt: skip
+    """List the uploads that you have begun and not finished, in all buckets.
+
+    Bucket by bucket. A page may be empty although more follow. What the sender may not list is skipped."""
+    shows = call.permit.shows
+    listed, rest = await call.objects.buckets.list(bucket, BUCKETS_MOST, shows)
     names = [one.name for one in listed if one.name != rest]
-    if first and call.principal.knows(first):
-        names.insert(0, first)
-    elif first:
-        after_key, after_upload = b"", ""  # they are a position in the bucket that is skipped
-    found: list[dict[str, Any]] = []
-    following: dict[str, str] | None = None if rest is None else {"bucket": rest}
+    if bucket and shows(bucket):
+        names.insert(0, bucket)
+    elif bucket:
+        after, after_upload = b"", ""  # they are a position in the bucket that is skipped
+    found: list[OwnUpload] = []
     for name in names:
         if len(found) == limit:
-            following = {"bucket": name}
-            break
+            return OwnUploads(found, NextOwnUploads(name))
         try:
-            page = await objects.multipart.uploads(
-                name, after_key=after_key, after_upload=after_upload, limit=limit - len(found),
-                user=call.principal.caller.user, shows=partial(call.principal.may, READ, name),
+            permit = await call.need(Action.ListOwnUploads, name)
+            page = await permit.objects.multipart.uploads(
+                name, after_key=after, after_upload=after_upload, limit=limit - len(found),
+                user=call.principal.caller.user, shows=partial(shows, name),
             )  # fmt: skip
-        except NotFound:
-            continue  # deleted meanwhile
+        except (NotFound, Forbidden):  # the former: deleted meanwhile
+            continue
         finally:
-            after_key, after_upload = b"", ""
-        found += [{"bucket": name, **_begun(one), "metadata": split(one.metadata)[1]} for one in page.uploads]
+            after, after_upload = b"", ""
+        found += [
+            OwnUpload(text_of(one.key), one.id, iso_time(one.begun_us), name, split(one.metadata)[1])
+            for one in page.uploads
+        ]
         if page.next is not None:
-            key, upload = page.next
-            following = {"bucket": name, "after": key.decode("utf-8", "replace"), "after_upload": upload}
-            break
-    return web.json_response({"uploads": found, "next": following})
+            return OwnUploads(found, NextOwnUploads(name, text_of(page.next[0]), page.next[1]))
+    return OwnUploads(found, None if rest is None else NextOwnUploads(rest))
 
 
-async def list_uploads(call: Call, bucket: str) -> web.StreamResponse:
-    """List a page of a bucket's unfinished uploads, sorted by key, then by age."""
-    call.only("prefix", "delimiter", "after", "after_upload", "limit")
-    page = await call.context.objects.multipart.uploads(
-        bucket,
-        prefix=call.argument("prefix").encode(),
-        delimiter=call.argument("delimiter").encode(),
-        after_key=call.argument("after").encode(),
-        after_upload=call.argument("after_upload"),
-        limit=parse_int(call.argument("limit", str(MAX_LIMIT)), "limit", 0, MAX_LIMIT),
+@route(
+    "GET /v1/buckets/{bucket}/uploads", "list_objects", Action.ListBucketMultipartUploads, by_handler=True, errors=[501]
+)  # fmt: skip
+async def list_uploads(
+    call: Call, bucket: str, *, prefix: Prefix = b"", delimiter: Delimiter = b"", after: After = b"",
+    after_upload: AfterUpload = "", limit: Limit = MAX_LIMIT,
+) -> Uploads:  # fmt: skip
+    """List uploads that are not finished.
+
+    By key, then by age."""
+    does = Does(prefix=prefix, delimiter=delimiter, limit=limit)
+    permit = await call.need(Action.ListBucketMultipartUploads, bucket, does=does)
+    page = await permit.objects.multipart.uploads(
+        bucket, prefix=prefix, delimiter=delimiter, after_key=after, after_upload=after_upload, limit=limit
     )
-    uploads = [_begun(one) for one in page.uploads]
-    following = None
-    if page.next is not None:
-        following = {"after": page.next[0].decode("utf-8", "replace"), "after_upload": page.next[1]}
-    prefixes = [prefix.decode("utf-8", "replace") for prefix in page.prefixes]
-    return web.json_response({"uploads": uploads, "prefixes": prefixes, "next": following})
+    return Uploads(
+        [Upload(text_of(one.key), one.id, iso_time(one.begun_us)) for one in page.uploads],
+        [text_of(one) for one in page.prefixes],
+        None if page.next is None else NextUploads(text_of(page.next[0]), page.next[1]),
+    )
 
 
-async def change_upload(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Begin an upload in parts. If the query names an `upload`, complete that one instead."""
-    call.only("upload")
-    return await (_complete if "upload" in call.query else _begin)(call, bucket, key)
+@route(
+    f"POST {_PATH}", "complete_upload", Action.PutObject, by_handler=True, most=JSON_BYTES,
+    headers=[*CONDITIONS, *STORED, CUT], errors=[409, 412],
+    answers=[Answer(200, "Begun; or completed, with an ETag.", [VERSION])],
+)  # fmt: skip
+async def change_upload(
+    call: Call, bucket: str, key: bytes, body: Later[Completion], *, upload: UploadId | None = None
+) -> NewUpload | Reply[Stored]:
+    """Begin an upload in parts, or complete one.
+
+    Without upload: begin one. The headers are those of a put, and describe the object. With upload: the parts that the
+    body lists, or all, become the object; a repeated request answers alike."""
+    if upload is None:
+        return await _begin(call, bucket, key)
+    permit = await call.need(Action.PutObject, bucket, key, does=Does(upload=upload))
+    asked = await body()
+    head = await permit.objects.multipart.complete(
+        bucket, key, upload, None if asked.parts is None else [_requested(one) for one in asked.parts],
+        conditions=write_conditions(call.request.headers),
+        own=None if asked.metadata is None else own_metadata(asked.metadata),
+    )  # fmt: skip
+    told = {"ETag": f'"{head.etag}"'} | version_header(head)
+    return Reply(Stored(key.decode(), head.size, head.etag), headers=told)
 
 
-async def _begin(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Begin an upload, and answer with its id."""
+async def _begin(call: Call, bucket: str, key: bytes) -> NewUpload:
     headers = call.request.headers
-    upload = await call.context.objects.multipart.begin(
-        bucket,
-        key,
-        content_type=content_type_of(headers, DEFAULT_TYPE),
-        metadata=metadata_of(headers, METADATA_PREFIX),
-        tags=tags_of(headers),
-        more=cut_of(headers),
+    content_type, metadata = content_type_of(headers, DEFAULT_TYPE), metadata_of(headers, METADATA_PREFIX)
+    tags, more = tags_of(headers), cut_of(headers)
+    permit = await call.need(Action.PutObject, bucket, key, does=Does(tags=tags))
+    upload = await permit.objects.multipart.begin(
+        bucket, key, content_type=content_type, metadata=metadata, tags=tags, more=more
     )
-    return web.json_response({"key": key.decode(), "upload": upload})
+    return NewUpload(key.decode(), upload)
 
 
-async def put_part(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Store a part of an upload. It replaces an earlier one with the same number. Raises Conflict while the upload is
-    being completed."""
-    call.only("upload", "part")
-    upload, number = _upload(call), parse_int(call.argument("part"), "part", 1, PARTS_MOST)
+def _requested(part: WantedPart) -> RequestedPart:
+    etags = parse_etags(part.etag, "etag")
+    if len(etags) != 1:
+        raise Invalid("parts: an entry has one etag", code="InvalidArgument")
+    (etag,) = etags
+    return RequestedPart(part.number, etag)
+
+
+@route(
+    f"PUT {_PATH}", "put_part", Action.PutObject, by_handler=True, headers=DIGESTS, raw=Raw("The bytes.", {"*/*": None}),
+    answers=[Answer(200, DURABLE, [ETAG])], errors=[409, 417],
+)  # fmt: skip
+async def put_part(
+    call: Call, bucket: str, key: bytes, *, upload: UploadId,
+    part: Annotated[int, Meta(ge=1, le=PARTS_MOST, description="Its number; the object has the parts in this order.")],
+) -> Reply[Part]:  # fmt: skip
+    """Send a part.
+
+    Parts may come in any order, at once and through any peers. A part that is sent again replaces the one before. Its
+    Content-Digest is kept."""
+    permit = await call.need(Action.PutObject, bucket, key, does=Does(upload=upload))
     body = Body(call.request, call.context.transfers)
     try:
         sha256 = sha256_in(call.request.headers)
         body.expect(md5_in(call.request.headers), sha256)
         sealed = Sealed() if sha256 is None else Sealed(sums={SHA256: sha256.encoded})
-        part = await call.context.objects.multipart.put_part(
-            bucket, key, upload, number, body, size=body.size, seal=lambda: sealed
+        stored = await permit.objects.multipart.put_part(
+            bucket, key, upload, part, body, size=body.size, seal=lambda: sealed
         )
     finally:
         body.done()
-    return web.json_response(_part_fields(part), headers={"ETag": f'"{part.etag}"'})
+    return Reply(_part(stored), headers={"ETag": f'"{stored.etag}"'})
 
 
-async def get_upload(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Answer with the settings of the future object, and a page of the parts that have arrived."""
-    call.only("upload", "after", "limit")
-    page = await call.context.objects.multipart.parts(
-        bucket,
-        key,
-        _upload(call),
-        after=parse_int(call.argument("after", "0"), "after", 0, PARTS_MOST),
-        limit=parse_int(call.argument("limit", str(MAX_LIMIT)), "limit", 0, MAX_LIMIT),
-    )
+@route(f"GET {_PATH}", "get_bucket", Action.ListMultipartUploadParts)
+async def get_upload(
+    call: Call, bucket: str, key: bytes, *, upload: UploadId,
+    after: Annotated[int, Meta(ge=0, le=PARTS_MOST, description="Continue after this number.")] = 0,
+    limit: Limit = MAX_LIMIT,
+) -> Parts:  # fmt: skip
+    """What an upload's object will be, and the parts that have arrived."""
+    page = await call.objects.multipart.parts(bucket, key, upload, after=after, limit=limit)
     record = page.upload
     headers, own = split(record.metadata)
-    answer = {
-        "content_type": record.content_type,
-        "headers": headers,
-        "metadata": own,
-        "tags": record.tags or {},
-        "parts": [_part_fields(part) for part in page.parts],
-        "next": page.next,
-    }
-    return web.json_response(answer)
-
-
-async def abort_upload(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Delete an upload; its parts are removed in the background. Raises Conflict while it is being completed."""
-    call.only("upload")
-    await call.context.objects.multipart.abort(bucket, key, _upload(call))
-    return web.Response(status=204)
-
-
-async def _complete(call: Call, bucket: str, key: bytes) -> web.StreamResponse:
-    """Make an object of the parts that the body lists; of all parts if it has no list. The request's If-Match and
-    If-None-Match apply. `metadata` in the body replaces the user metadata that the upload was begun with."""
-    asked = Fields(await read_json(call, JSON_BYTES), "the body")
-    listed, own = asked.objects("parts", PARTS_MOST), asked.texts("metadata")
-    asked.end()
-    wanted = None if listed is None else [_wanted(one) for one in listed]
-    head = await call.context.objects.multipart.complete(
-        bucket,
-        key,
-        _upload(call),
-        wanted,
-        conditions=write_conditions(call.request.headers),
-        own=None if own is None else own_metadata(own),
+    return Parts(
+        record.content_type, headers, own, record.tags or {}, [_part(one) for one in page.parts], page.next
     )
-    answer = {"key": key.decode(), "size": head.size, "etag": head.etag}
-    return web.json_response(answer, headers={"ETag": f'"{head.etag}"'} | version_header(head))
 
 
-def _wanted(entry: Fields) -> RequestedPart:
-    """Parse one entry of the list of parts in a request to complete an upload. Raises Invalid."""
-    number, etag = entry.number("number"), entry.need("etag")
-    entry.end()
-    if number is None:
-        raise Invalid("parts: a number is missing", code="InvalidArgument")
-    tags = parse_etags(etag, "etag")
-    if len(tags) != 1:
-        raise Invalid("parts: an entry has one etag", code="InvalidArgument")
-    (tag,) = tags
-    return RequestedPart(number, tag)
+def _part(part: parts.Part) -> Part:
+    return Part(
+        part.number, part.size, part.etag, iso_time(part.modified_us), (part.sums or {}).get(SHA256, UNSET)
+    )
 
 
-def _upload(call: Call) -> str:
-    """The id of the upload in the query. Raises Invalid if it is missing."""
-    upload: str = call.argument("upload")
-    if not upload:
-        raise Invalid("name the upload: ?upload=ID", code="InvalidArgument")
-    return upload
-
-
-def _begun(one: UnfinishedUpload) -> dict[str, Any]:
-    """An unfinished upload as listings describe it."""
-    return {"key": one.key.decode("utf-8", "replace"), "upload": one.id, "begun": iso_time(one.begun_us)}
-
-
-def _part_fields(part: Part) -> dict[str, Any]:
-    """A part as answers describe it, with its SHA-256 if one was stored."""
-    known = (part.sums or {}).get(SHA256)
-    return {
-        "number": part.number,
-        "size": part.size,
-        "etag": part.etag,
-        "modified": iso_time(part.modified_us),
-    } | ({} if known is None else {SHA256: known})
+@route(f"DELETE {_PATH}", "delete_object", Action.AbortMultipartUpload, errors=[409])
+async def abort_upload(call: Call, bucket: str, key: bytes, *, upload: UploadId) -> None:
+    """Forget an upload and its parts."""
+    await call.objects.multipart.abort(bucket, key, upload)

@@ -1,67 +1,70 @@
-"""/v1/buckets/{bucket}/versions, and the headers about an object's version in other answers."""
+"""/v1/buckets/{bucket}/versions."""
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated
 
-from aiohttp import web
+from msgspec import Struct
 
+from peer.access.actions import Action
+from peer.access.facts import Does
 from peer.api.context import Call
+from peer.api.declare import route
+from peer.api.objects import After, Delimiter, ETag, Limit, Prefix, text_of
+from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_time
-from peer.http.urls import parse_int
-from peer.objects.heads import Head
 from peer.objects.pages import MAX_LIMIT
-from peer.objects.store import Deleted
 from peer.objects.versionlist import Listed
 
-VERSION = "x-atoll-version"
-MARKER = "x-atoll-delete-marker"
+
+class Version(Struct):
+    key: str
+    version: str
+    """Its id; null for the one from before versions were kept."""
+    latest: bool
+    """Whether this is what a read of the key finds."""
+    marker: bool
+    """Whether this is a delete marker: the object was deleted then."""
+    moved: bool
+    """Whether this is the delete marker that a move has left: the object exists under another name."""
+    size: Count
+    etag: ETag | None
+    modified: Time
+    content_type: str | None
 
 
-async def list_versions(call: Call, name: str) -> web.StreamResponse:
-    """List a page of versions, sorted by key, newest first within a key, including delete markers."""
-    call.only("prefix", "delimiter", "after", "after_version", "limit")
-    page = await call.context.objects.versions(
-        name,
-        prefix=call.argument("prefix").encode(),
-        delimiter=call.argument("delimiter").encode(),
-        after_key=call.argument("after").encode(),
-        after_version=call.argument("after_version"),
-        limit=parse_int(call.argument("limit", str(MAX_LIMIT)), "limit", 0, MAX_LIMIT),
+class Versions(Struct):
+    """A page of versions."""
+
+    versions: list[Version]
+    prefixes: list[str]
+    next: str | None
+    """The after of the next page; null at the end."""
+    next_version: str | None
+    """The after_version of the next page."""
+
+
+@route("GET /v1/buckets/{bucket}/versions", "list_objects", Action.ListBucketVersions, by_handler=True)
+async def list_versions(
+    call: Call, bucket: str, *, prefix: Prefix = b"", delimiter: Delimiter = b"", after: After = b"",
+    after_version: Annotated[str, about("With after: continue after this version of the key.")] = "",
+    limit: Limit = MAX_LIMIT,
+) -> Versions:  # fmt: skip
+    """A page of a bucket's versions, delete markers included: by key, and newest first within a key."""
+    does = Does(prefix=prefix, delimiter=delimiter, limit=limit)
+    permit = await call.need(Action.ListBucketVersions, bucket, does=does)
+    page = await permit.objects.versions(
+        bucket, prefix=prefix, delimiter=delimiter, after_key=after, after_version=after_version, limit=limit
     )
     key, version = page.next or (None, "")
-    answer = {
-        "versions": [_entry(one) for one in page.entries],
-        "prefixes": [prefix.decode("utf-8", "replace") for prefix in page.prefixes],
-        "next": None if key is None else key.decode("utf-8", "replace"),
-        "next_version": version or None,
-    }
-    return web.json_response(answer)
+    versions, prefixes = [_version(one) for one in page.entries], [text_of(one) for one in page.prefixes]
+    return Versions(versions, prefixes, None if key is None else text_of(key), version or None)
 
 
-def _entry(listed: Listed) -> dict[str, Any]:
-    """A version or delete marker as listings describe it."""
+def _version(listed: Listed) -> Version:
     head = listed.head
-    return {
-        "key": listed.key.decode("utf-8", "replace"),
-        "version": head.version,
-        "latest": listed.latest,
-        "marker": head.is_marker,
-        "moved": head.has_moved,
-        "size": head.size,
-        "etag": None if head.is_marker else head.etag,
-        "modified": iso_time(head.modified_us),
-        "content_type": None if head.is_marker else head.content_type,
-    }
-
-
-def version_header(head: Head) -> dict[str, str]:
-    """The header with the version id of an object; none if it has no id, as in a bucket that keeps no versions."""
-    return {} if head.is_null else {VERSION: head.version}
-
-
-def deletion_headers(deleted: Deleted) -> dict[str, str]:
-    """Headers about the delete marker that a deletion has made, or the version that it named, even if that did not
-    exist; {} if there is neither."""
-    headers = {} if deleted.version is None else {VERSION: deleted.version}
-    return headers | ({MARKER: "true"} if deleted.marker else {})
+    etag, content_type = (None, None) if head.is_marker else (head.etag, head.content_type)
+    return Version(
+        text_of(listed.key), head.version, listed.latest, head.is_marker, head.has_moved, head.size, etag,
+        iso_time(head.modified_us), content_type,
+    )  # fmt: skip

@@ -9,12 +9,13 @@ SECOND_US = 1_000_000
 DAY_US = 86_400 * SECOND_US
 LAST_SECOND = 253_402_300_799
 """The last second of the year 9999, as Unix time. Later times cannot be formatted and are shown as this one."""
-_MILLISECONDS = tuple(f".{number:03d}Z" for number in range(1000))
+_DIGITS = tuple(f"{number:03d}" for number in range(1000))  # listings format thousands of times
+_MILLISECONDS = tuple(f".{digits}Z" for digits in _DIGITS)
 
 
 def iso_time(us: int) -> str:
     """Microseconds since 1970 as 2026-11-21T01:02:03.456789Z. The seconds are capped at LAST_SECOND."""
-    return f"{_iso_second(us // 1_000_000)}.{us % 1_000_000:06d}Z"
+    return f"{_iso_second(us // 1_000_000)}.{_DIGITS[us // 1000 % 1000]}{_DIGITS[us % 1000]}Z"
 
 
 def iso_millisecond(us: int) -> str:

@@ -39,10 +39,10 @@ def test_one_request_deletes_a_thousand_keys_with_a_result_for_each(
 @pytest.mark.parametrize(
     ("body", "told"),
     [
-        (b"", "name the objects to delete"),
+        (b"", "objects is missing"),
         (b'{"objects": []}', "1 to 1000"),
         (json.dumps({"objects": [{"key": "k"}] * 1001}).encode(), "1 to 1000"),
-        (b'{"objects": ["k"]}', "1 to 1000 objects"),
+        (b'{"objects": ["k"]}', "1 to 1000 entries, each an object"),
         (b'{"objects": [{"key": "k"}, {}]}', "objects[1]: key is missing"),
         (b'{"objects": [{"key": 5}]}', "key is a text"),
         (b'{"objects": [{"key": "k", "etag": "x"}]}', "unknown field 'etag'"),

@@ -154,7 +154,7 @@ def test_a_move_repeated_with_its_operation_id_succeeds_again(cluster: ClusterWo
         ("copy", {"key": "a", "to_key": ""}, "must not be empty"),
         ("copy", {"key": "a", "to_key": "b", "metadata": {"a b": "c"}}, "cannot be the name"),
         ("copy", {"key": "a", "to_key": "b", "metadata": {"a": "c\r\nX: y"}}, "control characters"),
-        ("copy", {"key": "a", "to_key": "b", "metadata": {"a": 1}}, "are texts"),
+        ("copy", {"key": "a", "to_key": "b", "metadata": {"a": 1}}, "values are each a text"),
         ("copy", {"key": "a", "to_key": "b", "headers": {"Etag": "c"}}, "cannot be stored"),
     ],
 )

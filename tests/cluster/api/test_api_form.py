@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from aiohttp import StreamReader
@@ -222,9 +222,6 @@ def test_an_error_of_the_cluster_names_the_objects_stored_before_it(kind: type[A
 
         def __init__(self, room: int) -> None:
             self.room = room
-            self.buckets = self
-
-        async def find(self, name: str) -> None: ...
 
         async def put(self, bucket: str, key: bytes, body: Any, **_: Any) -> Any:
             while await body.read():
@@ -244,7 +241,8 @@ def test_an_error_of_the_cluster_names_the_objects_stored_before_it(kind: type[A
         request: Any = Mock(headers=CIMultiDict(TYPE), content=content, content_length=None)
         objects: Any = Objects(room)
         transfers = Transfers(objects, Requests("api", OPERATIONS), HttpLimits())
-        context: Any = SimpleNamespace(objects=objects, limits=HttpLimits(), transfers=transfers)
+        gate = AsyncMock(**{"permit.return_value.objects": objects})
+        context: Any = SimpleNamespace(gate=gate, limits=HttpLimits(), transfers=transfers)
         with pytest.raises(kind) as caught:
             await upload_form(Call(request, context, "id", "POST", {}, principal=ROOT), "bucket")
         return caught.value

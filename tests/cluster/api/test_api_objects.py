@@ -12,7 +12,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from peer.api.objects import DEFAULT_TYPE
+from peer.api.headers import DEFAULT_TYPE
 from peer.base.etag import etag_of
 from peer.objects.store import INLINE_MAX
 from tests.support.cluster_world import ClusterWorld

@@ -11,10 +11,11 @@ from typing import Any
 import pytest
 import uvloop
 
+from peer.accounts.principal import ROOT
 from peer.api.context import ApiContext
 from peer.api.server import ApiServer
 from peer.base.buffers import Lease
-from peer.errors import AtollError, Corrupt, NotFound, Unavailable
+from peer.errors import AtollError, Corrupt, Unavailable
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
 from peer.objects.heads import CHUNKS, Found, Head
@@ -57,11 +58,8 @@ class Store:
         self.go = asyncio.Event()
         self.starved_s: float | None = None
         self.uploads = self
-        self.buckets = SimpleNamespace(find=self._find_bucket)
-
-    async def _find_bucket(self, name: str) -> None:
-        if name != "abc":
-            raise NotFound("no bucket", code="NoSuchBucket")
+        bucket = SimpleNamespace(tenant=ROOT.caller.tenant, more=None)
+        self.rights = SimpleNamespace(known=lambda name: (bucket, {}))
 
     async def put(self, bucket: str, key: bytes, body: Any, **_: Any) -> Head:
         """Read the whole body. For the key `slow` it then waits until the test sets `go`."""

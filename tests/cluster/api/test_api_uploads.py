@@ -178,12 +178,12 @@ def test_a_refused_completion_leaves_the_upload_open(cluster: ClusterWorld, buck
 @pytest.mark.parametrize(
     ("method", "query", "told"),
     [
-        ("PUT", "?part=1", "name the upload"),
+        ("PUT", "?part=1", "the query lacks upload"),
         ("PUT", "?upload=x&part=0", "part"),
         ("PUT", "?upload=x&part=10001", "part"),
         ("PUT", "?upload=x", "part"),
-        ("GET", "", "name the upload"),
-        ("DELETE", "", "name the upload"),
+        ("GET", "", "the query lacks upload"),
+        ("DELETE", "", "the query lacks upload"),
     ],
 )
 def test_a_missing_upload_id_or_invalid_part_number_is_refused(

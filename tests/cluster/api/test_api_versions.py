@@ -64,8 +64,8 @@ def test_tags_set_with_a_put_or_later_are_returned_with_the_object(
 @pytest.mark.parametrize(
     ("body", "told"),
     [
-        (b"{}", "give the tags"),
-        (b'{"tags": {"a": 1}}', "are texts"),
+        (b"{}", "tags is missing"),
+        (b'{"tags": {"a": 1}}', "values are each a text"),
         (b'{"tags": {"": "x"}}', "1 to 128"),
         (b'{"tags": {"' + b"a" * 129 + b'": "x"}}', "1 to 128"),
         (b'{"tags": {"a": "' + b"x" * 257 + b'"}}', "256 characters"),

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import email.utils
 import json
 from datetime import datetime
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock, patch
 from urllib.parse import quote, urlencode
 
 import pytest
@@ -14,7 +16,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from multidict import CIMultiDict
 
-from peer.api.objects import CUT, METADATA_PREFIX, _entry
+from peer.api.declare import encode
+from peer.api.headers import METADATA_PREFIX
+from peer.api.objects import list_objects
 from peer.api.server import error_body
 from peer.base.times import iso_time
 from peer.errors import Invalid, Unavailable
@@ -26,6 +30,7 @@ from peer.http.ranges import parse_range
 from peer.http.urls import decode_segment, parse_int, parse_query, without_secrets
 from peer.objects.conditions import Conditions
 from peer.objects.heads import Head
+from peer.objects.listing import Listing
 from peer.objects.pages import PageBuilder
 from tests.support.effort import examples
 
@@ -327,14 +332,19 @@ def test_errors_call_peers_by_name() -> None:
 
 
 @settings(max_examples=examples(100), deadline=None)
-@given(st.text(max_size=20), st.text(max_size=20), st.booleans(), st.sampled_from([None, {CUT: "a1"}]))
+@given(
+    st.text(max_size=20), st.text(max_size=20), st.booleans(), st.sampled_from([None, {"x-atoll-cut": "a1"}])
+)
 def test_a_listing_entry_is_valid_json_for_any_key_and_content_type(
     key: str, kind: str, with_metadata: bool, more: dict[str, str] | None
 ) -> None:
     """Goal: the entry of an object in a listing is valid JSON for any key and content type."""
     name = key.encode("utf-8", "replace")
     head = Head(5, "ab-1", 1_000_001, kind, {"x": key}, b"", 0, b"", more=more)
-    assert json.loads(_entry(name, head, with_metadata)) == {
+    with patch("peer.api.objects.permitted_page", return_value=(Mock(), Listing([(name, head)], [], None))):
+        reply = asyncio.run(list_objects(Mock(), "bucket", metadata=with_metadata))
+    (entry,) = json.loads(encode(reply.body))["objects"]
+    assert entry == {
         "key": name.decode(),
         "size": 5,
         "etag": "ab-1",

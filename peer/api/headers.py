@@ -1,0 +1,116 @@
+"""The headers of requests and answers about objects: their descriptions, and Atoll's own as they are read and written."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+from urllib.parse import quote, urlencode
+
+from peer.api.declare import Header
+from peer.errors import Invalid
+from peer.http.urls import parse_query
+from peer.objects.heads import Head
+from peer.objects.tags import check_tags
+
+DEFAULT_TYPE: Final = "application/octet-stream"
+METADATA_PREFIX: Final = "x-atoll-meta-"
+
+# --- what is stored with an object, and sent with it
+
+CACHING: Final = (
+    Header("Cache-Control", "How caches may keep the object. Stored with it."),
+    Header("Expires", "When caches ask again. Stored with the object."),
+)
+DISPOSITION: Final = Header(
+    "Content-Disposition",
+    "How browsers show or name the object. Stored with it; without one, a key that the URL shows percent-encoded is sent"
+    " with its last part as the file name.",
+)
+CONTENT: Final = (
+    DISPOSITION,
+    Header(
+        "Content-Encoding", "How the bytes are compressed, such as gzip. They are sent as they were stored."
+    ),
+    Header("Content-Language", "The language of the object's readers. Stored with it."),
+)
+TAGS: Final = Header(
+    "x-atoll-tags", "The object's tags: up to 10 as NAME=VALUE, percent-encoded and joined by &."
+)
+STORED: Final = (
+    *CACHING,
+    *CONTENT,
+    Header(f"{METADATA_PREFIX}*", "User metadata, a header for each entry."),
+    TAGS,
+)
+CUT: Final = Header(
+    "x-atoll-cut",
+    "By which rule the client cuts the object into parts; given when the upload begins. Peers only store it, so that"
+    " clients can compute the ETag from the bytes.",
+    "^[0-9a-z]{1,16}$",
+)
+
+# --- of requests
+
+CONDITIONS: Final = (
+    Header("If-Match", "Go on only if the object's ETag is one of these, or with * if there is an object."),
+    Header(
+        "If-None-Match", "Go on only if the object's ETag is none of these, or with * if there is no object."
+    ),
+)
+OF_HEAD: Final = (
+    *CONDITIONS,
+    Header("If-Modified-Since", "Ignored beside If-None-Match."),
+    Header("If-Unmodified-Since", "Ignored beside If-Match."),
+)
+OF_GET: Final = (
+    Header(
+        "Range", "bytes=0-99, bytes=100- or bytes=-50. Several ranges are answered with the whole object."
+    ),
+    Header("If-Range", "An ETag: the whole object is sent if it has another."),
+    *OF_HEAD,
+)
+DIGESTS: Final = (
+    Header("Content-MD5", "The MD5 of the body, in base64. Another body is refused."),
+    Header(
+        "Content-Digest",
+        "The SHA-256 of the body, as in sha-256=:BASE64: (RFC 9530). Another body is refused.",
+    ),
+)
+
+# --- of answers
+
+ETAG: Final = Header(
+    "ETag",
+    "Of the bytes, in quotes: 32 hex digits, a hyphen, the number of chunks or parts. A put through S3 gives only the MD5.",
+    '^"[0-9a-f]{32}(-[0-9]+)?"$',
+)
+VALIDATORS: Final = (ETAG, Header("Last-Modified", "When the object was stored."))
+RANGES: Final = Header("Accept-Ranges", "Always bytes.", "^bytes$")
+RANGE: Final = Header("Content-Range", "bytes FIRST-LAST/SIZE.", "^bytes [0-9]+-[0-9]+/[0-9]+$")
+VERSION: Final = Header(
+    "x-atoll-version", "The object's version id, in a bucket that keeps versions.", "^[0-9a-v]{32}$"
+)
+
+
+def tags_of(headers: Any) -> dict[str, str] | None:
+    """The tags in the headers of a write; None if there are none."""
+    return check_tags(parse_query(headers.get(TAGS.name, "")))
+
+
+def cut_of(headers: Any) -> dict[str, str] | None:
+    """The header CUT as an optional field of a head."""
+    given = headers.get(CUT.name)
+    if given is None:
+        return None
+    if not re.fullmatch(CUT.pattern, given):
+        raise Invalid(f"{CUT.name}: give 1 to 16 letters and digits", code="InvalidArgument")
+    return {CUT.name: given}
+
+
+def tags_header(tags: dict[str, str] | None) -> dict[str, str]:
+    return {TAGS.name: urlencode(tags, quote_via=quote)} if tags else {}
+
+
+def version_header(head: Head) -> dict[str, str]:
+    """Empty for an object without a version id, as in a bucket that keeps no versions."""
+    return {} if head.is_null else {VERSION.name: head.version}
