@@ -13,7 +13,7 @@ import codecs
 import contextlib
 from collections.abc import Awaitable
 from functools import partial
-from typing import Annotated, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Annotated, Final, NamedTuple, TypeAlias
 from urllib.parse import parse_qs
 
 from aiohttp import web
@@ -53,7 +53,6 @@ from peer.objects import listing
 from peer.objects.heads import Found
 from peer.objects.pages import MAX_LIMIT
 
-T = TypeVar("T")
 HIDDEN = ("Expires",)
 """Headers of an object that are left out, because they say how long caches may keep it."""
 TEXT_BYTES: Final = 64 * 1024
@@ -126,18 +125,26 @@ async def open_link(
     """What a share link opens.
 
     Below a shared prefix, a key names an object, or with a slash at its end the list of a folder."""
-    return await _for_people(
-        call, _open(call, token, key, _Wanted(after, limit, delimiter.encode(), download, show, zip_))
-    )
+    return await _open(call, token, key, _Wanted(after, limit, delimiter.encode(), download, show, zip_))
 
 
 async def unlock_link(call: Call, token: Token, key: Below = b"") -> web.StreamResponse:
     """The password of a link, as its page sends it. A cookie for this link alone remembers it."""
-    return await _for_people(call, _enter(call, token))
+    sent = await read_body(call, FORM_BYTES)
+    password = parse_qs(sent.decode("utf-8", "replace")).get("password", [""])[0]
+    links = call.context.accounts.links
+    link = await links.open(token, password, call.origin.network)
+    response = web.Response(status=303, headers=SECRET | {"Location": "?"})
+    if link.password:
+        response.set_cookie(
+            _cookie(token), links.proof_of(link), path=f"/s/{token}", httponly=True, samesite="Lax",
+            secure=over_tls(call),
+        )  # fmt: skip
+    return response
 
 
 for _path, _id in (("/s/{token}", "Link"), ("/s/{token}/{key}", "LinkBelow")):
-    # The handlers refuse unknown parameters themselves, so that browsers get that error as a page.
+    # Unknown parameters are refused only after the password, whose form redirects to the address without them.
     _route = partial(route, by_handler=True, any_query=True)
     _route(
         f"GET {_path}", "get_object", Action.GetObject, id=f"open{_id}", headers=OF_GET,
@@ -147,13 +154,13 @@ for _path, _id in (("/s/{token}", "Link"), ("/s/{token}/{key}", "LinkBelow")):
         f"HEAD {_path}", "head_object", Action.GetObject, id=f"head{_id}", summary="The headers of what a link opens.",
         headers=OF_HEAD, answers=[Answer(200, "The headers.", _SENT, {}), _UNCHANGED], errors=_OF_READS,
     )(open_link)  # fmt: skip
-    _route(
+    route(
         f"POST {_path}", "sign_in", Action.Anybody, id=f"unlock{_id}", errors=_ERRORS,
         raw=Raw("The form.", {"application/x-www-form-urlencoded": _FORM}), answers=[Answer(303, "The link is open.")],
     )(unlock_link)  # fmt: skip
 
 
-async def _for_people(call: Call, answer: Awaitable[T]) -> T | web.Response:
+async def for_people(call: Call, answer: Awaitable[web.StreamResponse]) -> web.StreamResponse:
     """Await and return the answer. If it raises an AtollError and a browser asks for a page, return a page that
     explains the error, or asks for the password. For other clients the error is raised."""
     try:
@@ -189,23 +196,6 @@ def _page(page: str, status: int = 200) -> web.Response:
 def _cookie(token: str) -> str:
     """The name of the cookie that proves that a link's password was entered."""
     return f"atoll-link-{token[-8:]}"
-
-
-async def _enter(call: Call, token: str) -> web.StreamResponse:
-    """Check the password in a form, set the cookie if the link has a password, and redirect to the same path. Raises
-    PasswordNeeded if the password is wrong or missing, and otherwise as `Links.open`."""
-    call.only()
-    sent = await read_body(call, FORM_BYTES)
-    password = parse_qs(sent.decode("utf-8", "replace")).get("password", [""])[0]
-    links = call.context.accounts.links
-    link = await links.open(token, password, call.origin.network)
-    response = web.Response(status=303, headers=SECRET | {"Location": "?"})
-    if link.password:
-        response.set_cookie(
-            _cookie(token), links.proof_of(link), path=f"/s/{token}", httponly=True, samesite="Lax",
-            secure=over_tls(call),
-        )  # fmt: skip
-    return response
 
 
 def _password(header: str | None) -> str | None:

@@ -19,6 +19,7 @@ from peer.access.actions import Action
 from peer.api.access import check_bucket
 from peer.api.context import Call
 from peer.api.declare import DECLARED, JSON, LINKS, Answer, Route, route
+from peer.api.opening import for_people
 from peer.api.undeclared import undeclared, with_undeclared
 from peer.errors import NotFound
 from peer.http.errors import MethodNotAllowed
@@ -118,7 +119,7 @@ def of_link(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     """Answer a request for a path under LINKS, which a share link opens. `raw` is the path as it was sent."""
     token, slash, key = raw[len(LINKS) :].partition("/")
     methods = ROUTES["/s/{token}/{key}" if slash else "/s/{token}"]
-    return route_of(call, methods).serve(call, token, decode_segment(key))
+    return for_people(call, route_of(call, methods).serve(call, token, decode_segment(key)))
 
 
 def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:

@@ -288,3 +288,11 @@ def test_the_password_page_sets_a_cookie_that_opens_only_its_link(cluster: Clust
     assert opened(cluster, link, 2, Cookie=cookie).body == b"x"
     stolen = f"atoll-link-{other[-8:]}={cookie.partition('=')[2]}"
     assert opened(cluster, other, Cookie=stolen).status == 401
+
+
+@pytest.mark.parametrize("query", ["limit=many", "zip=1", "colour=red"])
+def test_a_browser_gets_a_wrong_query_explained_as_a_page(
+    cluster: ClusterWorld, bucket: str, query: str
+) -> None:
+    answer = opened(cluster, f"{share(cluster, bucket, prefix='')['url']}?{query}", Accept="text/html")
+    assert answer.status == 400 and answer.headers["content-type"].startswith("text/html")
