@@ -11,10 +11,10 @@ page. Start reading there.
     rows  mapview  matrix  ringview  facts  reasons  answers   widgets; long tables are `Rows`
     peerview  lookup  fetching  saving                the page of one peer; where a key is stored; downloads
 
-Pure modules, from JSON to what is drawn: `fields`, `model`, `circle`, `partitions`, `heatmap`, `beliefs`, `found`,
-`journal`, `logrows`, `workers`, `workercommands`, `repairing`, `peerfacts`, `objectwords`, `ringwords`, `summary`,
-`remedies`, `spark`, `listing`.
+Pure modules: `reading` turns JSON into the records of `peer.state`. From these to what is drawn: `model`, `circle`,
+`partitions`, `heatmap`, `found`, `journal`, `logrows`, `workers`, `workercommands`, `peerfacts`, `objectwords`,
+`ringwords`, `spark`, `listing`.
 
-Requests go through the public client. Of `peer/` this package imports only `peer.client`, `peer.errors` and the table
-`peer.base.remedies`.
+Requests go through the public client. The peers judge the cluster's state; for the answers of an older one, this package
+calls their judges in `peer.status`.
 """

@@ -13,7 +13,6 @@ from textual.widgets import Button
 from peer.errors import AtollError
 from tui.actions import ACTIONS, Action, ask, impact, outcome, refusal, title
 from tui.dialog import Confirm
-from tui.fields import Json
 from tui.model import Peer
 from tui.page import Page
 from tui.top import Top
@@ -58,7 +57,7 @@ class Acting(Confirm, TellsTroubles):
     async def _plan(self) -> None:
         """Show what the action would do, and allow a yes from then on. For a change of the ring, ask the server for its
         plan first; if that fails, show the error instead."""
-        plan: Json = {}
+        plan: object = None
         try:
             if self._action.ring:
                 plan = await ask(self._client, self._action, self._peer, plan=True)

@@ -5,17 +5,19 @@ Only `ask` does I/O. The dialog first shows the plan of the peer that answers, a
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from peer.status import plans
+from tui import reading
 from tui.clean import clean
-from tui.fields import Json, as_int, as_mappings
-from tui.model import DASH, LEAVING, Cluster, Peer, size_words, tolerance
-from tui.repairing import workers
+from tui.model import DASH, Cluster, Peer, size_words
+from tui.workers import of_peer
 
 if TYPE_CHECKING:
     from peer.client import AsyncClient, AtollError
+    from peer.state.records import RingChange, Workers
 
 LISTED_MOST = 8
 """Most peers that are listed with what they would receive, or with why the action failed there."""
@@ -63,7 +65,7 @@ ACTIONS: Mapping[str, Action] = {
 }  # fmt: skip
 
 
-async def ask(client: AsyncClient, action: Action, peer: Peer | None, *, plan: bool) -> Json:
+async def ask(client: AsyncClient, action: Action, peer: Peer | None, *, plan: bool) -> object:
     """Request the action, and return the server's answer. Raises AtollError if the request fails.
 
     A change of the ring needs a `peer`, and returns before the data has moved. With `plan` it is only planned, and
@@ -85,77 +87,54 @@ def title(action: Action, peer: Peer | None) -> str:
 
 
 def impact(
-    action: Action, peer: Peer | None, cluster: Cluster | None, repair: Json | None, plan: Json
+    action: Action, peer: Peer | None, cluster: Cluster | None, repair: Workers | None, answer: object
 ) -> list[str]:
-    """What the action would do, line by line. `repair` is the answer of GET /v1/cluster/workers. `plan` is the server's
-    plan of a change of the ring, and empty for other actions."""
+    """What the action would do, line by line. `answer` is the server's plan of a change of the ring."""
     if not action.ring:
         return [action.says, *_waiting(repair, peer)]
-    dead = peer is not None and peer.state in ("dead", "left")
-    lines = [action.dead if dead and action.dead else action.says, "", *_moves(plan, cluster)]
-    if cluster is None:
-        return lines
-    tolerated = tolerance(cluster.tolerates, cluster.verdict, subject="it ")
-    lines += ["", f"Now {cluster.look.word.lower()}; {tolerated}."]
-    if action.name in ("drain", "remove") and peer is not None:
-        lines += _afterwards(cluster, peer)
+    nodes = [one.node for one in cluster.peers] if cluster is not None else []
+    replicas = cluster.told.get("replicas") if cluster is not None else None
+    leaving = peer.id if peer is not None and action.name in ("drain", "remove") else ""
+    plan = plans.judged(reading.change(answer), nodes, replicas, leaving)
+    dead = peer is not None and peer.standing["down"]
+    lines = [action.dead if dead and action.dead else action.says, "", *_moves(plan)]
+    if overfull := plan["outlook"]["overfull"]:
+        lines.append(clean(overfull))
+    if cluster is not None:
+        lines += ["", f"Now {cluster.look.word.lower()}: {cluster.summary['tolerance']}."]
+    if afterwards := plan["outlook"]["afterwards"]:
+        lines.append(afterwards)
     return lines
 
 
-def _moves(plan: Json, cluster: Cluster | None) -> list[str]:
+def _moves(plan: RingChange) -> list[str]:
     """How much the plan moves, and which peers would receive the most."""
-    copies = _count(plan, "copies")
-    if not copies:
+    if not (copies := plan.get("copies")):
         return ["Nothing has to move."]
     lines = [
-        f"{_count(plan, 'partitions'):,} partitions get a new owner: {copies:,} copies, about"
-        f" {size_words(_count(plan, 'bytes'))}, are made."
+        f"{plan.get('partitions', 0):,} partitions get a new owner: {copies:,} copies, about"
+        f" {size_words(plan.get('bytes'))}, are made."
     ]
-    gains = sorted(as_mappings(plan.get("nodes")), key=lambda node: -_count(node, "bytes"))
-    known = {peer.id: peer for peer in cluster.peers} if cluster is not None else {}
-    for node in gains[:LISTED_MOST]:
-        size = _count(node, "bytes")
-        line = f"  {clean(str(node.get('name')))}: {_count(node, 'copies'):,} copies, {size_words(size)}"
-        lines.append(line + _fuller(known.get(str(node.get("id"))), size))
+    gains = sorted(plan["nodes"], key=lambda gain: -gain.get("bytes", 0))
+    for gain in gains[:LISTED_MOST]:
+        part = plan["outlook"]["fills"].get(gain["id"])
+        then = "" if part is None else f" (then {part * 100:.0f} % full)"
+        lines.append(
+            f"  {clean(gain['name'])}: {gain.get('copies', 0):,} copies, {size_words(gain.get('bytes'))}{then}"
+        )
     if len(gains) > LISTED_MOST:
         lines.append(f"  and {len(gains) - LISTED_MOST} more peers")
     return lines
 
 
-def _fuller(peer: Peer | None, more: int) -> str:
-    """How full the peer would be with `more` bytes, in brackets; "" if its use or capacity is not known."""
-    if peer is None or peer.used_bytes is None or not peer.capacity_bytes:
-        return ""
-    return f" (then {(peer.used_bytes + more) / peer.capacity_bytes * 100:.0f} % full)"
-
-
-def _afterwards(cluster: Cluster, peer: Peer) -> list[str]:
-    """One line on the cluster without `peer`: how many peers remain, how many copies they keep, and how many of these
-    may fail without losing the majority. Empty if the number of replicas is not known.
-
-    Peers that are dead, left, unknown or in a state of LEAVING do not count as remaining.
-    """
-    staying = [
-        one
-        for one in cluster.peers
-        if one.id != peer.id and one.state not in ("dead", "left", "unknown", *LEAVING)
-    ]
-    if cluster.replicas is None:
-        return []
-    copies = min(cluster.replicas, len(staying))
-    some = "1 peer keeps" if len(staying) == 1 else f"{len(staying):,} peers keep"
-    many = "1 copy" if copies == 1 else f"{copies} copies"
-    return [f"Afterwards {some} {many} of everything, of which {max(0, (copies - 1) // 2)} may fail."]
-
-
-def _waiting(repair: Json | None, peer: Peer | None) -> list[str]:
+def _waiting(repair: Workers | None, peer: Peer | None) -> list[str]:
     """One line: how many items wait for repair on `peer` (None: on all), and how many workers are paused. Empty if no
     worker is known."""
-    mine = workers(repair, None if peer is None else peer.id)
+    mine = of_peer(repair, None if peer is None else peer.id)
     if not mine:
         return []
-    queued = sum(_count(one, "queue") for one in mine)
-    paused = sum(one.get("state") == "paused" for one in mine)
+    queued = sum(one.get("queue", 0) for one in mine)
+    paused = sum(one["state"] == "paused" for one in mine)
     return [f"{queued:,} items wait now; {paused} of {len(mine)} workers are paused."]
 
 
@@ -166,25 +145,14 @@ def refusal(action: Action, peer: Peer | None, error: AtollError) -> str:
     return clean(str(error).removeprefix(f"{action.name} {subject}: "))
 
 
-def outcome(action: Action, peer: Peer | None, answer: Json) -> tuple[str, str]:
+def outcome(action: Action, peer: Peer | None, answer: object) -> tuple[str, str]:
     """The result as a sentence, and its level in the journal. It names at most LISTED_MOST peers on which the action
     failed."""
     words = title(action, peer)
     if action.ring:
-        copies = _count(answer, "copies")
-        moving = f": about {size_words(_count(answer, 'bytes'))} move now" if copies else ""
+        change = reading.change(answer)
+        moving = f": about {size_words(change.get('bytes'))} move now" if change.get("copies") else ""
         return f"{words}: accepted{moving}", "good"
-    failed = _failures(answer)
-    if failed:
-        return f"{words}: done, but not on {'; '.join(failed[:LISTED_MOST])}", "error"
+    if failed := [f"{one['node']}: {one['message']}" for one in reading.workers(answer)["failed"]]:
+        return f"{words}: done, but not on {clean('; '.join(failed[:LISTED_MOST]))}", "error"
     return f"{words}: done", "good"
-
-
-def _failures(answer: Json) -> Sequence[str]:
-    """The peers on which the action failed, each with the reason."""
-    return [clean(f"{one.get('node')}: {one.get('message')}") for one in as_mappings(answer.get("failed"))]
-
-
-def _count(answer: Json, name: str) -> int:
-    """The integer in the field `name`; 0 if it is missing or no number."""
-    return as_int(answer.get(name)) or 0

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from rich.text import Text
 from textual.widgets import Static
 
-from tui.summary import Answer
+from tui.clean import one_line
+from tui.model import colour_of
 
-STYLES = {"fine": "bold green", "mind": "bold yellow", "act": "bold red"}
+if TYPE_CHECKING:
+    from peer.state.records import Answer
+
 APART = 3
 
 
@@ -26,7 +30,10 @@ class Answers(Static):
 def answer_rows(answers: Sequence[Answer], width: int) -> list[Text]:
     """Questions and answers in one row if all fit. Otherwise in two columns, or one a row where two do not fit."""
     cells = [
-        Text.assemble((f"{one.question} ", ""), (one.answer, STYLES.get(one.look, "bold"))) for one in answers
+        Text.assemble(
+            f"{one_line(one['question'])} ", (one_line(one["answer"]), f"bold {colour_of(one['look'])}")
+        )
+        for one in answers
     ]
     if not cells:
         return []

@@ -58,7 +58,7 @@ Drawing = list[list[Cell]]
 def texture_of(state: str) -> str:
     """How the arc of a peer in this state is filled: "solid" if it lives, "hollow" if it is dead or has left, and
     "chequered" if it is suspect or its state is unknown."""
-    if state in ("alive", "draining", "drained", "leaving"):
+    if state == "alive":
         return "solid"
     return "hollow" if state in ("dead", "left") else "chequered"
 

@@ -45,3 +45,13 @@ def _blanked(segment: Segment) -> Segment:
     """The segment with its unprintable characters replaced by blanks of the same width."""
     text = "".join(char if char.isprintable() else " " * cell_len(char) for char in segment.text)
     return Segment(text, segment.style)
+
+
+def one_line(text: str) -> str:
+    """The text with each run of white space as one blank, as line ends would move the lines below."""
+    return " ".join(text.split())
+
+
+def printable(text: str) -> str:
+    """The text as one line, with unprintable characters escaped."""
+    return clean(one_line(text))

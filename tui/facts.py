@@ -8,16 +8,16 @@ from collections.abc import Callable, Sequence
 from rich.text import Text
 from textual.widgets import Static
 
-from tui.model import DASH, Cluster, partition_words, size_words
-from tui.repairing import in_short
+from peer.status.standing import space_of
+from tui.model import DASH, Cluster, colour_of, partition_words, size_words
 from tui.spark import bar, peak, sparkline
 from tui.state import State
+from tui.workers import in_short
 
 LABEL = 11
 BAR_MOST = 24
 NUMBERS = 24
 """Columns for the newest value and the peak."""
-FULLNESS = ((0.9, "red"), (0.75, "yellow"), (0.0, "green"))
 KEEP = ("requests/s", "stored", "repair", "backlog", "partitions", "bytes/s", "errors/s", "fullest")
 """The lines by importance: where there is no room for all, the last ones are left out."""
 
@@ -63,9 +63,9 @@ def fact_lines(state: State, width: int, *, unicode: bool) -> dict[str, Text]:
 def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
     """How much is stored of the capacity, in words and, if there is room, as a bar. Only peers whose numbers are known
     count; a dash if there are none."""
-    known = [peer for peer in cluster.peers if peer.used_bytes is not None and peer.capacity_bytes]
-    used = sum(peer.used_bytes or 0 for peer in known)
-    capacity = sum(peer.capacity_bytes or 0 for peer in known)
+    known = [peer.node for peer in cluster.peers if peer.used_part is not None]
+    used = sum(node["used_bytes"] or 0 for node in known)
+    capacity = sum(node["capacity_bytes"] for node in known)
     if not capacity:
         return Text(DASH)
     part = used / capacity
@@ -75,7 +75,7 @@ def _stored(cluster: Cluster, width: int, *, unicode: bool) -> Text:
     room = min(BAR_MOST, width - LABEL - len(words) - len(missing))
     text = Text()
     if room >= 4:
-        text.append(bar(part, room, unicode=unicode), style=_colour(part))
+        text.append(bar(part, room, unicode=unicode), style=colour_of(space_of(part)))
     else:
         words = words[1:]
     text.append(words)
@@ -89,14 +89,14 @@ def _fullest(cluster: Cluster) -> Text:
         return Text(DASH)
     part, peer = max(parts, key=lambda one: one[0])
     text = Text(peer.name)
-    text.append(f" {_percent(part)}", style=_colour(part))
-    free = (peer.capacity_bytes or 0) - (peer.used_bytes or 0)
+    text.append(f" {_percent(part)}", style=colour_of(peer.standing["space"]))
+    free = peer.node["capacity_bytes"] - (peer.node["used_bytes"] or 0)
     return text.append(f", {size_words(max(free, 0))} free")
 
 
 def _partitions(cluster: Cluster) -> Text:
     """The number of partitions and of replicas, and how many partitions are in which class."""
-    total, replicas = cluster.partitions["total"], cluster.replicas
+    total, replicas = cluster.told["partitions"].get("total"), cluster.told.get("replicas")
     text = Text(f"{total:,}" if total is not None else DASH)
     text.append(f" x {replicas if replicas is not None else DASH}:")
     for number, (words, colour) in enumerate(partition_words(cluster)):
@@ -148,8 +148,3 @@ def _size(value: float | None) -> str:
 def _percent(part: float) -> str:
     """A fraction (1 is 100 %) as a percentage, with one decimal below 10 %."""
     return f"{part * 100:.0f} %" if part >= 0.0995 else f"{part * 100:.1f} %"
-
-
-def _colour(part: float) -> str:
-    """The colour for this used part of a capacity, 0 to 1."""
-    return next(colour for least, colour in FULLNESS if part >= least)

@@ -36,7 +36,7 @@ def view_line(
     parts = [
         f"  view of {state.answering or state.endpoint}",
         f" ({state.endpoint})" if state.answering else ", which has not reported everything yet",
-        f"  epoch {epoch_words(cluster.epoch, cluster.epoch_kind)}",
+        f"  epoch {epoch_words(cluster.epoch, cluster.told['epoch']['kind'])}",
     ]
     for part in parts:
         if text.cell_len + len(part) + age.cell_len <= width:

@@ -6,10 +6,8 @@ from bisect import insort
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Any
 
-from tui.clean import clean
-from tui.fields import as_line
+from tui.clean import printable
 
 KEPT = 2000
 LEVEL_COLOURS = {"info": "", "good": "green", "warning": "yellow", "error": "red"}
@@ -48,7 +46,7 @@ class Entry:
         )
 
 
-def entry_of(data: Mapping[str, Any]) -> Entry:
+def entry_of(data: Mapping[str, object]) -> Entry:
     """The data of an event `log` as an entry. Missing fields become empty (the level: "info"), and an invalid time
     becomes the beginning of 1970."""
     node = data.get("node")
@@ -69,7 +67,7 @@ def entry_of(data: Mapping[str, Any]) -> Entry:
 
 def _sentence(message: object) -> str:
     """The message as one line, with unprintable characters escaped."""
-    return clean(as_line(message))
+    return printable(str(message or ""))
 
 
 class Journal:

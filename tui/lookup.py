@@ -3,17 +3,19 @@ time."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from textual.worker import Worker
 
 from peer.errors import AtollError, Invalid, NotFound
-from tui.found import Found, found_of
+from tui import reading
+from tui.found import next_of
 from tui.page import Page
 
 if TYPE_CHECKING:
     from peer.client import AsyncClient
+    from peer.state import records
 
 AGAIN_S = 3.0
 
@@ -38,7 +40,7 @@ class Lookup:
             self._worker.cancel()
         self._worker = None
         self.asked, self.problem = "", ""
-        self.found: Found | None = None
+        self.found: records.Lookup | None = None
         self._at = 0
 
     @property
@@ -49,7 +51,7 @@ class Lookup:
     @property
     def has_further(self) -> bool:
         """Whether the object has more chunks than those shown, before or after them."""
-        return self.found is not None and (self.found.next is not None or self._at > 0)
+        return self.found is not None and (next_of(self.found) is not None or self._at > 0)
 
     def ask(self, words: str) -> None:
         """Drop the previous question and answer, and begin to ask where `words` is stored: `bucket/key`, or a
@@ -61,7 +63,7 @@ class Lookup:
     def further(self) -> None:
         """Ask for the next chunks, and after the last ones for the first again. Does nothing unless `has_further`."""
         if self.has_further and self.found is not None:
-            self._at = self.found.next or 0
+            self._at = next_of(self.found) or 0
             self._ask()
 
     def refresh_if_old(self) -> None:
@@ -95,11 +97,11 @@ class Lookup:
         except AtollError as error:
             self.problem = str(error)  # the last answer stays on the screen, and its age grows
         else:
-            self.found, self.problem, self._answered_at = found_of(answer), "", self._page.top.clock()
+            self.found, self.problem, self._answered_at = reading.lookup(answer), "", self._page.top.clock()
         self._answered(first=first)
 
 
-async def _asked(client: AsyncClient, bucket: str, key: str | None, after: int) -> Mapping[str, Any]:
+async def _asked(client: AsyncClient, bucket: str, key: str | None, after: int) -> object:
     """Look up the owners and the chunks; `after` is 0 or the `next` of the previous answer. If the peer rejects the
     request as invalid, which older versions do, ask for the owners alone. Raises AtollError."""
     try:

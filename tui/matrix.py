@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from rich.cells import set_cell_size
 from rich.segment import Segment
@@ -21,9 +21,12 @@ from textual.message import Message
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
-from tui.beliefs import Beliefs, Differing, Observer
+from peer.status.opinions import belief
 from tui.clean import clean
 from tui.model import LABELS, LOOKS
+
+if TYPE_CHECKING:
+    from peer.state.records import View, Views
 
 NAME_MOST = 16
 ITSELF = "\\"
@@ -31,10 +34,27 @@ NO_VIEW = {False: "does not answer", True: "does not report its view (an older v
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
-    """What is in the matrix. `rows` and `columns` are indices of members, in the order of the table."""
+class Differing:
+    """`odd`: (observer, observed) where the opinion is not the usual one. `disputed`: the observed of these."""
 
-    beliefs: Beliefs
+    odd: frozenset[tuple[str, str]] = frozenset()
+    disputed: frozenset[str] = frozenset()
+
+
+def differing(told: Views) -> Differing:
+    views, usual = told["views"], told["opinion"]["usual"]
+    doubted = usual.keys() & {member for view in views for member in view["believes"] or ()}
+    odd = frozenset(
+        (view["id"], one) for one in doubted for view in views if belief(view, one) not in (None, usual[one])
+    )
+    return Differing(odd, frozenset(member for _, member in odd))
+
+
+@dataclass(frozen=True, slots=True)
+class Shown:
+    """What is in the matrix. `rows` and `columns` are indices of `views`, in the order of the table."""
+
+    views: Sequence[View]
     found: Differing
     rows: Sequence[int]
     columns: Sequence[int]
@@ -47,12 +67,12 @@ def labels_of(count: int) -> list[str]:
     return [str(number).rjust(len(str(count))) for number in range(1, count + 1)]
 
 
-def only_differences(beliefs: Beliefs, found: Differing) -> tuple[list[int], list[int]]:
+def only_differences(views: Sequence[View], found: Differing) -> tuple[list[int], list[int]]:
     """The indices (rows, columns) to show. Rows: observers that deviate, or whose view is unknown. Columns: members
     about which opinions differ."""
     odd = {observer for observer, _ in found.odd}
-    rows = [n for n, one in enumerate(beliefs.observers) if one.id in odd or one.believes is None]
-    return rows, [n for n, (member, _) in enumerate(beliefs.members) if member in found.disputed]
+    rows = [n for n, one in enumerate(views) if one["id"] in odd or one["believes"] is None]
+    return rows, [n for n, one in enumerate(views) if one["id"] in found.disputed]
 
 
 class Matrix(ScrollView, can_focus=True):
@@ -98,24 +118,24 @@ class Matrix(ScrollView, can_focus=True):
         not post `Moved`."""
         pair = self.pair
         self._shown, self._dim = shown, dim
-        self._labels = labels_of(len(shown.beliefs.members))
+        self._labels = labels_of(len(shown.views))
         row, column = self._at
         if pair is not None:
-            ids = [member for member, _ in shown.beliefs.members]
-            row = next((n for n, one in enumerate(shown.rows) if ids[one] == pair[0].id), row)
+            ids = [view["id"] for view in shown.views]
+            row = next((n for n, one in enumerate(shown.rows) if ids[one] == pair[0]["id"]), row)
             column = next((n for n, one in enumerate(shown.columns) if ids[one] == pair[1]), column)
         self._at = max(0, min(row, len(shown.rows) - 1)), max(0, min(column, len(shown.columns) - 1))
         self._resize()
         self.refresh()
 
     @property
-    def pair(self) -> tuple[Observer, str] | None:
+    def pair(self) -> tuple[View, str] | None:
         """The observer under the cursor, and the id of the peer that it observes. None if there is nothing under the
         cursor."""
         shown, (row, column) = self._shown, self._at
         if shown is None or row >= len(shown.rows) or column >= len(shown.columns):
             return None
-        return shown.beliefs.observers[shown.rows[row]], shown.beliefs.members[shown.columns[column]][0]
+        return shown.views[shown.rows[row]], shown.views[shown.columns[column]]["id"]
 
     # --- geometry
 
@@ -132,7 +152,7 @@ class Matrix(ScrollView, can_focus=True):
     @property
     def _side(self) -> int:
         """Columns left of the first cell: mark, label, name."""
-        longest = max((len(name) for _, name in self._shown.beliefs.members), default=0) if self._shown else 0
+        longest = max((len(view["name"]) for view in self._shown.views), default=0) if self._shown else 0
         return 2 + (len(self._labels[0]) if self._labels else 1) + 1 + min(longest, NAME_MOST) + 1
 
     @property
@@ -183,7 +203,7 @@ class Matrix(ScrollView, can_focus=True):
         cells = [("seen by".ljust(self._side) if marks else " " * self._side, "bright_black")]
         for column in self._seen(shown):
             member = shown.columns[column]
-            disputed = shown.beliefs.members[member][0] in shown.found.disputed
+            disputed = shown.views[member]["id"] in shown.found.disputed
             words = ("!" if disputed else " ") if marks else self._labels[member][y]
             here = column == self._at[1] and self.has_focus
             style = " ".join(
@@ -196,24 +216,27 @@ class Matrix(ScrollView, can_focus=True):
         """Row `number` of `shown.rows`, as (words, style): mark, label and name of the observer, then its opinions in
         the visible columns, or why they are not known."""
         member = shown.rows[number]
-        one = shown.beliefs.observers[member]
-        odd = any((one.id, other) in shown.found.odd for other in shown.found.disputed)
+        one = shown.views[member]
+        odd = any((one["id"], other) in shown.found.odd for other in shown.found.disputed)
         name = set_cell_size(
-            clean(one.name, unicode=self.unicode), self._side - 4 - len(self._labels[member])
+            clean(one["name"], unicode=self.unicode), self._side - 4 - len(self._labels[member])
         )
         here = number == self._at[0] and self.has_focus
         style = " ".join(
-            filter(None, ("bold" if here else "", "yellow" if odd or one.believes is None else ""))
+            filter(None, ("bold" if here else "", "yellow" if odd or one["believes"] is None else ""))
         )
         cells = [(f"{'!' if odd else ' '} {self._labels[member]} {name} ", style)]
-        if one.believes is None:
+        if one["believes"] is None:
             at = " " if not here else "_"
-            return [*cells, (f"{NO_VIEW[one.answers]}{at}", "yellow reverse" if here else "yellow")]
+            return [
+                *cells,
+                (f"{NO_VIEW[one.get('answers', False)]}{at}", "yellow reverse" if here else "yellow"),
+            ]
         step = self._step
         for column in self._seen(shown):
-            glyph, colour = self._cell(one, shown.beliefs.members[shown.columns[column]][0])
+            glyph, colour = self._cell(one, shown.views[shown.columns[column]]["id"])
             under = here and column == self._at[1]
-            differs = (one.id, shown.beliefs.members[shown.columns[column]][0]) in shown.found.odd
+            differs = (one["id"], shown.views[shown.columns[column]]["id"]) in shown.found.odd
             cells.append(
                 (glyph, f"{colour} {'bold ' if differs else ''}{'reverse' if under or differs else ''}")
             )
@@ -221,11 +244,11 @@ class Matrix(ScrollView, can_focus=True):
                 cells.append((" ", ""))
         return cells
 
-    def _cell(self, one: Observer, member: str) -> tuple[str, str]:
+    def _cell(self, one: View, member: str) -> tuple[str, str]:
         """The glyph and colour of the observer's opinion of a member."""
-        if one.id == member:
+        if one["id"] == member:
             return ITSELF, "bright_black"
-        look = LOOKS[one.opinion_of(member) or "unknown"]
+        look = LOOKS[belief(one, member) or "unknown"]
         return look.glyph if self.unicode else look.plain, look.colour
 
     # --- keys and mouse

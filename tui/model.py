@@ -1,17 +1,20 @@
-"""From the API's JSON to what is drawn: pure functions, no I/O, no clock.
+"""The cluster and its peers as they are drawn, and words for numbers: pure functions, no I/O, no clock.
 
-The input is what `GET /v1/cluster` answers (docs: openapi.json). A field that is missing or null becomes "unknown" and is
-shown as a dash, never as zero or as healthy: the answer of an older or half-started peer must not make the cluster look
-better than it is.
+What was not reported is shown as a dash or as unknown, never as zero or as healthy: the answer of an older or half-started
+peer must not make the cluster look better than it is.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
-from tui.fields import Json, as_bool, as_epoch, as_float, as_int, as_line, as_list, as_mapping
-from tui.summary import Summary, summary_of
+from tui import reading
+
+if TYPE_CHECKING:
+    from peer.state import records
 
 DASH = "-"
 LABELS = "123456789abcdefghijklmnopqrstuvwxyz"
@@ -30,18 +33,16 @@ class Look:
     colour: str
 
 
+COLOURS: Mapping[str, str] = {"fine": "green", "mind": "yellow", "act": "red"}
+"""By how serious the peers judge something to be."""
 LOOKS: Mapping[str, Look] = {
     "alive": Look("alive", "●", "*", "green"),
-    "draining": Look("draining", "◒", "~", "yellow"),
-    "drained": Look("drained", "◌", "~", "yellow"),
-    "leaving": Look("leaving", "◒", "~", "yellow"),
     "suspect": Look("suspect", "◐", "?", "yellow"),
     "dead": Look("dead", "✗", "x", "red"),
     "left": Look("left", "○", "-", "bright_black"),
     "unknown": Look("unknown", "◌", ".", "yellow"),
 }
-LEAVING = ("draining", "drained", "leaving")
-"""The states on the ring, other than active, that a living peer may have."""
+"""The states of gossip."""
 VERDICTS: Mapping[str, Look] = {
     "healthy": Look("HEALTHY", "●", "*", "green"),
     "degraded": Look("DEGRADED", "◐", "!", "yellow"),
@@ -52,210 +53,111 @@ VERDICTS: Mapping[str, Look] = {
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """One row of the table of peers. Sizes in bytes, times in seconds, shares from 0 to 1; None is unknown."""
+    """A peer's record, and its place in the table. `behind`: its epoch is older than the cluster's."""
 
-    id: str
-    name: str
+    node: records.Node
     label: str
     colour: str
-    is_self: bool
-    state: str
-    zone: str
-    used_bytes: int | None
-    capacity_bytes: int | None
-    share: float | None
-    last_heard_s: float | None
-    incarnation: int | None
-    version: str
-    epoch: tuple[int, int] | None
     behind: bool
-    flags: tuple[str, ...]
-    whole: bool | None
-    """Whether it counts as a copy in the verdict."""
-    clock_skew_s: float | None
-    raw: Json = field(repr=False, compare=False)
-    """Everything that was reported about the peer."""
+
+    @property
+    def id(self) -> str:
+        return self.node["id"]
+
+    @property
+    def name(self) -> str:
+        return self.node["name"] or self.id or DASH
+
+    @property
+    def standing(self) -> records.Standing:
+        return self.node["standing"]
 
     @property
     def used_part(self) -> float | None:
         """Used bytes divided by capacity, which may exceed 1; None if either is unknown or the capacity is 0."""
-        if self.used_bytes is None or not self.capacity_bytes:
-            return None
-        return self.used_bytes / self.capacity_bytes
+        used, capacity = self.node.get("used_bytes"), self.node.get("capacity_bytes")
+        return used / capacity if used is not None and capacity else None
 
     @property
     def look(self) -> Look:
-        """The glyph, word and colour of the peer's state."""
-        return LOOKS.get(self.state, LOOKS["unknown"])
-
-
-@dataclass(frozen=True, slots=True)
-class Reason:
-    """A reason for the verdict, or a warning: the API's sentence, and the code that docs/troubleshoot.md explains."""
-
-    code: str
-    message: str
-
-    @property
-    def words(self) -> str:
-        """The message with its code in brackets; either alone if the other is empty, or "no reason given"."""
-        if self.message and self.code:
-            return f"{self.message} ({self.code})"
-        return self.message or self.code or "no reason given"
-
-
-@dataclass(frozen=True, slots=True)
-class Redundancy:
-    """Whether every object has all its copies, also as a sentence; None and "" if that was not reported."""
-
-    whole: bool | None
-    message: str
+        """The word and colour of the peer's standing. The glyph is that of its state, unless it is alive and troubled."""
+        word, serious = self.standing["word"], self.standing["look"]
+        state = LOOKS.get(self.node["state"], LOOKS["unknown"])
+        glyphs = ("◒", "~") if state.word == "alive" and serious != "fine" else (state.glyph, state.plain)
+        return Look(word, *glyphs, colour_of(serious))
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """All that is known of the cluster, as the screens show it."""
+    """The cluster's record, and its peers sorted by name."""
 
-    verdict: str
-    reasons: tuple[Reason, ...]
-    warnings: tuple[Reason, ...]
-    redundancy: Redundancy
-    tolerates: int | None
-    epoch: tuple[int, int] | None
-    epoch_kind: str
-    replicas: int | None
-    partitions: Mapping[str, int | None]
+    told: records.Cluster
     peers: tuple[Peer, ...]
-    summary: Summary
 
     @property
     def look(self) -> Look:
         """The glyph, word and colour of the cluster's verdict."""
-        return VERDICTS.get(self.verdict, VERDICTS["unknown"])
+        return VERDICTS.get(self.told["verdict"], VERDICTS["unknown"])
 
-    def count(self, state: str) -> int:
-        """The number of peers in this state."""
-        return sum(peer.state == state for peer in self.peers)
+    @property
+    def summary(self) -> records.Summary:
+        return self.told["summary"]
 
-
-def cluster_of(document: Json) -> Cluster:
-    """Parse the answer of `GET /v1/cluster`, with the peers sorted by name. Unknown keys are ignored; missing ones
-    become unknown values."""
-    epoch = as_mapping(document.get("epoch"))
-    number = as_epoch([epoch.get("generation"), epoch.get("number")])
-    partitions = as_mapping(document.get("partitions"))
-    verdict = str(document.get("verdict") or "unknown")
-    redundancy = as_mapping(document.get("redundancy"))
-    nodes = [node for node in as_list(document.get("nodes")) if isinstance(node, Mapping)]
-    return Cluster(
-        verdict=verdict if verdict in VERDICTS else "unknown",
-        reasons=tuple(_reason(item) for item in as_list(document.get("reasons"))),
-        warnings=tuple(_reason(item) for item in as_list(document.get("warnings"))),
-        redundancy=Redundancy(as_bool(redundancy.get("whole")), as_line(redundancy.get("message"))),
-        tolerates=as_int(document.get("tolerates")),
-        epoch=number,
-        epoch_kind=str(epoch.get("kind") or "unknown"),
-        replicas=as_int(document.get("replicas")),
-        partitions={key: as_int(partitions.get(key)) for key in ("total", "full", "degraded", "unavailable")},
-        peers=tuple(_peer(node, index, number) for index, node in enumerate(sorted(nodes, key=_table_order))),
-        summary=summary_of(document),
-    )
+    @property
+    def epoch(self) -> tuple[int, int] | None:
+        return numbers_of(self.told["epoch"])
 
 
-def _peer(node: Json, index: int, newest: tuple[int, int] | None) -> Peer:
-    """Parse one entry of `nodes`. `index` is the peer's position in the table, and chooses its label and colour.
-    `newest` is the cluster's epoch. If an alive peer is draining, drained or leaving, that becomes its `state`."""
-    flags = tuple(str(flag) for flag in as_list(node.get("flags")))
-    state = str(node.get("state") or "unknown")
-    if state == "alive" and node.get("ring") in LEAVING:
-        state = str(node["ring"])
-    epoch = as_epoch(node.get("epoch"))
-    return Peer(
-        id=str(node.get("id") or ""),
-        name=str(node.get("name") or node.get("id") or DASH),
-        label=LABELS[index] if index < len(LABELS) else "+",
-        colour=PEER_COLOURS[index % len(PEER_COLOURS)],
-        is_self=bool(node.get("self")),
-        state=state if state in LOOKS else "unknown",
-        zone=str(node.get("zone") or DASH),
-        used_bytes=as_int(node.get("used_bytes")),
-        capacity_bytes=as_int(node.get("capacity_bytes")),
-        share=as_float(node.get("share")),
-        last_heard_s=0.0 if node.get("self") else as_float(node.get("last_heard_s")),
-        incarnation=as_int(node.get("incarnation")),
-        version=str(node.get("version") or DASH),
-        epoch=epoch,
-        behind=epoch is not None and newest is not None and epoch < newest,
-        flags=flags,
-        whole=as_bool(node.get("whole")),
-        clock_skew_s=as_float(node.get("clock_skew_s")),
-        raw=node,
-    )
+def colour_of(look: str | None) -> str:
+    """The colour of a judgement. One that is missing or unknown is not taken for fine."""
+    return COLOURS.get(look or "", "yellow")
 
 
-def _reason(value: object) -> Reason:
-    """A Reason from a mapping with code and message. Any other value is taken as a message without a code."""
-    if not isinstance(value, Mapping):
-        return Reason("", as_line(value))
-    return Reason(as_line(value.get("code")), as_line(value.get("message")))
+def numbers_of(epoch: records.Epoch | list[int] | None) -> tuple[int, int] | None:
+    """An epoch's generation and number; None unless both were reported."""
+    both = [epoch.get("generation"), epoch.get("number")] if isinstance(epoch, dict) else epoch or []
+    return (both[0], both[1]) if len(both) == 2 and both[0] is not None and both[1] is not None else None
 
 
-def refreshed(cluster: Cluster, requests: Json) -> Cluster:
+def cluster_of(document: object, *, paused: bool = False) -> Cluster:
+    """Read the answer of `GET /v1/cluster`. `paused`: whether a worker is paused."""
+    told = reading.cluster(document, paused=paused)
+    newest = numbers_of(told["epoch"])
+    peers = []
+    for index, node in enumerate(sorted(told["nodes"], key=_table_order)):
+        epoch = numbers_of(node["epoch"])
+        behind = epoch is not None and newest is not None and epoch < newest
+        label = LABELS[index] if index < len(LABELS) else "+"
+        peers.append(Peer(node, label, PEER_COLOURS[index % len(PEER_COLOURS)], behind))
+    return Cluster(told, tuple(peers))
+
+
+def refreshed(cluster: Cluster, requests: records.RequestsEvent) -> Cluster:
     """A copy of the cluster, updated from the event `requests`: when each peer was last heard, and how much it stores.
     That event comes every second."""
-    nodes = {str(one.get("id")): one for one in map(as_mapping, as_list(requests.get("nodes")))}
-    if not nodes:
+    news = {one["id"]: one for one in requests["nodes"]}
+    if not news:
         return cluster
     peers = []
     for peer in cluster.peers:
-        node = nodes.get(peer.id, {})
-        heard = as_float(node.get("last_heard_s"))
-        if peer.is_self:
-            heard = 0.0
-        peers.append(
-            replace(
-                peer,
-                last_heard_s=peer.last_heard_s if heard is None else heard,
-                used_bytes=as_int(node.get("used_bytes", peer.used_bytes)),
-            )
-        )
+        node = peer.node.copy()
+        if (one := news.get(peer.id)) is not None:
+            node["used_bytes"] = one.get("used_bytes", node.get("used_bytes"))
+            if one["last_heard_s"] is not None:
+                node["last_heard_s"] = one["last_heard_s"]
+        peers.append(replace(peer, node=node))
     return replace(cluster, peers=tuple(peers))
 
 
-def _table_order(node: Json) -> tuple[list[tuple[int, str]], str]:
-    """The sort key of a peer: its name in natural order (peer-2 before peer-10), then its id. So the order is the same
-    whichever peer answers."""
-    name, digits = str(node.get("name") or ""), ""
-    parts: list[tuple[int, str]] = []
-    for char in name + "\0":
-        if char.isascii() and char.isdigit():
-            digits += char
-            continue
-        if digits:
-            parts.append((int(digits), ""))
-            digits = ""
-        parts.append((-1, char))
-    return parts, str(node.get("id") or "")
+def _table_order(node: records.Node) -> tuple[list[str], str]:
+    """By name in natural order (peer-2 before peer-10), then by id. So the order is the same whichever peer answers."""
+    parts = re.split("([0-9]+)", node["name"])
+    return [part.zfill(20) if index % 2 else part for index, part in enumerate(parts)], node["id"]
 
 
 def headline(cluster: Cluster) -> str:
-    """The verdict and the words of `tolerance`, in one line."""
-    return f"{cluster.look.word}  {tolerance(cluster.tolerates, cluster.verdict)}"
-
-
-def tolerance(failures: int | None, verdict: str, subject: str = "") -> str:
-    """How many more failures the cluster tolerates, in words: `subject` followed by "tolerates 2 more failures now".
-
-    If `failures` is None, the words say that this is not known. If it is 0 and the verdict is "unavailable", they say
-    that part of the data has no quorum. `subject` is not used in these two cases.
-    """
-    if failures is None:
-        return "how many failures it tolerates is not known"
-    if failures > 0:
-        return f"{subject}tolerates {failures} more failure{'s' if failures != 1 else ''} now"
-    if verdict == "unavailable":
-        return "part of the data has no quorum"
-    return f"{subject}tolerates no further failure now"
+    """The verdict and how many failures are tolerated, in one line."""
+    return f"{cluster.look.word}  {cluster.summary['tolerance']}"
 
 
 def partition_words(cluster: Cluster) -> list[tuple[str, str]]:
@@ -263,8 +165,8 @@ def partition_words(cluster: Cluster) -> list[tuple[str, str]]:
     an unknown count is a dash."""
     found = []
     for key, colour in (("full", "green"), ("degraded", "yellow"), ("unavailable", "red")):
-        count = cluster.partitions[key]
-        if count is None:
+        count = cluster.told["partitions"].get(key)
+        if not isinstance(count, int):
             found.append((f"{DASH} {key}", "bright_black"))
         elif count or key == "full":
             found.append((f"{count:,} {key}", colour))
@@ -273,7 +175,7 @@ def partition_words(cluster: Cluster) -> list[tuple[str, str]]:
 
 def shares(peers: Iterable[Peer]) -> list[tuple[Peer, float]]:
     """The arcs of the ring: each peer that owns something, with its part of all that is owned. The parts sum to 1."""
-    owning = [(peer, peer.share) for peer in peers if peer.share is not None and peer.share > 0]
+    owning = [(peer, share) for peer in peers if (share := peer.node.get("share", 0.0)) > 0]
     total = sum(share for _, share in owning)
     return [(peer, share / total) for peer, share in owning]
 

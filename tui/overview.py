@@ -82,7 +82,7 @@ class Overview(ActsOnPeers):
         """Draw the state. The four answers are hidden if the terminal is `low` or the data is stale."""
         self.set_class(self.low, "-short")
         room = 0 if self.low else self.app.size.height // REASONS_PART
-        answers = () if self.low or state.stale or state.cluster is None else state.cluster.summary.answers
+        answers = () if self.low or state.stale or state.cluster is None else state.cluster.summary["answers"]
         self.query_one(Answers).show(answers)
         self.query_one(Reasons).show(state, unicode=self.unicode, room=room)
         self._peers(state)
@@ -141,7 +141,9 @@ class Overview(ActsOnPeers):
         state = self.top.state
         parts = [headline(state.cluster)] if state.cluster is not None else []
         if state.cluster is not None:
-            parts += [f"{one.question} {one.answer}: {one.because}" for one in state.cluster.summary.answers]
+            parts += [
+                "{question} {answer}: {because}".format_map(one) for one in state.cluster.summary["answers"]
+            ]
         parts += [words for words, _ in reason_lines(state, COPIED, unicode=self.unicode)]
         parts += [words.plain for words in fact_lines(state, COPIED, unicode=self.unicode).values()]
         parts += [self.query_one("#overview-peers", Rows).plain()]

@@ -14,9 +14,12 @@ from base64 import b64decode
 from binascii import Error
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from tui.fields import Json, as_epoch, as_list, as_mapping
-from tui.model import LEAVING, Cluster, Peer
+from tui.model import Cluster, Peer, numbers_of
+
+if TYPE_CHECKING:
+    from peer.state.records import Ring
 
 FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN = range(6)
 """The classes, the worst last. MOVED and MOVING come from a change of the ring, and no copy is missing in them. In a MOVING
@@ -25,7 +28,6 @@ CLASSES = ("full", "moved", "moving", "degraded", "unavailable", "unknown")
 WIDTH_MOST = 31
 RANK_UNKNOWN = UNKNOWN << 5 | WIDTH_MOST
 Counts = dict[str, int]
-SERVING = frozenset({"alive", "suspect", *LEAVING})
 
 
 def class_of(rank: int) -> int:
@@ -78,21 +80,18 @@ class Table:
         table = self.before if before else self.now
         if table is None or not 0 <= partition < len(table.rows):
             return []
-        row = as_list(table.rows[partition])
-        return [self.members[index] for index in row if _index(index, len(self.members))]
+        row = _row(table.rows[partition])
+        return [
+            self.members[index] for index in row if isinstance(index, int) and 0 <= index < len(self.members)
+        ]
 
 
-def table_of(ring: Json, known: Table | None = None) -> Table:
+def table_of(ring: Ring, known: Table | None = None) -> Table:
     """The answer of `GET /v1/cluster/ring` as data. Returns `known` itself if epoch, members and owners are
     unchanged."""
-    epoch = as_mapping(ring.get("epoch"))
-    number = as_epoch([epoch.get("generation"), epoch.get("number")])
-    kind = str(epoch.get("kind") or "unknown")
-    members = tuple(
-        (str(one.get("id") or ""), str(one.get("name") or one.get("id") or "?"))
-        for one in map(as_mapping, as_list(ring.get("members")))
-    )
-    rows, rows_before = as_list(ring.get("owners")), as_list(ring.get("before"))
+    number, kind = numbers_of(ring["epoch"]), ring["epoch"]["kind"]
+    members = tuple((one["id"], one["name"] or one["id"] or "?") for one in ring["members"])
+    rows, rows_before = ring["owners"], ring.get("before", ())
     if known is not None and (known.epoch, known.kind, known.members) == (number, kind, members):
         before = known.before.rows if known.before is not None else ()
         if known.now.rows == rows and before == rows_before:
@@ -108,7 +107,7 @@ def table_of(ring: Json, known: Table | None = None) -> Table:
 
 def _differ(one: object, other: object) -> bool:
     """Whether two rows have different owners. Their order does not count."""
-    return one != other and sorted(map(str, as_list(one))) != sorted(map(str, as_list(other)))
+    return one != other and sorted(map(str, _row(one))) != sorted(map(str, _row(other)))
 
 
 def _owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
@@ -117,7 +116,7 @@ def _owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
     The first row's length is the table's `width`. A row is `bad` unless it has `width` distinct, valid indices. All
     rows are `bad` if `width` is 0 or above WIDTH_MOST.
     """
-    width = len(as_list(rows[0])) if rows else 0
+    width = len(_row(rows[0])) if rows else 0
     held = [array("I") for _ in ids]
     bad = []
     known = frozenset(range(len(ids)))
@@ -126,7 +125,7 @@ def _owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
             owners = known.intersection(row)  # type: ignore[arg-type]
         except TypeError:
             owners = frozenset()
-        if not 0 < len(owners) == len(as_list(row)) == width <= WIDTH_MOST:
+        if not 0 < len(owners) == len(_row(row)) == width <= WIDTH_MOST:
             bad.append(partition)
             continue
         for index in owners:
@@ -134,20 +133,18 @@ def _owners(rows: Sequence[object], ids: Sequence[str]) -> Owners:
     return Owners(rows, width, dict(zip(ids, held, strict=True)), bad)
 
 
-def _index(value: object, count: int) -> bool:
-    """Whether `value` is a valid index into `count` items."""
-    return isinstance(value, int) and 0 <= value < count
+def _row(value: object) -> Sequence[object]:
+    return value if isinstance(value, list) else ()
 
 
-def pending_in(ring: Json, partitions: int) -> list[int]:
+def pending_in(ring: Ring, partitions: int) -> list[int]:
     """The partitions of which a new owner has still to fetch its copy. `partitions` is the number of all partitions.
 
     The ring's field `pending` is a bitmap in base64: partition p is bit p & 7 of byte p >> 3. The result is [] if that
     field is missing or invalid.
     """
-    pending = ring.get("pending")
     try:
-        bits = b64decode(pending, validate=True) if isinstance(pending, str) else b""
+        bits = b64decode(ring.get("pending", ""), validate=True)
     except (Error, ValueError):
         return []
     return [
@@ -168,13 +165,12 @@ class Standing:
 
 
 def standing_of(cluster: Cluster | None) -> Standing:
-    """The ids of the members that vote, and of those that also count as a copy; both empty for None. A member votes if
-    it is alive, suspect, draining, drained or leaving. It counts as a copy unless it was reported as not whole."""
+    """The ids of the members that vote, and of those that also count as a copy; both empty for None."""
     peers: Iterable[Peer] = cluster.peers if cluster is not None else ()
-    voting = [peer for peer in peers if peer.state in SERVING]
+    voting = [peer for peer in peers if not peer.standing["down"]]
     return Standing(
         frozenset(peer.id for peer in voting),
-        frozenset(peer.id for peer in voting if peer.whole is not False),
+        frozenset(peer.id for peer in voting if peer.node.get("whole", True)),
     )
 
 
@@ -245,9 +241,8 @@ def agreed(counts: Counts, cluster: Cluster | None) -> tuple[Counts, int]:
     """Correct the map's `counts` where the cluster reports worse ones: the peer knows of faults that it does not report
     by partition. Returns the corrected counts, and how many fewer partitions are full in them. Returns (`counts`, 0) if
     the cluster reports another total, or none."""
-    reported = cluster.partitions if cluster is not None else {}
     total = sum(counts.values())
-    if reported.get("total") != total:
+    if cluster is None or (reported := cluster.told["partitions"]).get("total") != total:
         return counts, 0
     reported_full, reported_unavailable = reported.get("full"), reported.get("unavailable")
     unavailable = max(counts["unavailable"], reported_unavailable or 0)

@@ -6,13 +6,17 @@ Fields that a newer peer reports and this version does not know are shown under 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from rich.text import Text
 
-from tui.clean import clean
-from tui.fields import Json, as_line
+from tui.clean import clean, printable
 from tui.journal import Entry
 from tui.model import DASH, age_words, epoch_words, share_words, size_words
+from tui.workers import look_of
+
+if TYPE_CHECKING:
+    from peer.state.records import Worker
 
 CELL = 38
 """Columns for one fact. As many facts stand side by side as there is room for."""
@@ -22,6 +26,7 @@ ENTRIES = 12
 NESTED_MOST = 200
 """Most counters shown of one group."""
 Fact = tuple[str, str]
+Fields = Mapping[str, object]
 
 FACTS: Mapping[str, str] = {
     "state": "state",
@@ -46,12 +51,12 @@ FACTS: Mapping[str, str] = {
     "id": "id",
 }
 """Labels of the fields that every peer reports, by their names in the API, in the order of display."""
-TITLES: Mapping[str, str] = {"name": "", "self": "", "host": ""}
+TITLES: Mapping[str, str] = {"name": "", "self": "", "host": "", "standing": ""}
 """Fields that the page shows elsewhere."""
 
 
 def page_of(
-    fields: Json, workers: Iterable[Json], entries: Sequence[Entry], load: Json, width: int
+    fields: Fields, workers: Iterable[Worker], entries: Sequence[Entry], load: Fields, width: int
 ) -> list[Text]:
     """The lines of a peer's page, laid out for `width` columns.
 
@@ -104,7 +109,7 @@ def _words(name: str, value: object) -> str:
         if name in ("share", "owned_fair"):
             return share_words(float(value))
         return f"{value:,}" if isinstance(value, int) else f"{value:,.4g}"
-    return clean(as_line(value))
+    return printable(str(value))
 
 
 def _label(name: str) -> str:
@@ -120,7 +125,7 @@ def _title(name: str) -> str:
     return clean(name.replace("_", " ").capitalize())
 
 
-def _load(load: Json) -> list[Fact]:
+def _load(load: Fields) -> list[Fact]:
     """The peer's requests, errors and bytes a second, then its requests a second by kind, without the kinds at 0."""
     named = {"all": "requests", "errors": "errors", "bytes_in": "bytes in", "bytes_out": "bytes out"}
     facts = [(label, _words(name, load[name])) for name, label in named.items() if name in load]
@@ -158,7 +163,7 @@ def _columns(facts: Sequence[Fact], width: int, label: int) -> list[Text]:
     return lines
 
 
-def _workers(workers: Iterable[Json]) -> list[Text]:
+def _workers(workers: Iterable[Worker]) -> list[Text]:
     """A heading, and one line for each worker of this peer; nothing if there are none."""
     listed = list(workers)
     if not listed:
@@ -168,15 +173,13 @@ def _workers(workers: Iterable[Json]) -> list[Text]:
         Text(f"{'Workers':<16}{'state':<9}{'queue':>9}{'oldest':>9}{'rate/s':>9}{'left':>9}", style="bold"),
     ]
     for one in listed:
-        state = str(one.get("state") or DASH)
-        line = Text(clean(f"{one.get('worker')!s:<16}"[:40]))
-        line.append(
-            f"{state:<9}", style={"failing": "red", "paused": "yellow", "busy": "green"}.get(state, "")
-        )
+        look = look_of(one["standing"])
+        line = Text(clean(f"{one['worker']:<16}"[:40]))
+        line.append(f"{look.word:<9}", style=look.colour)
         for name in ("queue", "oldest_s", "rate", "left_s"):
             line.append(f"{_words(name, one.get(name)):>9}")
-        if why := one.get("last_error"):
-            line.append(f"  {clean(str(why))}", style="red")
+        if why := one["last_error"]:
+            line.append(f"  {clean(why)}", style="red")
         lines.append(line)
     return lines
 

@@ -12,15 +12,12 @@ from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 
 from tui.acting import ActsOnPeers
-from tui.model import DASH, Peer, age_words, epoch_words, share_words, size_words
+from tui.model import DASH, Peer, age_words, colour_of, epoch_words, numbers_of, share_words, size_words
 from tui.page import matches
 from tui.peerview import PeerView
 from tui.rows import Cell, Column, Rows
 from tui.state import State
 from tui.top import Top
-
-SKEW_S = 5.0
-"""Clocks that differ by more are marked, as in the warning `clock_skew` of GET /v1/cluster."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,16 +48,15 @@ def _state(row: PeerRow) -> Cell:
 
 def _name(row: PeerRow) -> Cell:
     """The peer's name; bold and marked with "<" for the peer whose view is shown."""
-    mark = " <" if row.peer.is_self else ""
-    return row.peer.name + mark, "bold" if row.peer.is_self else ""
+    return (f"{row.peer.name} <", "bold") if row.peer.node.get("self") else (row.peer.name, "")
 
 
 def _heard(row: PeerRow) -> Cell:
     """How long ago the reporting peer last heard from this one, including the age of the report. "itself" for the
     reporting peer; a dash if unknown."""
-    if row.peer.is_self:
+    if row.peer.node.get("self"):
         return "itself", ""
-    heard_s = row.peer.last_heard_s
+    heard_s = row.peer.node["last_heard_s"]
     return age_words(None if heard_s is None else heard_s + row.since_s), ""
 
 
@@ -73,7 +69,7 @@ def _plain(
 
 def _used(peer: Peer) -> str:
     """Used bytes and capacity, such as "1.5 GiB/12 GiB"."""
-    return f"{size_words(peer.used_bytes)}/{size_words(peer.capacity_bytes)}"
+    return f"{size_words(peer.node.get('used_bytes'))}/{size_words(peer.node.get('capacity_bytes'))}"
 
 
 def _behind(peer: Peer) -> str:
@@ -88,50 +84,52 @@ def _number(value: int | None) -> str:
 
 def _whole(peer: Peer) -> str:
     """Whether the peer counts as a copy in the verdict: "yes", "NO", or a dash if that is unknown."""
-    return DASH if peer.whole is None else "yes" if peer.whole else "NO"
+    return DASH if "whole" not in peer.node else "yes" if peer.node["whole"] else "NO"
 
 
 def _skew(peer: Peer) -> str:
     """How far the peer's clock is ahead of most peers'; negative if it is behind."""
-    skew_s = peer.clock_skew_s
+    skew_s = peer.node["clock_skew_s"]
     if skew_s is None:
         return DASH
     return f"{'-' if skew_s <= -0.05 else '+'}{age_words(abs(skew_s))}"
 
 
 def _skewed(peer: Peer) -> str:
-    """The style of the skew: yellow beyond SKEW_S in either direction."""
-    return "yellow" if peer.clock_skew_s is not None and abs(peer.clock_skew_s) > SKEW_S else ""
+    return "" if peer.standing["clock"] in (None, "fine") else colour_of(peer.standing["clock"])
 
 
 PEER_COLUMNS: Sequence[Column[PeerRow]] = (
     Column("#", 1, 0, _plain(lambda peer: peer.label, lambda peer: f"bold {peer.colour}")),
     Column("peer", 9, 0, _name, grows=True),
-    Column("state", 10, 0, _state),
-    Column("zone", 8, 4, _plain(lambda peer: peer.zone), grows=True),
+    Column("state", 10, 0, _state, fits=True),
+    Column("zone", 8, 4, _plain(lambda peer: peer.node["zone"] or DASH), grows=True),
     Column("used/total", 16, 1, _plain(_used), right=True),
-    Column("share", 6, 2, _plain(lambda peer: share_words(peer.share)), right=True),
+    Column("share", 6, 2, _plain(lambda peer: share_words(peer.node.get("share"))), right=True),
     Column("heard", 6, 1, _heard, right=True),
-    Column("inc", 3, 5, _plain(lambda peer: _number(peer.incarnation)), right=True),
-    Column("version", 7, 3, _plain(lambda peer: peer.version)),
-    Column("whole", 5, 6, _plain(_whole, lambda peer: "yellow" if peer.whole is False else "")),
-    Column("epoch", 6, 7, _plain(lambda peer: epoch_words(peer.epoch), _behind), right=True),
+    Column("inc", 3, 5, _plain(lambda peer: _number(peer.node.get("incarnation"))), right=True),
+    Column("version", 7, 3, _plain(lambda peer: peer.node["version"] or DASH)),
+    Column("whole", 5, 6, _plain(_whole, lambda peer: "" if peer.node.get("whole", True) else "yellow")),
+    Column("epoch", 6, 7, _plain(lambda peer: epoch_words(numbers_of(peer.node["epoch"])), _behind), right=True),
     Column("skew", 7, 8, _plain(_skew, _skewed), right=True),
-    Column("flags", 10, 9, _plain(lambda peer: ",".join(peer.flags) or DASH), grows=True),
+    Column("flags", 10, 9, _plain(lambda peer: ",".join(peer.node["flags"]) or DASH), grows=True),
 )  # fmt: skip
 
-TROUBLE = ("dead", "unknown", "suspect", "leaving", "draining", "drained", "left", "alive")
-"""States, the worst first."""
 SORTS: Mapping[str, Callable[[Peer], Any]] = {
     "peer": lambda peer: 0,  # they are sorted by name already
-    "state": lambda peer: TROUBLE.index(peer.state),
-    "zone": lambda peer: peer.zone,
+    "state": lambda peer: ({"act": 0, "fine": 2}.get(peer.standing["look"], 1), peer.look.word == "alive"),
+    "zone": lambda peer: peer.node["zone"],
     "used/total": lambda peer: -(peer.used_part or 0.0),
-    "share": lambda peer: -(peer.share or 0.0),
-    "heard": lambda peer: -(peer.last_heard_s if peer.last_heard_s is not None else inf),
-    "version": lambda peer: peer.version,
+    "share": lambda peer: -peer.node.get("share", 0.0),
+    "heard": lambda peer: -(inf if (heard_s := peer.node["last_heard_s"]) is None else heard_s),
+    "version": lambda peer: peer.node["version"] or "",
 }
 """Sort keys by column title. The peers in trouble, the fullest, and those not heard from for longest come first."""
+
+
+def _texts(peer: Peer) -> list[str]:
+    node = peer.node
+    return [node["state"], node["zone"], node["version"] or "", *node["flags"]]
 
 
 def ordered(peers: Sequence[Peer], by: str, *, backwards: bool = False) -> list[Peer]:
@@ -197,11 +195,7 @@ class Peers(ActsOnPeers):
             view.show(state)
             return
         peers = state.cluster.peers if state.cluster is not None else ()
-        found = [
-            peer
-            for peer in peers
-            if matches(self.filter, peer.name, peer.state, peer.zone, peer.version, *peer.flags)
-        ]
+        found = [peer for peer in peers if matches(self.filter, peer.name, peer.look.word, *_texts(peer))]
         rows = peer_rows(self.top, ordered(found, self._by, backwards=self._backwards))
         table.show(rows, dim=state.stale)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import cast
 
 from rich.text import Text
@@ -10,13 +11,12 @@ from textual.containers import Container, VerticalScroll
 from textual.widgets import Static
 
 from peer.errors import AtollError
-from tui.fields import Json, as_mappings
 from tui.model import Peer, age_words
-from tui.peerfacts import page_of
-from tui.repairing import workers
+from tui.peerfacts import Fields, page_of
 from tui.state import State
 from tui.top import Top
 from tui.troubles import TellsTroubles
+from tui.workers import of_peer
 
 ASK_EVERY_S = 2.0
 
@@ -28,7 +28,7 @@ class PeerView(Container, TellsTroubles):
         """Begin without a peer."""
         super().__init__(id=id)
         self._peer_id = ""
-        self._fields: Json = {}
+        self._fields: Fields = {}
         self._asked_at: float | None = None
         self._answered_at: float | None = None
         self._problem = ""
@@ -71,15 +71,17 @@ class PeerView(Container, TellsTroubles):
         line = self.query_one("#peer-title", Static)
         line.update(self._title(peer, now), layout=bool(self._problem) != self._wordy)
         self._wordy = bool(self._problem)
-        fields = {**(peer.raw if peer is not None else {}), **self._fields}
+        known: Fields = peer.node if peer is not None else self._fields
+        fields = {**known, **self._fields}
         if peer is not None:  # newer: reported every second
-            fields |= {"last_heard_s": peer.last_heard_s, "used_bytes": peer.used_bytes}
+            fields |= {name: peer.node.get(name) for name in ("last_heard_s", "used_bytes")}
         name = str(fields.get("name") or "")
+        rates: Sequence[Fields] = state.requests["nodes"] if state.requests is not None else ()
         lines = page_of(
             fields,
-            workers(state.repair, self._peer_id),
+            of_peer(state.repair, self._peer_id),
             [entry for entry in state.journal if entry.node == name],
-            _load(state.requests, self._peer_id),
+            next((one for one in rates if one["id"] == self._peer_id), {}),
             max(20, self.size.width - 3),
         )
         text = Text("\n").join(lines)
@@ -140,9 +142,3 @@ class PeerView(Container, TellsTroubles):
             self._asking = False
         if self.is_mounted and self.peer_id:
             self._top.redraw_page()
-
-
-def _load(requests: Json | None, peer_id: str) -> Json:
-    """The part of the event `requests` that is about this peer; empty if there is none."""
-    nodes = as_mappings((requests or {}).get("nodes"))
-    return next((node for node in nodes if node.get("id") == peer_id), {})

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from textwrap import wrap
+from typing import TYPE_CHECKING
 
 from rich.text import Text
 from textual.widgets import Static
 
-from tui.model import Cluster, Reason
-from tui.remedies import remedies
-from tui.repairing import paused
+from tui.clean import one_line
 from tui.state import State
+
+if TYPE_CHECKING:
+    from peer.state.records import Reason, Redundancy
 
 SHOWN = 4
 ROWS_EACH = 2
@@ -18,10 +20,10 @@ HINTS = 2
 ROOM = 12
 INDENT = 2
 ANSWERED = "no_failures_tolerated"
-"""This warning says the same as one of the four answers, and is left out if the peer reports them."""
+"""This warning says the same as the line of the verdict, and is left out."""
 Line = tuple[str, str]
 """Words that fit one row, and their style."""
-Wrong = tuple[Reason, str]
+Wrong = tuple["Reason", str]
 
 
 class Reasons(Static):
@@ -46,45 +48,39 @@ class Reasons(Static):
 
 def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -> list[Line]:
     """Lines on what is wrong: the state of redundancy, the first SHOWN reasons and warnings, and the first HINTS
-    remedies. The warning ANSWERED is left out if the peer reports answers. If the lines exceed `room` rows, each reason
-    is cut to one row and only one remedy is shown. They may still exceed `room`.
+    remedies. If the lines exceed `room` rows, each reason is cut to one row and only one remedy is shown.
+    They may still exceed `room`.
 
     If no peer answers, the lines instead name the first SHOWN endpoints that were tried, and why they failed. If no
     more events will come, they only say why.
     """
     if state.refused:
-        return _bounded([(Reason("", state.refused), "red")], width, rows=ROWS_EACH)
+        return _bounded([({"code": "", "message": state.refused}, "red")], width, rows=ROWS_EACH)
     if state.outage is not None:
-        asked = [(Reason("", f"{url}: {why}"), "red") for url, why in state.outage.failures]
+        asked: list[Wrong] = [
+            ({"code": "", "message": f"{url}: {why}"}, "red") for url, why in state.outage.failures
+        ]
         return _bounded(asked, width, rows=1)
     cluster = state.cluster
     if cluster is None:
         return []
-    wrong = [(reason, cluster.look.colour) for reason in cluster.reasons]
-    wrong += [
-        (warning, "yellow")
-        for warning in cluster.warnings
-        if warning.code != ANSWERED or not cluster.summary.answers
-    ]
+    wrong = [(reason, cluster.look.colour) for reason in cluster.told["reasons"]]
+    wrong += [(warning, "yellow") for warning in cluster.told["warnings"] if warning["code"] != ANSWERED]
     arrow = "\N{RIGHTWARDS ARROW}" if unicode else "->"
-    hints = [
-        (_cut(f"{arrow} {hint}", width), "bold") for hint in remedies(cluster, paused=paused(state.repair))
-    ]
-    lines = [*_redundancy(cluster, width), *_bounded(wrong, width, rows=ROWS_EACH), *hints[:HINTS]]
+    hints = [(_cut(f"{arrow} {one_line(hint)}", width), "bold") for hint in cluster.summary["advice"]]
+    copies = _redundancy(cluster.told["redundancy"], width)
+    lines = [*copies, *_bounded(wrong, width, rows=ROWS_EACH), *hints[:HINTS]]
     if len(lines) > room:
-        lines = [*_redundancy(cluster, width), *_bounded(wrong, width, rows=1), *hints[:1]]
+        lines = [*copies, *_bounded(wrong, width, rows=1), *hints[:1]]
     return lines
 
 
-def _redundancy(cluster: Cluster, width: int) -> list[Line]:
+def _redundancy(redundancy: Redundancy, width: int) -> list[Line]:
     """The API's sentence on whether all copies exist, on at most ROWS_EACH rows; nothing if it was not reported."""
-    redundancy = cluster.redundancy
-    if not redundancy.message:
-        return []
-    pieces = wrap(redundancy.message, width)
+    pieces = wrap(redundancy["message"], width)
     if len(pieces) > ROWS_EACH:
         pieces = [pieces[0], _cut(" ".join(pieces[1:]), width)]
-    return [(piece, "green" if redundancy.whole else "yellow") for piece in pieces]
+    return [(piece, "green" if redundancy.get("whole") else "yellow") for piece in pieces]
 
 
 def _bounded(wrong: list[Wrong], width: int, *, rows: int) -> list[Line]:
@@ -92,10 +88,11 @@ def _bounded(wrong: list[Wrong], width: int, *, rows: int) -> list[Line]:
     lines = []
     for reason, style in wrong[:SHOWN]:
         room = max(10, width - INDENT)
-        pieces = wrap(reason.words, room) or [""]
+        message, code = one_line(reason["message"]), one_line(reason["code"])
+        code = f" ({code})" if code else ""
+        pieces = wrap((message + code).strip() or "no reason given", room)
         if len(pieces) > rows:
-            code = f" ({reason.code})" if reason.code else ""
-            rest = _cut(" ".join(wrap(reason.message, room)[rows - 1 :]), max(10, room - len(code)))
+            rest = _cut(" ".join(wrap(message, room)[rows - 1 :]), max(10, room - len(code)))
             pieces = [*pieces[: rows - 1], rest + code]
         lines += [(" " * INDENT + piece, style) for piece in pieces]
     if len(wrong) > SHOWN:

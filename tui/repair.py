@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from rich.text import Text
 from textual.app import ComposeResult, SystemCommand
@@ -12,12 +12,17 @@ from textual.binding import Binding, BindingType
 from textual.widgets import Static
 
 from peer.errors import AtollError
+from tui import reading
+from tui.clean import one_line
 from tui.dialog import Ask, Confirm
 from tui.page import Page
 from tui.rows import Rows
 from tui.state import State
 from tui.workercommands import VERBS, Verb, outcome, question, rate_problem, where
-from tui.workers import WORKER_COLUMNS, Line, Repair, detail_lines, lines_of, repair_of, silent_words, summary
+from tui.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, silent_words, summary
+
+if TYPE_CHECKING:
+    from peer.state.records import Workers
 
 MEANING = (
     'A line is a worker on all peers; Enter shows it peer by peer. "oldest" is how long the first item in the queue has'
@@ -40,7 +45,7 @@ class RepairPage(Page):
     def __init__(self, id: str | None = None) -> None:
         """Begin with no worker known and all rows folded."""
         super().__init__(id=id)
-        self._repair = Repair()
+        self._repair: Workers = {"workers": [], "failed": [], "kinds": []}
         self._unfolded: set[str] = set()
         self._drawn: object = None
 
@@ -52,17 +57,19 @@ class RepairPage(Page):
 
     def show(self, state: State) -> None:
         """Draw the summary, the filtered table of workers and the selected row's details, unless nothing has changed."""
-        redundancy = state.cluster.redundancy if state.cluster is not None else None
+        redundancy = state.cluster.told["redundancy"] if state.cluster is not None else None
         drawn = (state.changed.get("repair"), redundancy, self.filter, frozenset(self._unfolded), state.stale)
         if drawn == self._drawn:
             return
         self._drawn = drawn
-        self._repair = repair_of(state.repair)
+        self._repair = state.repair or self._repair
         text = Text()
         for words, style in summary(self._repair):
             text.append(words, style=style)
-        if redundancy is not None and redundancy.message:
-            text.append(f"\n{redundancy.message}", style="green" if redundancy.whole else "yellow")
+        if redundancy is not None and redundancy["message"]:
+            text.append(
+                f"\n{one_line(redundancy['message'])}", style="green" if redundancy.get("whole") else "yellow"
+            )
         if silent := silent_words(self._repair):
             text.append(f"\n{silent}", style="yellow")
         self.query_one("#repair-sum", Static).update(text)
@@ -151,11 +158,11 @@ class RepairPage(Page):
         except AtollError as error:
             self.top.say(f"{verb.verb} {line.worker}: {error}", "error")
         else:
-            self.top.say(*outcome(verb, line, answer))
+            self.top.say(*outcome(verb, line, reading.workers(answer)))
 
     async def _rate(self, line: Line) -> float | None:
         """Ask the user for the limit in items a second (0: no limit); None if the user cancels."""
-        before = {one.per_second or 0.0 for one in line.reports}
+        before = {one["per_second"] or 0.0 for one in line.reports}
         ask = Ask(
             f"Throttle {line.worker} {where(line, self._repair)}",
             ["Most items a second; 0: no limit."],

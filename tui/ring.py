@@ -12,7 +12,7 @@ from textual.containers import Container
 from textual.widgets import Static
 
 from tui.clean import clean, clean_name
-from tui.found import FOUND_COLUMNS, rows_of, summary
+from tui.found import FOUND_COLUMNS, rows_of, spots_of, summary
 from tui.lookup import Lookup
 from tui.mapview import MapView, Marks, rank_at
 from tui.model import Peer, age_words
@@ -142,7 +142,7 @@ class Ring(Page):
         if self._whose is not None and self._table is not None:
             return Marks(held=self._table.now.held.get(self._whose, ()))
         found = self._lookup.found
-        return Marks() if found is None else Marks(spots=found.spots)
+        return Marks() if found is None else Marks(spots=spots_of(found))
 
     def _legend(self, state: State, view: MapView) -> Text:
         """The number of partitions in each class, how many the selected peer owns, and a note if the ring's epoch is
@@ -230,8 +230,8 @@ class Ring(Page):
         """Draw the page; called when the lookup has an answer or has failed. After the `first` answer to a question,
         put the cursor on the partition that was found."""
         found = self._lookup.found
-        if first and found is not None and found.partition is not None:
-            self.query_one(MapView).go(found.partition, exact=True)
+        if first and found is not None and "partition" in found:
+            self.query_one(MapView).go(found["partition"], exact=True)
         self.refresh_bindings()
         self.top.redraw_page()
 

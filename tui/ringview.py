@@ -8,7 +8,7 @@ from rich.text import Text
 from textual.widget import Widget
 
 from tui.circle import Arc, Drawing, draw, texture_of
-from tui.model import LEAVING, shares
+from tui.model import shares
 from tui.partitions import CLASSES, Table, class_of, pending_in, ranks_of, standing_of, table_of, with_pending
 from tui.state import State
 
@@ -42,9 +42,9 @@ class RingView(Widget):
             self._arcs = [
                 Arc(
                     peer.label,
-                    peer.look.colour if peer.state == "dead" else peer.colour,
+                    peer.look.colour if peer.standing["down"] else peer.colour,
                     share,
-                    texture_of(peer.state),
+                    texture_of(peer.node["state"]),
                 )
                 for peer, share in shares(cluster.peers)
             ]
@@ -54,7 +54,7 @@ class RingView(Widget):
                 ranks = ranks_of(table, standing_of(cluster))
                 pending = pending_in(ring, table.partitions)
                 self._health = health_around(with_pending(ranks, pending), HEALTH_SLOTS)
-            serving = sum(cluster.count(state) for state in ("alive", *LEAVING))
+            serving = sum(peer.node["state"] == "alive" for peer in cluster.peers)
             self._middle = [f"{serving} of {len(cluster.peers)}", "alive"]
         self.refresh()
 

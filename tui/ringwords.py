@@ -9,7 +9,7 @@ from rich.text import Text
 
 from tui.clean import clean
 from tui.heatmap import COLOURS, SIGNS, colour_of
-from tui.model import LEAVING, LOOKS, Peer, epoch_words
+from tui.model import LOOKS, Peer, epoch_words
 from tui.partitions import (
     CLASSES,
     DEGRADED,
@@ -141,7 +141,7 @@ def _append_owners(
             f"{look.glyph if unicode else look.plain} {clean(name, unicode=unicode)} ", style=look.colour
         )
         text.append(f"{look.word}", style="not bold")
-        if peer is not None and peer.whole is False and peer.state in ("alive", "suspect", *LEAVING):
+        if peer is not None and not peer.standing["down"] and not peer.node.get("whole", True):
             text.append(" but no full copy", style="yellow")
         text.append("  ")
     if not owners:

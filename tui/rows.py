@@ -7,7 +7,7 @@ In a narrow terminal the least important columns are left out first. The cursor 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import ClassVar, Generic, TypeVar
 
 from rich.cells import cell_len, set_cell_size
@@ -30,7 +30,8 @@ Cell = tuple[str, str]
 @dataclass(frozen=True, slots=True)
 class Column(Generic[T]):
     """`width` in cells. `keep`: columns with the highest number are left out first where there is no room; 0 always stays.
-    `grows`: the column takes a part of the room that is left."""
+    `grows`: the column takes a part of the room that is left. `fits`: it widens to its widest cell;
+    for one column at most."""
 
     title: str
     width: int
@@ -38,6 +39,7 @@ class Column(Generic[T]):
     cell: Callable[[T], Cell]
     right: bool = False
     grows: bool = False
+    fits: bool = False
 
 
 def fitting(columns: Sequence[Column[T]], width: int) -> list[tuple[Column[T], int]]:
@@ -109,6 +111,7 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         self._rows: Sequence[T] = ()
         self._cursor = 0
         self._dim = False
+        self._widest = 0
 
     # --- what is in it
 
@@ -117,6 +120,9 @@ class Rows(ScrollView, Generic[T], can_focus=True):
         it keeps its position as far as possible. Does not post `Moved`."""
         before = self.current
         self._rows, self._dim = rows, dim
+        self._widest = max(
+            (len(one.cell(row)[0]) for one in self._columns if one.fits for row in rows), default=0
+        )
         if before is not None:
             wanted = self._key(before)
             self._cursor = next(
@@ -175,7 +181,10 @@ class Rows(ScrollView, Generic[T], can_focus=True):
 
     def _fit(self) -> list[tuple[Column[T], int]]:
         """The columns that fit the current width, each with its width in cells."""
-        return fitting(self._columns, self.scrollable_content_region.width)
+        columns = [
+            replace(one, width=max(one.width, self._widest)) if one.fits else one for one in self._columns
+        ]
+        return fitting(columns, self.scrollable_content_region.width)
 
     def _line(self, cells: Sequence[Cell], base: Style, width: int) -> Strip:
         """One line of the table, with each cell cut or padded to its column."""

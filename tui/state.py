@@ -9,18 +9,19 @@ VIEW-3  Everything that grows has a bound: the journal, the history, the failure
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from tui.fields import Json, as_list, as_mapping
+from tui import reading
 from tui.journal import Journal, entry_of
 from tui.model import Cluster, cluster_of, refreshed
 
 if TYPE_CHECKING:
     from peer.client import Event
+    from peer.state.records import RequestsEvent, Ring, Views, Workers
 
 HISTORY = 600  # values, one a second
 FAILURES_MOST = 50
@@ -44,10 +45,10 @@ class State:
     endpoint: str = ""
     answering: str = ""  # name of the peer that reports; "" until it has said it
     cluster: Cluster | None = None
-    ring: Json | None = None
-    views: Json | None = None
-    repair: Json | None = None
-    requests: Json | None = None
+    ring: Ring | None = None
+    views: Views | None = None
+    repair: Workers | None = None
+    requests: RequestsEvent | None = None
     reported_at: float | None = None
     outage: Outage | None = None
     refused: str = ""  # why no more events will come: wrong credentials, a broken recording
@@ -56,11 +57,16 @@ class State:
         default_factory=lambda: {name: deque(maxlen=HISTORY) for name in RATES}
     )
     changed: dict[str, int] = field(default_factory=dict)
+    _overview: object = None  # the last event `cluster`, as it came
 
     @property
     def stale(self) -> bool:
         """Whether the data may be outdated, because no peer answers or no more events will come."""
         return self.outage is not None or bool(self.refused)
+
+    @property
+    def _paused(self) -> bool:
+        return self.repair is not None and any(one["state"] == "paused" for one in self.repair["workers"])
 
     def age_s(self, now: float) -> float | None:
         """Seconds since a peer last confirmed the data (VIEW-2); None if none has yet."""
@@ -89,27 +95,30 @@ class State:
             case "hello":
                 self.answering = _name(data)
             case "cluster":
-                self.cluster, self.reported_at = cluster_of(data), now
+                self._overview, self.reported_at = data, now
+                self.cluster = cluster_of(data, paused=self._paused)
                 self.answering = _name(data)
             case "requests":
-                self.requests, self.reported_at = data, now
+                self.requests, self.reported_at = reading.requests(data), now
                 if self.cluster is not None:
-                    self.cluster = refreshed(self.cluster, data)
+                    self.cluster = refreshed(self.cluster, self.requests)
                 for name, values in self.history.items():
-                    value = data.get(name)
+                    value = self.requests.get(name)
                     values.append(float(value) if isinstance(value, int | float) else None)
             case "ring":
-                self.ring = data
+                self.ring = reading.ring(data)
             case "views":
-                self.views = data
+                self.views = reading.views(data)
             case "repair":
-                self.repair = data
+                paused, self.repair = self._paused, reading.workers(data)
+                if paused != self._paused and self.cluster is not None:
+                    self.cluster = cluster_of(self._overview, paused=self._paused)
             case "log":
                 self.journal.add(entry_of(data))
             case "lost":
                 self.say(f"{data.get('events')} events were skipped, because they came too fast", "warning")
 
-    def _connected(self, data: Json) -> None:
+    def _connected(self, data: Mapping[str, Any]) -> None:
         """The client has connected to a peer: note its endpoint, forget the previous peer's name, and end the outage.
         Every connection but the first is written to the journal."""
         url, before, why = str(data.get("url") or ""), data.get("before"), data.get("why")
@@ -123,19 +132,19 @@ class State:
             self.say(f"connected to {_address(url)} again ({why})", "warning")
         self.endpoint, self.answering, self.outage = url, "", None
 
-    def _unreachable(self, data: Json, now: float) -> None:
+    def _unreachable(self, data: Mapping[str, Any], now: float) -> None:
         """Record in `outage` that no peer answers, with the event's first FAILURES_MOST failures. Only the beginning of
         an outage is written to the journal."""
-        failures = tuple((str(url), str(why)) for url, why in as_list(data.get("failures")))
+        failures = tuple((str(url), str(why)) for url, why in data.get("failures") or ())
         if self.outage is None:
             self.say("no peer answers; still trying", "error")
         since = self.outage.since if self.outage is not None else now
         self.outage = Outage(failures[:FAILURES_MOST], since)
 
 
-def _name(data: Json) -> str:
+def _name(data: Mapping[str, Any]) -> str:
     """The name of the peer that sent an event; "" if it is missing."""
-    return str(as_mapping(data.get("peer")).get("name") or "")
+    return str(peer.get("name") or "") if isinstance(peer := data.get("peer"), Mapping) else ""
 
 
 def _address(url: str) -> str:

@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from rich.text import Text
 from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 from textual.widgets import Static
 
-from tui.beliefs import Beliefs, Differing, Observer, beliefs_of, differing, names, summary
+from peer.base.remedies import names
+from peer.status.opinions import belief, sides
+from tui import reading
 from tui.clean import clean
-from tui.matrix import Matrix, Shown, only_differences
+from tui.matrix import Differing, Matrix, Shown, differing, only_differences
 from tui.model import LOOKS, age_words
 from tui.page import Page, matches
 from tui.state import State
+
+if TYPE_CHECKING:
+    from peer.state.records import View
 
 MEANING = """\
 Each row is the view of one peer, each column one peer as the others see it.
@@ -35,8 +40,8 @@ class Views(Page):
     def __init__(self, *, id: str | None = None) -> None:
         """Begin with no views known, and with "differences only" off."""
         super().__init__(id=id)
-        self._beliefs = Beliefs((), ())
-        self._found: Differing = differing(self._beliefs)
+        self._told = reading.views({})
+        self._found = Differing()
         self._seen: tuple[object, ...] = ()
         self._only = False
 
@@ -60,13 +65,12 @@ class Views(Page):
         if seen == self._seen:
             return
         if state.views is not None and seen[0] != (self._seen[0] if self._seen else None):
-            self._beliefs = beliefs_of(state.views)
-            self._found = differing(self._beliefs)
+            self._told, self._found = state.views, differing(state.views)
         self._seen = seen
-        differences = summary(self._beliefs, self._found)
-        colour = {True: "green", False: "bold yellow", None: "bright_black"}[differences.agree]
+        opinion = self._told["opinion"]
+        colour = {True: "green", False: "bold yellow", None: "bright_black"}[opinion["agree"]]
         text = Text()
-        for number, sentence in enumerate(differences.sentences):
+        for number, sentence in enumerate(opinion["sentences"]):
             text.append("\n" if number else "")
             text.append(clean(sentence, unicode=self.unicode), style=colour if number == 0 else "yellow")
         if self._only:
@@ -77,16 +81,16 @@ class Views(Page):
 
     def _shown(self) -> Shown:
         """The rows and columns that the filter and "differences only" leave."""
-        everybody = range(len(self._beliefs.members))
-        rows, columns = only_differences(self._beliefs, self._found) if self._only else (everybody, everybody)
-        kept = [row for row in rows if matches(self.filter, self._beliefs.members[row][1])]
-        return Shown(self._beliefs, self._found, kept, columns)
+        views = self._told["views"]
+        everybody = range(len(views))
+        rows, columns = only_differences(views, self._found) if self._only else (everybody, everybody)
+        kept = [row for row in rows if matches(self.filter, views[row]["name"])]
+        return Shown(views, self._found, kept, columns)
 
     def _legend(self) -> Text:
         """The glyph and the word of each state, and the mark of a difference."""
         text = Text()
-        for state in ("alive", "suspect", "dead", "left", "unknown"):
-            look = LOOKS[state]
+        for look in LOOKS.values():
             text.append(f"{look.glyph if self.unicode else look.plain}", style=look.colour)
             text.append(f" {look.word}  ")
         return text.append("! differs", style="bold yellow")
@@ -97,34 +101,30 @@ class Views(Page):
         text = self._pair(*pair) if pair is not None else Text()
         self.query_one("#views-pair", Static).update(text, layout=False)
 
-    def _pair(self, one: Observer, member: str) -> Text:
+    def _pair(self, one: View, member: str) -> Text:
         """Describe what the observer `one` and the peer with the id `member` believe of each other, and what the others
         believe of `member`. If reported, also say when `one` last heard from it. Only a short note if the two are the
         same peer, or the observer's view is unknown."""
-        known = dict(self._beliefs.members)
-        name = clean(known.get(member, "?"), unicode=self.unicode)
-        mine = clean(one.name, unicode=self.unicode)
-        if one.id == member:
+        views = self._told["views"]
+        other = next(view for view in views if view["id"] == member)
+        name = clean(other["name"], unicode=self.unicode)
+        mine = clean(one["name"], unicode=self.unicode)
+        if one["id"] == member:
             return Text(f"{mine} itself")
-        if one.believes is None:
-            why = "does not report its view" if one.answers else "does not answer"
+        if one["believes"] is None:
+            why = "does not report its view" if one.get("answers") else "does not answer"
             return Text(f"{mine} {why}: its view of {name} is not known", style="yellow")
-        state = one.opinion_of(member) or "unknown"
+        state = belief(one, member) or "unknown"
         text = Text(f"{mine} considers {name} ")
         text.append(state, style=f"bold {LOOKS[state].colour}")
-        if member in one.heard_s:
-            text.append(f", and last heard from it {age_words(one.heard_s[member])} before this report")
-        back = next(
-            (other.opinion_of(one.id) for other in self._beliefs.observers if other.id == member), None
-        )
+        if (heard_s := (one["heard_s"] or {}).get(member)) is not None:
+            text.append(f", and last heard from it {age_words(heard_s)} before this report")
+        back = belief(other, one["id"])
         text.append(
             f"; {name} considers {mine} {back}" if back is not None else f"; the view of {name} is not known"
         )
-        others = {
-            other_state: [other.name for other in ones if other.id != one.id]
-            for other_state, ones in self._beliefs.opinions(member).items()
-        }
-        words = [f"{names(ones)}: {other_state}" for other_state, ones in others.items() if ones]
+        others = sides([view for view in views if view is not one], member)
+        words = [f"{names([view['name'] for view in ones])}: {state}" for state, ones in reversed(others)]
         if words:
             text.append("\nothers  " + clean("; ".join(words), unicode=self.unicode))
         return text
@@ -150,11 +150,13 @@ class Views(Page):
     def copied(self) -> str:
         """The text for the clipboard: the summary, every opinion that is not "alive", and the observers whose view is
         unknown. The filter does not apply."""
-        lines = list(summary(self._beliefs, self._found).sentences)
-        known = dict(self._beliefs.members)
-        for one in self._beliefs.observers:
-            if one.believes is None:
-                lines.append(f"{one.name}\tnot known")
+        lines = list(self._told["opinion"]["sentences"])
+        known = {one["id"]: one["name"] for one in self._told["views"]}
+        for one in self._told["views"]:
+            if one["believes"] is None:
+                lines.append(f"{one['name']}\tnot known")
             else:
-                lines += [f"{one.name}\t{known.get(m, m)}\t{state}" for m, state in one.believes.items()]
+                lines += [
+                    f"{one['name']}\t{known.get(m, m)}\t{state}" for m, state in one["believes"].items()
+                ]
         return "\n".join(lines)

@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from math import isfinite
-from typing import Any
+from typing import TYPE_CHECKING
 
-from tui.workers import Line, Repair, repair_of
+from tui.workers import Line, peers_in
+
+if TYPE_CHECKING:
+    from peer.state.records import Workers
 
 RATE_MOST = 1e9
 NAMED_MOST = 10
@@ -43,23 +46,23 @@ VERBS: Mapping[str, Verb] = {
 }  # fmt: skip
 
 
-def where(line: Line, repair: Repair) -> str:
+def where(line: Line, repair: Workers) -> str:
     """The peers that a command on this row applies to, in words such as "on peer-2" or "on all 5 peers". "All" includes
     peers that a filter hides or that did not answer."""
     if line.peer is not None:
         return f"on {line.peer}"
-    count = len(repair.of(line.worker)) + len(repair.silent)
+    count = sum(one["worker"] == line.worker for one in repair["workers"]) + len(repair["failed"])
     return "on the only peer" if count == 1 else f"on all {count:,} peers"
 
 
-def question(verb: Verb, line: Line, repair: Repair, per_second: float | None) -> tuple[str, list[str]]:
+def question(verb: Verb, line: Line, repair: Workers, per_second: float | None) -> tuple[str, list[str]]:
     """The title and the lines of the dialog that asks to confirm a command. `per_second` is the new limit for
     "throttle" (0: no limit), and None for other verbs."""
     title = f"{verb.verb.capitalize()} {line.worker} {where(line, repair)}?"
     lines = [verb.does if per_second is None else throttled(per_second) + ", also after a restart."]
-    if line.peer is None and repair.silent:
-        names = ", ".join(peer for peer, _ in repair.silent[:NAMED_MOST])
-        lines.append(f"Did not answer and may continue as before: {names}{_more(len(repair.silent))}.")
+    if line.peer is None and (silent := repair["failed"]):
+        names = ", ".join(one["node"] for one in silent[:NAMED_MOST])
+        lines.append(f"Did not answer and may continue as before: {names}{_more(len(silent))}.")
     return title, lines
 
 
@@ -80,22 +83,20 @@ def rate_problem(words: str) -> str:
     return "" if good else f"It must be a number from 0 to {RATE_MOST:,.0f}."
 
 
-def outcome(verb: Verb, line: Line, answer: Mapping[str, Any]) -> tuple[str, str]:
+def outcome(verb: Verb, line: Line, done: Workers) -> tuple[str, str]:
     """The journal's sentence about the peers' answer to a command, and its level: "error" if it failed on any peer,
     else "good", or "warning" if nothing was done. At most NAMED_MOST failed peers are named."""
-    done = repair_of(answer)
-    did = (
-        f"{line.worker} {verb.did} on {_peers(done)}" if done.reports else f"{line.worker}: nothing was done"
-    )
-    if not done.silent:
-        return did, "good" if done.reports else "warning"
-    failed = "; ".join(f"{peer}: {why}" for peer, why in done.silent[:NAMED_MOST])
-    return f"{did}; NOT on {len(done.silent):,}: {failed}{_more(len(done.silent))}", "error"
+    reports, silent = done["workers"], done["failed"]
+    did = f"{line.worker} {verb.did} on {_peers(done)}" if reports else f"{line.worker}: nothing was done"
+    if not silent:
+        return did, "good" if reports else "warning"
+    failed = "; ".join(f"{one['node']}: {one['message']}" for one in silent[:NAMED_MOST])
+    return f"{did}; NOT on {len(silent):,}: {failed}{_more(len(silent))}", "error"
 
 
-def _peers(answer: Repair) -> str:
+def _peers(answer: Workers) -> str:
     """The name of the peer if only one reported, else the number of peers."""
-    return answer.reports[0].peer if answer.peers == 1 else f"{answer.peers:,} peers"
+    return answer["workers"][0]["node"]["name"] if peers_in(answer) == 1 else f"{peers_in(answer):,} peers"
 
 
 def _more(count: int) -> str:

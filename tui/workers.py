@@ -1,69 +1,45 @@
 """Background workers as rows of a table: each worker over all peers, and unfolded peer by peer. Pure: from GET
 /v1/cluster/workers.
 
-A sum is unknown if one peer did not report its part (VIEW-1). The time left is unknown if one of the peers makes no
-progress.
+A sum is unknown if one peer did not report its part (VIEW-1).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
-from tui.clean import clean
-from tui.fields import Json, as_float, as_int, as_line, as_mapping, as_mappings
-from tui.model import DASH, Look, age_words, size_words
+from peer.status.work import LOOKS, kind_of, left_s
+from tui.clean import printable
+from tui.model import DASH, Look, age_words, colour_of, size_words
 from tui.page import matches
 from tui.rows import Cell, Column
 
-STATES: Mapping[str, Look] = {
-    "failing": Look("failing", "✗", "x", "red"),
-    "paused": Look("paused", "◒", "=", "yellow"),
-    "unknown": Look("unknown", "◌", "?", "yellow"),
-    "busy": Look("busy", "●", "*", "green"),
-    "idle": Look("idle", "○", "-", ""),
-}
-"""The worst first. A worker over several peers shows the worst of its states."""
+if TYPE_CHECKING:
+    from peer.state.records import Work, Worker, Workers, WorkStanding
+
+GLYPHS = {"failing": "✗x", "paused": "◒=", "busy": "●*", "waiting": "◐~", "idle": "○-"}
 SILENT = Look("no answer", "◌", "?", "yellow")
 SILENT_MOST = 8
 """Most peers without an answer that are named above the table."""
 
 
-@dataclass(frozen=True, slots=True)
-class WorkerReport:
-    """One worker of one peer, as reported; None is unknown. Rates are in items a second. `rate` is the measured one,
-    `per_second` the configured limit."""
-
-    worker: str
-    peer_id: str
-    peer: str
-    state: str
-    queue: int | None
-    oldest_s: float | None
-    done: int | None
-    rate: float | None
-    bytes: int | None
-    left_s: float | None
-    per_second: float | None
-    last_error: str
-    detail: Mapping[str, int] = field(default_factory=dict)
+def look_of(standing: WorkStanding) -> Look:
+    word = standing["word"]
+    glyphs = GLYPHS.get(word, "◌?")
+    return Look(word, glyphs[0], glyphs[1], "" if word == "idle" else colour_of(standing["look"]))
 
 
-@dataclass(frozen=True, slots=True)
-class Repair:
-    """`reports`: each worker of each peer that answered. `silent`: the peers that did not answer, each with the reason."""
+def of_peer(repair: Workers | None, peer_id: str | None) -> list[Worker]:
+    """The workers of one peer, or of all if `peer_id` is None."""
+    return [one for one in repair["workers"] if peer_id in (None, one["node"]["id"])] if repair else []
 
-    reports: tuple[WorkerReport, ...] = ()
-    silent: tuple[tuple[str, str], ...] = ()
 
-    @property
-    def peers(self) -> int:
-        """The number of peers that reported a worker."""
-        return len({one.peer_id for one in self.reports})
-
-    def of(self, worker: str) -> tuple[WorkerReport, ...]:
-        """The reports of all peers about this worker."""
-        return tuple(one for one in self.reports if one.worker == worker)
+def peers_in(repair: Workers) -> int:
+    """The number of peers that reported a worker."""
+    return len({one["node"]["id"] for one in repair["workers"]})
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,13 +48,15 @@ class Line:
     answer."""
 
     worker: str
-    reports: tuple[WorkerReport, ...]
+    reports: Sequence[Worker]
     peer: str | None = None
     peer_id: str | None = None
     unfolded: bool | None = None
     """None: the row cannot be unfolded."""
     unicode: bool = True
     why: str = ""
+    judged: Work | None = None
+    """How the peers judge the reports; None if these are only some of a worker's."""
 
     @property
     def key(self) -> str:
@@ -86,72 +64,31 @@ class Line:
         return f"{self.worker}/{self.peer_id or self.peer or ''}"
 
     @property
-    def look(self) -> Look:
-        """How the worst state among the line's reports is drawn; SILENT for a line without a worker."""
-        return STATES[worst(self.reports)] if self.worker else SILENT
+    def work(self) -> Work | None:
+        return self.judged or (kind_of(self.reports) if self.reports else None)
 
 
-def repair_of(answer: Json | None) -> Repair:
-    """Parse the answer of GET /v1/cluster/workers, or of a command to workers. Invalid entries are left out, invalid
-    values become unknown."""
-    answer = as_mapping(answer)
-    reports = [_report(entry) for entry in as_mappings(answer.get("workers"))]
-    silent = [
-        (_words(entry.get("node")), _words(entry.get("message")))
-        for entry in as_mappings(answer.get("failed"))
-    ]
-    return Repair(tuple(one for one in reports if one.worker), tuple(silent))
-
-
-def _report(entry: Json) -> WorkerReport:
-    """Parse the entry of one worker on one peer. Invalid values become unknown; invalid counters are left out."""
-    node = as_mapping(entry.get("node"))
-    state = _words(entry.get("state"))
-    return WorkerReport(
-        worker=_words(entry.get("worker")),
-        peer_id=_words(node.get("id")),
-        peer=_words(node.get("name")) or _words(node.get("id")) or DASH,
-        state=state if state in STATES else "unknown",
-        queue=as_int(entry.get("queue")),
-        oldest_s=as_float(entry.get("oldest_s")),
-        done=as_int(entry.get("done")),
-        rate=as_float(entry.get("rate")),
-        bytes=as_int(entry.get("bytes")),
-        left_s=as_float(entry.get("left_s")),
-        per_second=as_float(entry.get("per_second")),
-        last_error=_words(entry.get("last_error")),
-        detail={
-            str(name): count
-            for name, count in as_mapping(entry.get("detail")).items()
-            if isinstance(count, int)
-        },
-    )
-
-
-def lines_of(repair: Repair, unfolded: Collection[str], words: str, *, unicode: bool) -> list[Line]:
+def lines_of(repair: Workers, unfolded: Collection[str], words: str, *, unicode: bool) -> list[Line]:
     """The table's rows: each worker, followed by its peers if it is in `unfolded`; then the peers that did not answer.
     With a filter (`words`), only matching reports and peers are shown and summed, and all workers are unfolded."""
-    groups: dict[str, list[WorkerReport]] = {}
-    for one in repair.reports:
-        if matches(words, one.worker, one.peer, one.state, one.last_error):
-            groups.setdefault(one.worker, []).append(one)
+    groups: dict[str, list[Worker]] = {}
+    for one in repair["workers"]:
+        if matches(words, one["worker"], one["node"]["name"], one["standing"]["word"], one["last_error"]):
+            groups.setdefault(one["worker"], []).append(one)
+    kinds = {} if words else {kind["worker"]: kind for kind in repair["kinds"]}
     lines: list[Line] = []
     for worker, reports in groups.items():
         is_open = bool(words) or worker in unfolded
-        lines.append(Line(worker, tuple(reports), unfolded=is_open, unicode=unicode))
+        lines.append(Line(worker, reports, unfolded=is_open, unicode=unicode, judged=kinds.get(worker)))
         if is_open:
-            lines += [Line(worker, (one,), one.peer, one.peer_id, unicode=unicode) for one in reports]
-    silent = [(peer, why) for peer, why in repair.silent if matches(words, peer, why, SILENT.word)]
-    return lines + [Line("", (), peer, unicode=unicode, why=why) for peer, why in silent]
+            lines += [Line(worker, [one], _peer(one), one["node"]["id"], unicode=unicode) for one in reports]
+    silent = [one for one in repair["failed"] if matches(words, one["node"], one["message"], SILENT.word)]
+    return lines + [
+        Line("", (), printable(one["node"]), unicode=unicode, why=printable(one["message"])) for one in silent
+    ]
 
 
 # --- over several peers
-
-
-def worst(reports: Iterable[WorkerReport]) -> str:
-    """The worst state among the reports, in the order of STATES; "unknown" if there are none."""
-    states = {one.state for one in reports}
-    return next((state for state in STATES if state in states), "unknown")
 
 
 def total(values: Iterable[float | None]) -> float | None:
@@ -160,69 +97,82 @@ def total(values: Iterable[float | None]) -> float | None:
     return sum(value or 0 for value in known) if known and None not in known else None
 
 
-def oldest(reports: Iterable[WorkerReport]) -> float | None:
+def oldest(reports: Iterable[Worker]) -> float | None:
     """Seconds that the oldest item now in these queues has waited; None if none was reported."""
-    return max((one.oldest_s for one in reports if one.oldest_s is not None), default=None)
+    return max((age_s for one in reports if (age_s := one["oldest_s"]) is not None), default=None)
 
 
-def left(reports: Iterable[WorkerReport]) -> float | None:
-    """Estimated seconds until all these queues are empty. Unknown queues are ignored. None if no queue is left, or if a
-    worker with a queue has no estimate, as while it makes no progress."""
-    waiting = [one.left_s for one in reports if one.queue]
-    return max((value or 0.0 for value in waiting), default=None) if None not in waiting else None
-
-
-def summary(repair: Repair) -> list[tuple[str, str]]:
+def summary(repair: Workers) -> list[tuple[str, str]]:
     """The line above the table, as parts (words, style): how many workers are in each state, their total queue and
     rate, and the time left."""
-    if not repair.reports and not repair.silent:
+    reports, kinds = repair["workers"], repair["kinds"]
+    if not reports and not repair["failed"]:
         return [("the background workers are not known yet", "bright_black")]
-    workers = len({one.worker for one in repair.reports})
-    parts = [(f"{_count(workers, 'worker')} on {_count(repair.peers, 'peer')}:", "bold")]
-    for state, look in STATES.items():
-        count = sum(one.state == state for one in repair.reports)
-        if count:
-            parts.append((f" {count:,} {look.word}", look.colour))
-    queue, rate = total(one.queue for one in repair.reports), total(one.rate for one in repair.reports)
-    ending = f", {_left_words(left(repair.reports))}" if queue != 0 else ""
+    parts = [(f"{_count(len(kinds), 'worker')} on {_count(peers_in(repair), 'peer')}:", "bold")]
+    parts += [(f" {len(ones):,} {look.word}", look.colour) for look, ones in _by_look(reports)]
+    queue, rate = total(kind["queue"] for kind in kinds), total(one.get("rate") for one in reports)
+    ending = f", {_left_words(left_s(reports))}" if queue != 0 else ""
     parts.append((f"; {_many(queue)} waiting, {rate_words(rate)}{ending}", ""))
     return parts
 
 
-def silent_words(repair: Repair) -> str:
+def in_short(repair: Workers | None) -> tuple[str, str]:
+    """What repair is doing, as one line and its style; a dash if that was not reported."""
+    if repair is None or not repair["workers"]:
+        return DASH, "bright_black"
+    active = [pair for pair in _by_look(repair["workers"]) if pair[0].word not in ("idle", "waiting")]
+    words = [
+        f"{printable(', '.join(sorted({one['worker'] for one in ones})))} {look.word}"
+        for look, ones in active
+    ]
+    if (left := left_s(one for _, ones in active for one in ones)) is not None:
+        words.insert(0, _left_words(left))
+    return "; ".join(words) or "idle", active[0][0].colour if active else ""
+
+
+def _by_look(reports: Iterable[Worker]) -> list[tuple[Look, list[Worker]]]:
+    """The workers by how they are doing, the worst first."""
+    found: dict[str, list[Worker]] = {word: [] for word in LOOKS}
+    for one in reports:
+        found.setdefault(one["standing"]["word"], []).append(one)
+    return [(look_of(ones[0]["standing"]), ones) for ones in found.values() if ones]
+
+
+def silent_words(repair: Workers) -> str:
     """How many peers did not answer, with the names of the first SILENT_MOST; "" if all did."""
-    if not repair.silent:
+    if not (silent := repair["failed"]):
         return ""
-    names = ", ".join(peer for peer, _ in repair.silent[:SILENT_MOST])
-    more = len(repair.silent) - SILENT_MOST
+    names = printable(", ".join(one["node"] for one in silent[:SILENT_MOST]))
+    more = len(silent) - SILENT_MOST
     also = f" and {more:,} more (below)" if more > 0 else ""
-    return f"Not known of {_count(len(repair.silent), 'peer')} that did not answer: {names}{also}"
+    return f"Not known of {_count(len(silent), 'peer')} that did not answer: {names}{also}"
 
 
 def detail_lines(line: Line | None) -> list[tuple[str, str]]:
-    """What the row has no room for, in (words, style): the worker's counters, and each peer's last error in full. For a
-    peer that did not answer: the reason."""
+    """What the row has no room for, in (words, style): the worker's counters, each peer's last error in full, and what
+    holds it back. For a peer that did not answer: the reason."""
     if line is None:
         return []
-    if not line.worker:
+    if (work := line.work) is None:
         return [(f"{line.peer}: {line.why}", "yellow")]
-    done = total(one.done for one in line.reports)
+    done = total(one.get("done") for one in line.reports)
     where = line.peer or _count(len(line.reports), "peer")
     lines = [(f"{line.worker} on {where}: {_many(done)} done since the start{_counters(line.reports)}", "")]
     for one in line.reports:
-        if one.last_error:
-            whose = "" if line.peer else f"{one.peer}: "
-            style = "red" if one.state == "failing" else "bright_black"
-            lines.append((f"{whose}last error: {one.last_error}", style))
+        if one["last_error"]:
+            whose = "" if line.peer else f"{_peer(one)}: "
+            style = "red" if one["state"] == "failing" else "bright_black"
+            lines.append((f"{whose}last error: {printable(one['last_error'])}", style))
+    if work["held_by"] and work["word"] != "failing":  # else it repeats an error
+        lines.append((printable(work["held_by"]), "yellow"))
     return lines
 
 
-def _counters(reports: Sequence[WorkerReport]) -> str:
+def _counters(reports: Sequence[Worker]) -> str:
     """The workers' own counters, summed by name, as the end of a sentence: ", passes 3, removed 12"."""
-    sums: dict[str, int] = {}
+    sums: Counter[str] = Counter()
     for one in reports:
-        for name, count in one.detail.items():
-            sums[name] = sums.get(name, 0) + count
+        sums.update(one["detail"])
     return "".join(f", {name.replace('_', ' ')} {count:,}" for name, count in sums.items())
 
 
@@ -236,14 +186,19 @@ def rate_words(rate: float | None) -> str:
     return f"{rate:,.0f}/s" if rate >= 99.5 else f"{rate:.3g}/s"
 
 
-def limits(reports: Iterable[WorkerReport]) -> str:
+def limits(reports: Iterable[Worker]) -> str:
     """The configured limit of the rate, "" for none. If the peers' limits differ: a range such as "5-20", or "none-20"
     if some have no limit."""
-    found = {one.per_second or 0.0 for one in reports}
+    found = {one["per_second"] or 0.0 for one in reports}
     if found <= {0.0}:
         return ""
     low, high = (f"{value:g}" if value else "none" for value in (min(found), max(found)))
     return high if low == high else f"{low}-{high}"
+
+
+def _moved(reports: Iterable[Worker]) -> str:
+    moved = total(one.get("bytes") for one in reports)
+    return size_words(None if moved is None else int(moved))
 
 
 def _name(line: Line) -> Cell:
@@ -257,9 +212,9 @@ def _name(line: Line) -> Cell:
 def _state(line: Line) -> Cell:
     """The state cell: the row's worst state. If only some of its peers are in that state, their number comes first: "2
     failing"."""
-    look = line.look
+    look = look_of(work) if (work := line.work) else SILENT
     glyph = look.glyph if line.unicode else look.plain
-    same = sum(one.state == look.word for one in line.reports)
+    same = sum(one["standing"]["word"] == look.word for one in line.reports)
     count = f"{same} " if 1 <= same < len(line.reports) else ""
     return f"{glyph} {count}{look.word}", look.colour
 
@@ -267,33 +222,37 @@ def _state(line: Line) -> Cell:
 def _error(line: Line) -> Cell:
     """The cell with the row's last error; that of a failing peer is preferred. For a peer that did not answer, it has
     the reason."""
-    failing = next((one for one in line.reports if one.last_error and one.state == "failing"), None)
-    shown = failing or next((one for one in line.reports if one.last_error), None)
+    failing = next((one for one in line.reports if one["last_error"] and one["state"] == "failing"), None)
+    shown = failing or next((one for one in line.reports if one["last_error"]), None)
     if shown is None:
-        return clean(line.why), ""
-    whose = "" if line.peer else f"{shown.peer}: "
-    return whose + shown.last_error, "red" if failing else "bright_black"
+        return line.why, ""
+    whose = "" if line.peer else f"{_peer(shown)}: "
+    return whose + printable(shown["last_error"]), "red" if failing else "bright_black"
 
 
-def _of_ones(words: Callable[[Sequence[WorkerReport]], str]) -> Callable[[Line], Cell]:
+def _of_ones(words: Callable[[Sequence[Worker]], str]) -> Callable[[Line], Cell]:
     """A column's cell from a function that turns a row's reports into words. A row without reports gets a dash."""
     return lambda line: (words(line.reports) if line.reports else DASH, "")
 
 
-def _left_words(left_s: float | None) -> str:
+def _of_work(words: Callable[[Work], str]) -> Callable[[Line], Cell]:
+    return lambda line: (words(work) if (work := line.work) else DASH, "")
+
+
+def _left_words(seconds: float | None) -> str:
     """The time left in words, such as "3 min left"; "time left not known" for None."""
-    return f"{age_words(left_s)} left" if left_s is not None else "time left not known"
+    return f"{age_words(seconds)} left" if seconds is not None else "time left not known"
 
 
 WORKER_COLUMNS: Sequence[Column[Line]] = (
     Column("worker", 16, 0, _name),
     Column("state", 12, 0, _state),
-    Column("queue", 7, 0, _of_ones(lambda reports: _many(total(one.queue for one in reports))), right=True),
+    Column("queue", 7, 0, _of_work(lambda work: _many(work["queue"])), right=True),
     Column("oldest", 6, 4, _of_ones(lambda reports: age_words(oldest(reports))), right=True),
-    Column("rate", 7, 2, _of_ones(lambda reports: rate_words(total(one.rate for one in reports))), right=True),
+    Column("rate", 7, 2, _of_ones(lambda reports: rate_words(total(one.get("rate") for one in reports))), right=True),
     Column("most/s", 7, 3, _of_ones(limits), right=True),
-    Column("moved", 8, 5, _of_ones(lambda reports: size_words(_int(total(one.bytes for one in reports)))), right=True),
-    Column("left", 6, 1, _of_ones(lambda reports: age_words(left(reports))), right=True),
+    Column("moved", 8, 5, _of_ones(_moved), right=True),
+    Column("left", 6, 1, _of_work(lambda work: age_words(work["left_s"])), right=True),
     Column("last error", 20, 6, _error, grows=True),
 )  # fmt: skip
 
@@ -311,11 +270,5 @@ def _many(number: float | None) -> str:
     return DASH if number is None else f"{number:,.0f}"
 
 
-def _int(number: float | None) -> int | None:
-    """The number without its fraction; None stays None."""
-    return None if number is None else int(number)
-
-
-def _words(value: object) -> str:
-    """A string as one printable line; "" for any other value."""
-    return clean(as_line(value)) if isinstance(value, str) else ""
+def _peer(worker: Worker) -> str:
+    return printable(worker["node"]["name"] or worker["node"]["id"]) or DASH

@@ -14,6 +14,7 @@ from peer.replication.agreement.proposals import RingRefused
 from peer.replication.agreement.removal import remove_dead, without_dead
 from peer.replication.replica import Replica
 from peer.state.records import RingChange
+from peer.status import plans
 from peer.status.cluster import ClusterView
 from peer.status.ringview import epoch_of
 from ring.changes import (
@@ -53,7 +54,9 @@ class RingAdmin:
     async def drain(self, name: str, *, plan: bool) -> RingChange:
         """Begin to move all data off a peer, which stays a member."""
         node = self._view.find(name)
-        return await self._run(f"drain {node.name}", lambda base: drained(base, node.id), plan)
+        return await self._run(
+            f"drain {node.name}", lambda base: drained(base, node.id), plan, leaving=node.id
+        )
 
     async def undrain(self, name: str, *, plan: bool) -> RingChange:
         """Give a draining or leaving peer its share of the data again."""
@@ -71,9 +74,11 @@ class RingAdmin:
         node = self._view.find(name)
         word = f"remove {node.name}"
         if await self._lives(node):
-            return await self._run(word, lambda base: drained(base, node.id, leave=True), plan)
+            return await self._run(
+                word, lambda base: drained(base, node.id, leave=True), plan, leaving=node.id
+            )
         make = partial(self._remove_dead, node)
-        return await self._run(word, lambda base: self._without(base, node), plan, make)
+        return await self._run(word, lambda base: self._without(base, node), plan, make, leaving=node.id)
 
     async def change_member(
         self, name: str, capacity: int | None, zone: str | None, *, plan: bool
@@ -105,7 +110,12 @@ class RingAdmin:
     # --- inside
 
     async def _run(
-        self, word: str, change: Change, plan: bool, make: Callable[[Epoch], Awaitable[Epoch]] | None = None
+        self,
+        word: str,
+        change: Change,
+        plan: bool,
+        make: Callable[[Epoch], Awaitable[Epoch]] | None = None,
+        leaving: str = "",
     ) -> RingChange:
         """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and return the JSON answer.
 
@@ -114,14 +124,14 @@ class RingAdmin:
         planning is raised as RingRefused, or as NotFound for an unknown peer.
         """
         base = self._replica.epoch
-        await self._view.refresh()
+        nodes = await self._view.nodes()
         try:
             wanted = change(base)
         except ChangeRefused as error:
             if error.code == "NoSuchNode":
                 raise NotFound(str(error), code=error.code) from error
             raise RingRefused(str(error), code=error.code) from error
-        planned = self._plan(word, base, wanted)
+        planned = plans.judged(self._plan(word, base, wanted), nodes, wanted.replicas, leaving)
         if plan:
             return planned
         stands = await (make(base) if make is not None else self._replica.change_ring(change))

@@ -371,10 +371,11 @@ class Outlook(TypedDict):
     """What a change of the ring means for the cluster."""
 
     fills: dict[str, Amount]
-    """By member id, the part of its capacity that it will use."""
+    """For the members that get data, by id: the part of its capacity that it will use, if that is known."""
     overfull: str
-    meanwhile: str
+    """A warning that names the peer that would be overfilled most; empty if all have room."""
     afterwards: str
+    """After a drain or removal: how many peers and copies are left, and how many may fail. Otherwise empty."""
 
 
 class RingChange(TypedDict):
@@ -501,6 +502,7 @@ class WorkerFigures(TypedDict):
 
 class WorkStanding(TypedDict):
     word: str
+    """`failing`, `paused`, `busy`, `waiting` or `idle`. Of several workers, the first of these that applies to one."""
     look: Look
 
 
@@ -514,9 +516,14 @@ class Work(WorkStanding):
     """One kind of worker, over all peers."""
 
     worker: str
-    queue: Count
+    queue: Count | None
+    """Null if a peer did not report its own."""
+    part: Part | None
+    """How much of its pass the slowest peer has done; null if none is in a pass."""
     left_s: Amount | None
+    """Seconds that the slowest peer still needs; null if there is no work, or if a peer makes no progress."""
     held_by: str
+    """A sentence about what holds the work back; empty if nothing does."""
 
 
 class Workers(TypedDict):

@@ -8,6 +8,9 @@ infos            asks the members what they report about themselves
 health           the verdict: healthy, degraded or unavailable, and why
 answers          the cluster's state in words: four questions with answers, and what to do
 standing         how one peer is doing, in a word
+opinions         whether the peers agree on who is alive
+work             how the background workers are doing, and what holds them back
+plans            what a change of the ring means: how full the peers get, and what may fail afterwards
 reasons          a sentence for each fault of a peer
 service          whether clients' requests keep failing by Atoll's own fault
 redundancy       whether every object has its copies

@@ -45,12 +45,15 @@ def judged(facts: ClusterFacts, *, paused: bool = False) -> Cluster:
 
 
 def answers_of(cluster: ClusterFacts) -> Summary:
-    answers = [_work(cluster), _lost(cluster), _another(cluster), _whole(cluster)]
-    title, look = _title(cluster, answers[0]["look"])
+    try:
+        answers = [_work(cluster), _lost(cluster), _another(cluster), _whole(cluster)]
+        (title, look), told = _title(cluster, answers[0]["look"]), _subtitle(cluster)
+    except KeyError:  # a client was sent too little to answer the questions
+        answers, title, look, told = [], "", MIND, ""
     found = _remedies(cluster)
     return {
         "title": title,
-        "told": _subtitle(cluster),
+        "told": told,
         "look": look,
         "answers": answers,
         "remedies": found,
@@ -112,8 +115,8 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
             " If a peer is lost for good, remove it from the ring."
         )
     if code == "no_failures_tolerated" and not _down(cluster):
-        owners = sum(node["ring"] != "drained" for node in cluster["nodes"])
-        if min(cluster["replicas"], owners) < 3:
+        owners = sum(node.get("ring") != "drained" for node in cluster["nodes"])
+        if min(cluster.get("replicas", owners), owners) < 3:
             return "Do not stop any peer. To tolerate a failure, the cluster needs 3 peers and 3 replicas."
         return "Do not stop any peer until all have caught up."
     return remedy(code, peers)

@@ -14,7 +14,7 @@ from peer.replication.messages import OK
 from peer.replication.replica import Replica
 from peer.state import records
 from peer.state.report import Report
-from peer.status import answers, standing
+from peer.status import answers, opinions, standing
 from peer.status.health import Partitions, count, moves, unhealed, verdict
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
@@ -260,7 +260,9 @@ class ClusterView:
                     "heard_s": info.get("heard_s"),
                 }
             )
-        return {"members": [{"id": member.id, "name": member.name} for member in members], "views": views}
+        return opinions.judged(
+            {"members": [{"id": one.id, "name": one.name} for one in members], "views": views}
+        )
 
     def epochs(self) -> list[records.PastEpoch]:
         """For /v1/cluster/epochs: summaries of the last epochs that this peer has used, oldest first. Raises Corrupt if

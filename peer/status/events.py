@@ -300,5 +300,5 @@ def _worth_an_event(overview: records.Cluster) -> dict[str, object]:
 
 def _worker_state(worker: records.Worker) -> tuple[object, ...]:
     """The parts of a worker whose change is worth an event; the age of its oldest item is not."""
-    told = ("state", "queue", "done", "last_error", "per_second")
+    told = ("state", "queue", "done", "last_error", "per_second", "standing")
     return (worker["worker"], worker["node"]["id"], *(worker.get(key) for key in told))

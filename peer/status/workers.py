@@ -21,6 +21,7 @@ from peer.state import records
 from peer.state.report import Report, WorkerReport
 from peer.status.cluster import ClusterView
 from peer.status.members import in_order
+from peer.status.work import judged
 from ring.members import Member
 
 COMMAND_S = 5.0
@@ -53,7 +54,7 @@ class WorkersView:
             for one in self._members()
             if one.id not in infos
         ]
-        return {"workers": workers, "failed": failed}
+        return judged({"workers": workers, "failed": failed})
 
     async def command(self, verb: str, worker: str, node: str | None, value: float) -> records.Workers:
         """Send a command (VERBS) for one worker, or for ALL, to one node, or to all members if `node` is None. `value`
@@ -86,7 +87,7 @@ class WorkersView:
         failed: list[records.Failure] = [
             {"node": one.name, "message": why[one.id]} for one in members if one.id not in told
         ]
-        return {"workers": workers, "failed": failed}
+        return judged({"workers": workers, "failed": failed})
 
     def _members(self) -> list[Member]:
         """The members of the present epoch, dead ones included, in the order in which they are shown."""

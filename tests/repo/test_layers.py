@@ -17,7 +17,7 @@ PACKAGES = ("atoll", "peer", "ring", "gossip", "tui", "tools")
 BASE = ("peer.errors", "peer.base", "peer.state")
 """Every room may import these, and they import no room."""
 
-JUDGES = tuple(f"peer.status.{module}" for module in ("standing",))
+JUDGES = tuple(f"peer.status.{module}" for module in ("answers", "standing", "opinions", "work", "plans"))
 """Pure judgements of the cluster's state, which clients also apply to the answers of older peers."""
 FOR_CLIENTS = ("peer.state", *JUDGES)
 

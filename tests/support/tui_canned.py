@@ -42,6 +42,7 @@ def node(number: int, state: str = "alive", **changes: Any) -> dict[str, Any]:
         "peer_address": f"127.0.0.1:{7392 + 10 * number}",
         "zone": f"rack-{number}",
         "state": state,
+        "ring": "active",
         "incarnation": number,
         "boot": 1,
         "last_heard_s": 0.4,

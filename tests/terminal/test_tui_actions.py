@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 from unittest.mock import Mock
 
@@ -48,7 +47,7 @@ def test_the_impact_of_a_drain_lists_what_moves_and_how_many_failures_are_tolera
         "4,096 partitions get a new owner: 8,192 copies, about 12 GiB, are made.",
         "  peer-1: 8,192 copies, 217 GiB (then 47 % full)",
         "",
-        "Now healthy; it tolerates 1 more failure now.",
+        "Now healthy: tolerates 1 failure now.",
         "Afterwards 3 peers keep 3 copies of everything, of which 1 may fail.",
     ]
 
@@ -56,10 +55,10 @@ def test_the_impact_of_a_drain_lists_what_moves_and_how_many_failures_are_tolera
 def test_the_impact_describes_the_present_state_also_without_a_quorum_or_verdict() -> None:
     """Goal: the line about the present state is a sentence also if there is no number of tolerated failures."""
     for verdict, tolerates, line in (
-        ("unavailable", 0, "Now unavailable; part of the data has no quorum."),
-        ("unknown", None, "Now unknown; how many failures it tolerates is not known."),
+        ("unavailable", 0, "Now unavailable: tolerates no further failure now."),
+        ("unknown", None, "Now unknown: how many failures it tolerates is not known."),
     ):
-        now = replace(cluster_of(cluster()), verdict=verdict, tolerates=tolerates)
+        now = cluster_of(cluster(verdict=verdict, tolerates=tolerates))
         assert line in impact(ACTIONS["drain"], peer(), now, None, MOVES)
 
 

@@ -13,18 +13,19 @@ from textual.pilot import Pilot
 
 from peer.base.remedies import REMEDIES
 from peer.client import Event
+from peer.status.answers import BY_ITSELF, PAUSED
 from tests import ROOT
 from tests.support.tui_canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
+from tui import reading
 from tui.answers import answer_rows
 from tui.app import TopApp
 from tui.circle import Arc, draw
 from tui.facts import fact_lines
 from tui.model import cluster_of, refreshed
 from tui.reasons import reason_lines
-from tui.remedies import BY_ITSELF, PAUSED, remedies
-from tui.repairing import in_short
 from tui.spark import bar, sparkline
 from tui.state import State
+from tui.workers import in_short
 
 WHOLE = {"whole": True, "lacking": 0, "message": "Every object has its 3 copies."}
 
@@ -49,6 +50,11 @@ def state_of(*events: Event) -> State:
     return state
 
 
+def because_of(reasons: list[dict[str, str]]) -> State:
+    """The state of a degraded cluster that has these reasons, and no warning."""
+    return state_of(Event("cluster", degraded() | {"reasons": reasons, "tolerates": 1}))
+
+
 def told(state: State, width: int = 78, **options: Any) -> list[str]:
     return [words for words, _ in reason_lines(state, width, unicode=True, **options)]
 
@@ -68,12 +74,14 @@ def test_the_answers_of_the_summary_wrap_to_the_width_and_its_remedies_are_shown
     answers = [{"question": q, "answer": a, "because": "", "look": "fine"} for q, a in words]
     summary = {"title": "Working", "answers": answers, "remedies": [{"code": "x", "remedy": "Start peer-2."}]}
     seen = cluster_of(degraded() | {"summary": summary})
-    assert remedies(seen, paused=False) == [BY_ITSELF, "Start peer-2."]
-    rows = {width: [row.plain for row in answer_rows(seen.summary.answers, width)] for width in (80, 60, 30)}
+    assert seen.summary["advice"] == [BY_ITSELF, "Start peer-2."]
+    rows = {
+        width: [row.plain for row in answer_rows(seen.summary["answers"], width)] for width in (80, 60, 30)
+    }
     assert rows[80] == ["Can people work? Yes   Is anything lost? No   May another fail? Not now"]
     assert rows[60] == ["Can people work? Yes        Is anything lost? No", "May another fail? Not now   "]
     assert rows[30] == ["Can people work? Yes", "Is anything lost? No", "May another fail? Not now   "]
-    assert answer_rows(cluster_of(degraded()).summary.answers, 80) == []
+    assert answer_rows(cluster_of(degraded()).summary["answers"], 80) == []
 
 
 def test_each_reason_shows_its_code_with_the_remedy_below() -> None:
@@ -82,7 +90,7 @@ def test_each_reason_shows_its_code_with_the_remedy_below() -> None:
         {"code": "catching_up", "message": "peer-3 fetches"},
         {"code": "disk_full", "message": "peer-2 is short of space"},
     ]
-    lines = told(state_of(Event("cluster", degraded() | {"reasons": reasons})))
+    lines = told(because_of(reasons))
     assert lines == [
         "  peer-3 fetches (catching_up)",
         "  peer-2 is short of space (disk_full)",
@@ -104,25 +112,27 @@ def test_every_code_has_a_remedy_or_heals_by_itself() -> None:
 def test_a_condition_is_said_to_heal_by_itself_unless_healing_is_paused() -> None:
     """Goal: for a condition that heals by itself the page says so, unless healing is paused."""
     document = degraded() | {"reasons": [{"code": "catching_up", "message": "peer-3 fetches"}]}
-    assert remedies(cluster_of(document), paused=False) == [BY_ITSELF]
-    assert remedies(cluster_of(document), paused=True) == [PAUSED]
-    assert remedies(cluster_of(cluster()), paused=False) == []
+    state = state_of(Event("cluster", document | {"tolerates": 1}))
+    assert told(state)[1:] == [f"→ {BY_ITSELF}"]
+    state.apply(Event("repair", repair("paused")), 0.0)
+    assert told(state)[1:] == [f"→ {PAUSED}"]
+    assert told(state_of(Event("cluster", cluster()))) == []
 
 
 def test_many_and_long_reasons_are_bounded() -> None:
     """Goal: long lists of reasons are cut, with the number of hidden ones, and the remedy stays visible."""
     reasons = [{"code": "peer_down", "message": f"peer-{n} is dead " + "and so on " * 30} for n in range(9)]
-    lines = told(state_of(Event("cluster", degraded() | {"reasons": reasons})))
+    lines = told(because_of(reasons))
     assert len(lines) <= 10 and all(len(line) <= 78 for line in lines)
     assert "  and 5 more: atoll status" in lines and lines[-1].startswith("→ Start that peer again")
-    assert len(told(state_of(Event("cluster", degraded() | {"reasons": reasons})), room=0)) <= 6
+    assert len(told(because_of(reasons), room=0)) <= 6
 
 
 def test_a_long_reason_is_shortened_but_keeps_its_code() -> None:
     """Goal: a reason that is too long is shortened before its code."""
     reasons = [{"code": "recovering", "message": "peer-2 answers for nothing " * 9}]
     for room in (0, 12):
-        lines = told(state_of(Event("cluster", degraded() | {"reasons": reasons})), width=60, room=room)
+        lines = told(because_of(reasons), width=60, room=room)
         assert lines[-2].endswith("... (recovering)") and len(lines[-2]) <= 60
 
 
@@ -180,9 +190,9 @@ def test_requests_events_update_last_heard_and_used_bytes_of_peers() -> None:
     news = {"nodes": [{"id": f"{2:016x}", "last_heard_s": 7.5, "used_bytes": 5}, {"id": f"{3:016x}"}, "x"]}
     seen = state_of(Event("cluster", cluster()), Event("requests", news)).cluster
     assert seen is not None
-    assert [peer.last_heard_s for peer in seen.peers] == [0.0, 7.5, 0.4]
-    assert [peer.used_bytes for peer in seen.peers] == [10**9, 5, 3 * 10**9]
-    assert refreshed(seen, {"nodes": None}) is seen
+    assert [peer.node["last_heard_s"] for peer in seen.peers] == [0.4, 7.5, 0.4]
+    assert [peer.node["used_bytes"] for peer in seen.peers] == [10**9, 5, 3 * 10**9]
+    assert refreshed(seen, reading.requests({"nodes": None})) is seen
 
 
 def test_rates_show_the_newest_value_and_the_peak() -> None:
@@ -201,14 +211,14 @@ def test_rates_show_the_newest_value_and_the_peak() -> None:
         (None, "-"),
         (repair("idle", "idle"), "idle"),
         (repair("idle", "busy", "busy", left_s=90), "90 s left; hints busy"),
-        (repair("idle", left_s=25), "25 s left for hints"),
+        (repair("idle", left_s=25), "25 s left; hints busy"),
         (repair("paused", "failing"), "hints failing; hints paused"),
-        ({"workers": [None, {}]}, "idle"),
+        ({"workers": [None, {}]}, "-"),
     ],
 )
 def test_healing_is_summarised_in_a_few_words_or_a_dash_if_unknown(document: Any, words: str) -> None:
     """Goal: healing is described in a few words, or by a dash if nothing is known."""
-    assert in_short(document)[0] == words
+    assert in_short(document and reading.workers(document))[0] == words
 
 
 JSON = st.recursive(

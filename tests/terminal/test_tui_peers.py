@@ -24,6 +24,7 @@ from tests.support.tui_canned import (
     tell,
     until,
 )
+from tui import reading
 from tui.app import TopApp
 from tui.model import cluster_of
 from tui.peerfacts import flattened, page_of
@@ -244,6 +245,8 @@ def test_an_arbitrary_answer_of_a_peer_is_shown_without_control_characters(
     told: dict[str, Any], width: int
 ) -> None:
     """Goal: any answer of a peer can be shown, without control characters."""
-    for line in page_of(told, [told], [], told, width):
+    for line in page_of(
+        told, reading.workers({"workers": [told, told | {"worker": "x"}]})["workers"], [], told, width
+    ):
         assert "\n" not in line.plain and "\x1b" not in line.plain
     assert all(isinstance(value, str) for _, value in flattened(told))

@@ -11,11 +11,13 @@ from textual.pilot import Pilot
 
 from peer.client import Event
 from peer.errors import AtollError, Unavailable
+from peer.status.work import left_s
 from tests.support.tui_canned import JSON, TERMINALS, cluster, finished, healthy_events, play, screen, tell
 from tui.app import TopApp
 from tui.dialog import Ask, Confirm
+from tui.reading import workers as repair_of
 from tui.workercommands import VERBS, outcome, question, rate_problem
-from tui.workers import WORKER_COLUMNS, Line, detail_lines, left, lines_of, repair_of, summary, total
+from tui.workers import WORKER_COLUMNS, Line, detail_lines, lines_of, summary, total
 
 
 def worker(name: str, number: int, **changes: Any) -> dict[str, Any]:
@@ -104,14 +106,14 @@ def test_an_unfolded_worker_has_a_line_for_each_peer_and_a_filter_keeps_matches(
 def test_a_sum_is_unknown_if_the_value_of_one_peer_is() -> None:
     """Goal (VIEW-1): if one peer's value is not known the sum is not known either. If one worker makes no progress there is
     no time left."""
-    reports = repair_of(
-        {"workers": [worker("hints", 1, **BUSY), worker("hints", 2, queue=None, rate=None)]}
-    ).reports
+    reports = repair_of({"workers": [worker("hints", 1, **BUSY), worker("hints", 2, queue=None, rate=None)]})[
+        "workers"
+    ]
     line = Line("hints", reports)
     assert (cells(line)["queue"], cells(line)["rate"]) == ("-", "-")
     assert total([]) is None
-    stuck = repair_of({"workers": [worker("hints", 1, **BUSY), worker("hints", 2, queue=5)]}).reports
-    assert left(stuck) is None and left(reports[:1]) == 100.0
+    stuck = repair_of({"workers": [worker("hints", 1, **BUSY), worker("hints", 2, queue=5)]})["workers"]
+    assert left_s(stuck) is None and left_s(reports[:1]) == 100.0
     idle = summary(repair_of({"workers": [worker("hints", 1)]}))[-1][0]
     assert idle == "; 0 waiting, 0/s"
     assert "time left not known" in summary(repair_of({"workers": [worker("hints", 2, queue=5)]}))[-1][0]
@@ -161,12 +163,12 @@ def test_the_result_of_a_command_names_the_peers_that_did_not_carry_it_out() -> 
         "workers": [worker("hints", 1)],
         "failed": [{"node": "peer-2", "message": "it goes on as before"}],
     }
-    words, level = outcome(VERBS["pause"], line, told)
+    words, level = outcome(VERBS["pause"], line, repair_of(told))
     assert (words, level) == ("hints paused on peer-1; NOT on 1: peer-2: it goes on as before", "error")
-    assert outcome(VERBS["resume"], line, workers()) == ("hints resumed on 3 peers", "good")
-    assert outcome(VERBS["start"], line, {}) == ("hints: nothing was done", "warning")
+    assert outcome(VERBS["resume"], line, repair_of(workers())) == ("hints resumed on 3 peers", "good")
+    assert outcome(VERBS["start"], line, repair_of({})) == ("hints: nothing was done", "warning")
     many = {"failed": [{"node": f"peer-{number}", "message": "silent"} for number in range(300)]}
-    assert outcome(VERBS["pause"], line, many)[0].endswith("peer-9: silent and 290 more")
+    assert outcome(VERBS["pause"], line, repair_of(many))[0].endswith("peer-9: silent and 290 more")
 
 
 @pytest.mark.parametrize("words", ["", "x", "-1", "nan", "inf", "1e10"])

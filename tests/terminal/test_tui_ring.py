@@ -21,10 +21,11 @@ from peer.errors import Invalid, NotFound, Unavailable
 from tests.support.recordings import DATA
 from tests.support.tui_canned import JSON, PEERS, Clock, cluster, healthy_events, node, play, screen, tell
 from tui.app import TopApp
-from tui.found import FOUND_COLUMNS, Found, FoundRow, Holder, found_of, rows_of, summary
+from tui.found import FOUND_COLUMNS, FoundRow, rows_of, summary
 from tui.mapview import MapView
-from tui.model import LEAVING, cluster_of
+from tui.model import cluster_of
 from tui.partitions import CLASSES
+from tui.reading import lookup as found_of
 from tui.ringwords import _append_owners
 from tui.rows import Rows
 
@@ -150,7 +151,7 @@ def test_partitions_of_a_dead_or_incomplete_peer_are_shown_as_degraded_at_once()
         part["nodes"][0]["whole"] = False
         await tell(app, pilot, Event("cluster", part))
         text = screen(app)
-        assert "2 of 3 replicas live: degraded" in text and "● peer-1 alive but no full copy" in text
+        assert "2 of 3 replicas live: degraded" in text and "◒ peer-1 catching up but no full copy" in text
         assert "degraded 2,458" in text and "full 1,638" in text
         await tell(app, pilot, Event("cluster", nodes(5)))
         assert "full 4,096" in screen(app)
@@ -436,7 +437,7 @@ def test_an_arbitrary_answer_to_a_lookup_raises_no_error(told: Any, inner: Any) 
     for document in documents:
         if isinstance(document, dict):
             found = found_of(document)
-            assert isinstance(found, Found) and summary(found, unicode=False)[0].isascii()
+            assert summary(found, unicode=False)[0].isascii()
             assert all(row.what for row in rows_of(found, {}, unicode=True))
 
 
@@ -502,7 +503,7 @@ def test_the_legend_is_never_healthier_than_a_recorded_cluster_reported(name: st
                 app.redraw()
                 words = str(app.query_one("#ring-legend", Static).content).split()
                 count = {name: int(words[words.index(name) + 1]) for name in CLASSES if name in words}
-                whole = app.state.cluster.partitions
+                whole = app.state.cluster.told["partitions"]
                 assert count["full"] <= (whole["full"] or 0) and count["unavailable"] == whole["unavailable"]
                 assert sum(count.values()) == 256
                 seen.append(count)
@@ -517,11 +518,15 @@ def test_the_legend_is_never_healthier_than_a_recorded_cluster_reported(name: st
         assert len({count.get("moving") for count in seen}) > 8  # the number falls step by step
 
 
-@pytest.mark.parametrize("state", LEAVING)
+@pytest.mark.parametrize("state", ["draining", "drained", "leaving"])
 def test_a_leaving_owner_is_shown_like_any_living_one(state: str) -> None:
     """Goal: as with any living owner, the copy of one that leaves is green, and it is said if it lacks data."""
-    row = FoundRow("owner 1", "owner 1", 0, None, (Holder("1", "peer-1", state, True),), True, True)
-    assert FOUND_COLUMNS[-1].cell(row)[1] == "green"
-    text, lacking = Text(), replace(cluster_of(nodes()).peers[0], state=state, whole=False)
-    _append_owners(text, [("1", "peer-1")], {"1": lacking}, unicode=True)
+    peers = {"1": cluster_of({"nodes": [node(1, ring=state, whole=False)]}).peers[0]}
+    holder = {"id": "1", "name": "peer-1", "state": "alive", "holds": True}
+    assert (
+        FOUND_COLUMNS[-1].cell(FoundRow("owner 1", "owner 1", 0, None, [holder], peers, True, True))[1]
+        == "green"
+    )
+    text = Text()
+    _append_owners(text, [("1", "peer-1")], peers, unicode=True)
     assert "but no full copy" in text.plain

@@ -10,11 +10,12 @@ from hypothesis import strategies as st
 from textual.pilot import Pilot
 from textual.widgets import Static
 
+from peer.base.remedies import names
 from peer.client import Event
 from tests.support.tui_canned import JSON, PEERS, TERMINALS, healthy_events, play, screen, tell
+from tui import reading
 from tui.app import TopApp
-from tui.beliefs import beliefs_of, differing, names, summary
-from tui.matrix import Matrix, labels_of, only_differences
+from tui.matrix import Matrix, differing, labels_of, only_differences
 
 
 def member(number: int) -> str:
@@ -41,9 +42,8 @@ def views(count: int, believes: dict[int, dict[int, str] | None], **heard: Any) 
 
 def said(told: dict[str, Any]) -> tuple[bool | None, str]:
     """Whether all peers agree, and the summary in words."""
-    beliefs = beliefs_of(told)
-    found = summary(beliefs, differing(beliefs))
-    return found.agree, ". ".join(found.sentences)
+    found = reading.views(told)["opinion"]
+    return found["agree"], ". ".join(found["sentences"])
 
 
 DEAD_4 = {1: {4: "dead"}, 2: {4: "dead"}, 3: {4: "dead"}, 4: None, 5: {4: "dead"}}
@@ -111,11 +111,11 @@ def test_agreement_is_never_claimed_while_two_answers_differ(believes: dict[int,
     differ = any(len(some) > 1 for some in opinions.values())
     assert agree is (None if not opinions else not differ)
     assert not (differ and "agree" in words) and words
-    beliefs = beliefs_of(told)
+    beliefs = reading.views(told)
     found = differing(beliefs)
     assert found.disputed == {member(other) for other, some in opinions.items() if len(some) > 1}
     assert {observed for _, observed in found.odd} == found.disputed
-    rows, columns = only_differences(beliefs, found)
+    rows, columns = only_differences(beliefs["views"], found)
     assert len(columns) == len(found.disputed) and bool(found.odd) <= bool(rows)
 
 
@@ -135,7 +135,7 @@ def test_arbitrary_json_still_gives_a_summary(told: Any, inner: Any) -> None:
 def test_long_lists_of_names_are_shortened_and_labels_have_equal_width() -> None:
     """Goal: long lists of names are shortened, and labels have equal width."""
     assert [names(some) for some in ("", "a", "ab", "abcd", "abcdef")] == [
-        "nobody", "a", "a and b", "a, b, c and d", "a, b, c and 3 more",
+        "", "a", "a and b", "a, b, c and d", "a, b, c and 3 others",
     ]  # fmt: skip
     assert labels_of(3) == ["1", "2", "3"] and labels_of(36)[8:10] == [" 9", "10"]
 
@@ -224,7 +224,7 @@ def test_300_peers_scroll_both_ways() -> None:
         )
         await tell(app, pilot, Event("views", views(300, {7: {298: "dead"}})))
         pair = app.query_one(Matrix).pair
-        assert pair is not None and (pair[0].name, pair[1]) == ("peer-299", member(298))
+        assert pair is not None and (pair[0]["name"], pair[1]) == ("peer-299", member(298))
         await pilot.press("pageup", "ctrl+left", "home", "d")
         await tell(app, pilot)
         text = screen(app)

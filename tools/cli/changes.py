@@ -11,12 +11,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from peer.client.following import CONNECTED, UNREACHABLE, Event
 from tools.cli import cluster_text
-from tools.cli.cluster_text import Json
 from tools.cli.output import seconds_text
+
+if TYPE_CHECKING:
+    from peer.state.records import Cluster, Node, Reason, Worker
+
+Data = Mapping[str, Any]
 
 SELDOM_S = 60.0
 TURN_S = 10.0
@@ -66,8 +70,8 @@ class Changes:
     def __init__(self, pace_s: float = 1.0, wall: Callable[[], datetime] = lambda: datetime.now(UTC)) -> None:
         self._pace_s = pace_s
         self._wall = wall
-        self.cluster: Json | None = None
-        self.workers: list[Json] | None = None
+        self.cluster: Cluster | None = None
+        self.workers: list[Worker] | None = None
         self._url = ""
         self._heard: tuple[float, datetime] | None = None
         self._outage: Progress | None = None
@@ -89,10 +93,10 @@ class Changes:
             return []
         self._heard, self._stale = (now, self._wall()), False
         found: list[Change] = []  # also looks for progress that was held back and is now due
-        if event.kind == "cluster" or self.cluster is not None:
-            found += self._cluster(data if event.kind == "cluster" else self.cluster or {}, now)
-        if event.kind == "repair" or self.workers is not None:
-            found += self._repair(data if event.kind == "repair" else {"workers": self.workers}, now)
+        if (cluster := cluster_text.judged(data) if event.kind == "cluster" else self.cluster) is not None:
+            found += self._cluster(cluster, data, now)
+        if (workers := data["workers"] if event.kind == "repair" else self.workers) is not None:
+            found += self._repair(workers, now)
         return found
 
     def tick(self, now: float) -> list[Change]:
@@ -108,7 +112,7 @@ class Changes:
 
     # --- connections
 
-    def _connected(self, data: Json, now: float) -> Change:
+    def _connected(self, data: Data, now: float) -> Change:
         """Report that a peer answers: the first one, another one than before, or the same one again. Also ends the
         outage, if there is one, and restarts the timer of `tick`."""
         url, before, why = str(data.get("url") or ""), data.get("before"), data.get("why")
@@ -126,7 +130,7 @@ class Changes:
         self._heard = self._heard and (now, self._heard[1])
         return Change("connected", message, {"url": url, "before": before, "why": why})
 
-    def _unreachable(self, data: Json, now: float) -> Iterator[Change]:
+    def _unreachable(self, data: Data, now: float) -> Iterator[Change]:
         """Report that no peer answers; the message names the first FAILURES_TOLD failures. The first call begins an
         outage. Later calls during it report only at growing intervals (CHANGE-1)."""
         failures = [(str(url), str(why)) for url, why in data.get("failures") or ()]
@@ -149,28 +153,28 @@ class Changes:
 
     def _who(self, url: str) -> str:
         """A peer's name and address, or only the address if its name is not known."""
-        nodes = (self.cluster or {}).get("nodes") or ()
-        named = next((str(one.get("name")) for one in nodes if url and one.get("api_url") == url), None)
+        nodes = self.cluster["nodes"] if self.cluster is not None else ()
+        named = next((one["name"] for one in nodes if url and one["api_url"] == url), None)
         return f"{named} at {url}" if named else url
 
     # --- the state of the cluster
 
-    def _cluster(self, new: Json, now: float) -> Iterator[Change]:
+    def _cluster(self, new: Cluster, sent: Data, now: float) -> Iterator[Change]:
         """Store `new` as the cluster's state, and report changes of its verdict, reasons, warnings, peers, epoch,
         redundancy and partitions. Mere progress waits until a report is due (CHANGE-1). The first state is reported in
-        full."""
+        full, and for programs as it was `sent`."""
         old, self.cluster = self.cluster, new
         if old is None:
-            yield Change("state", "\n".join(cluster_text.everything(new)), {"cluster": new})
+            yield Change("state", "\n".join(cluster_text.everything(new)), {"cluster": sent})
             self._note(new, now)
             return
-        if (old.get("verdict"), old.get("tolerates")) != (new.get("verdict"), new.get("tolerates")):
+        if (old["verdict"], old["tolerates"]) != (new["verdict"], new["tolerates"]):
             data = {key: new.get(key) for key in ("verdict", "tolerates")}
             yield Change(
                 "verdict", f"{cluster_text.verdict(new)} (before: {cluster_text.verdict(old)})", data
             )
-        yield from self._listed("reason", cluster_text.reasons(new), now)
-        yield from self._listed("warning", cluster_text.warnings(new), now)
+        yield from self._listed("reason", new["reasons"], now)
+        yield from self._listed("warning", new["warnings"], now)
         yield from self._nodes(old, new)
         if (was := cluster_text.epoch(old.get("epoch"))) != (now_is := cluster_text.epoch(new.get("epoch"))):
             yield Change("epoch", f"epoch {now_is} is in force (before: {was})", {"epoch": new.get("epoch")})
@@ -182,18 +186,15 @@ class Changes:
             "partitions", cluster_text.partitions(new), now, False, new.get("partitions")
         )
 
-    def _note(self, cluster: Json, now: float) -> None:
+    def _note(self, cluster: Cluster, now: float) -> None:
         """Mark the reasons, warnings, redundancy and partitions of the first state as reported."""
-        for kind, ones in (
-            ("reason", cluster_text.reasons(cluster)),
-            ("warning", cluster_text.warnings(cluster)),
-        ):
+        for kind, ones in (("reason", cluster["reasons"]), ("warning", cluster["warnings"])):
             for key, one in _keyed(kind, ones).items():
-                self._said[key] = Progress(str(one.get("message")), now, self._pace_s)
+                self._said[key] = Progress(one["message"], now, self._pace_s)
         for what in ("redundancy", "partitions"):
             self._said[what,] = Progress(getattr(cluster_text, what)(cluster), now, self._pace_s)
 
-    def _listed(self, kind: str, ones: list[Json], now: float) -> Iterator[Change]:
+    def _listed(self, kind: str, ones: list[Reason], now: float) -> Iterator[Change]:
         """Report reasons or warnings that are new, are over, or have another text. `kind`: "reason" or "warning".
         `ones`: all current ones of that kind. A changed text waits until a report is due (CHANGE-1)."""
         new = _keyed(kind, ones)
@@ -201,7 +202,7 @@ class Changes:
             message = f"{kind} is over: {self._said.pop(key).text} ({key[1]})"
             yield Change(f"{kind}_over", message, {"code": key[1]})
         for key, one in new.items():
-            message = str(one.get("message"))
+            message = one["message"]
             known = self._said.get(key)
             if known is None:
                 self._said[key] = Progress(message, now, self._pace_s)
@@ -211,16 +212,16 @@ class Changes:
                 known.tell(message, now, self._pace_s)
             yield Change(kind, f"{kind}: {cluster_text.coded(one)}", one)
 
-    def _nodes(self, old: Json, new: Json) -> Iterator[Change]:
+    def _nodes(self, old: Cluster, new: Cluster) -> Iterator[Change]:
         """Report peers that are new, gone or changed. The workers of a peer that is gone are forgotten."""
-        before = {one.get("id"): one for one in old.get("nodes") or ()}
-        after = {one.get("id"): one for one in new.get("nodes") or ()}
+        before = {one["id"]: one for one in old["nodes"]}
+        after = {one["id"]: one for one in new["nodes"]}
         for gone in before.keys() - after.keys():
-            named = before[gone].get("name")
-            self._forget(str(gone))
+            named = before[gone]["name"]
+            self._forget(gone)
             yield Change("peer", f"{named} is no longer a member", {"node": named, "member": False})
         for key, one in after.items():
-            named, was = one.get("name"), before.get(key)
+            named, was = one["name"], before.get(key)
             if was is None:
                 yield Change(
                     "peer",
@@ -235,18 +236,16 @@ class Changes:
         """Drop the workers' state of the former member with the id `gone`, as a watch may run for months."""
         self._said = {key: said for key, said in self._said.items() if key[:2] != ("worker", gone)}
         if self.workers is not None:
-            self.workers = [one for one in self.workers if (one.get("node") or {}).get("id") != gone]
+            self.workers = [one for one in self.workers if one["node"]["id"] != gone]
 
-    def _repair(self, data: Json, now: float) -> Iterator[Change]:
+    def _repair(self, new: list[Worker], now: float) -> Iterator[Change]:
         """Store the state of the background workers, and report those whose work, pause or error has changed, once a
         report is due (CHANGE-1). The first state is reported as one summary."""
-        new = [one for one in data.get("workers") or () if isinstance(one, Mapping)]
         first, self.workers = self.workers is None, new
         if first:
             yield Change("workers", "\n".join(cluster_text.workers(new)), {"workers": new})
         for one in new:
-            node = one.get("node") or {}
-            key = ("worker", str(node.get("id")), str(one.get("worker")))
+            key = ("worker", one["node"]["id"], one["worker"])
             text = cluster_text.worker(one)
             known = self._said.setdefault(key, Progress("", now - self._pace_s, self._pace_s))
             if first:
@@ -281,14 +280,14 @@ _SENTENCES = {
 }
 
 
-def _differences(was: Json, one: Json) -> Iterator[tuple[str, str]]:
+def _differences(was: Node, one: Node) -> Iterator[tuple[str, str]]:
     """Yield (field, text to follow the peer's name) for each change from a peer's earlier record `was` to its current
     record `one`. Compares `boot`, `whole`, `flags`, and those fields of `_SENTENCES` that both records have."""
     for what, said in _SENTENCES.items():
         if was.get(what) != one.get(what) and None not in (was.get(what), one.get(what)):
             yield (
                 what,
-                f" {said.format(cluster_text.state(one[what]))} (before: {cluster_text.state(was[what])})",
+                f" {said.format(cluster_text.state(one.get(what)))} (before: {cluster_text.state(was.get(what))})",
             )
     if was.get("boot") not in (0, None) and one.get("boot") not in (was.get("boot"), 0, None):
         yield "boot", f" was restarted (start {one['boot']})"
@@ -301,19 +300,19 @@ def _differences(was: Json, one: Json) -> Iterator[tuple[str, str]]:
         yield "flags", f": flag {flag} is cleared"
 
 
-def _whole(cluster: Json) -> object:
+def _whole(cluster: Cluster) -> object:
     """Whether all data has all its replicas; None if the peer does not report it."""
-    return (cluster.get("redundancy") or {}).get("whole")
+    return cluster["redundancy"]["whole"] if "redundancy" in cluster else None
 
 
-def _keyed(kind: str, ones: list[Json]) -> dict[tuple[str, ...], Json]:
+def _keyed(kind: str, ones: list[Reason]) -> dict[tuple[str, ...], Reason]:
     """Reasons or warnings keyed by (kind, code, peer). A repeated key is extended by "again". Without a `node` field,
     the message's first word stands for the peer, or "" if that word begins with a digit."""
-    found: dict[tuple[str, ...], Json] = {}
+    found: dict[tuple[str, ...], Reason] = {}
     for one in ones:
-        first = str(one.get("message") or " ").split(" ")[0].rstrip(":")
+        first = one["message"].split(" ")[0].rstrip(":")
         about = str(one.get("node") or ("" if first[:1].isdigit() else first))
-        key: tuple[str, ...] = (kind, str(one.get("code")), about)
+        key: tuple[str, ...] = (kind, one["code"], about)
         while key in found:
             key = (*key, "again")
         found[key] = one

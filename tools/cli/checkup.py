@@ -2,36 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from peer.client.model import ClusterInfo, NodeInfo, parse_time
 from peer.client.people import KeyInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Denied, Unavailable
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
+from peer.status import opinions
+from peer.status.answers import BY_ITSELF
+from peer.status.standing import FINE, SKEW_S
 from tools.cli import cluster_text
 from tools.cli.exits import remedy, sentence
 from tools.cli.output import size_text
-from tui.beliefs import beliefs_of, differing, summary
-from tui.remedies import BY_ITSELF
-from tui.summary import summary_of
+
+if TYPE_CHECKING:
+    from peer.state.records import Cluster, Node, Views
 
 CHECKS = {"clock_skew": "clocks", "tls_certificate": "certificates", "disk_full": "space"}
 """Health codes that are shown under another check than `health`."""
 VERDICTS = {"healthy": OK, "degraded": WARNING}
-SKEW_S = 5.0
-FULL_PART = 0.85
-"""The part of a peer's capacity from which on a warning is shown. The rest is needed when a peer dies and its data is
-copied to the others."""
 ASKED_AT_ONCE = 16
 SOON = timedelta(days=14)
 """How long before an access key expires a warning is shown."""
 MOST_NAMED = 10
-
-Json = Mapping[str, Any]
 
 
 def of_cluster(client: Client, connect_to: Callable[[str], Client]) -> Iterator[Finding]:
@@ -47,12 +44,13 @@ def of_cluster(client: Client, connect_to: Callable[[str], Client]) -> Iterator[
             "cluster", PROBLEM, sentence(problem), remedy(problem) or "start its peers, or give --endpoint"
         )
         return
-    yield from health(info.raw)
+    cluster = cluster_text.judged(info.raw)
+    yield from health(cluster)
     yield from _reach(client)
     yield from _from_here(info, connect_to)
-    yield clocks(info.raw, datetime.now(UTC))
-    yield versions(info.nodes)
-    yield from space(info.nodes)
+    yield clocks(cluster, datetime.now(UTC))
+    yield versions(cluster["nodes"])
+    yield from space(cluster["nodes"])
     yield from _certificates(client, info.nodes)
     yield from _access_keys(client)
 
@@ -73,15 +71,15 @@ def _verdict(client: Client, problem: Denied) -> Finding:
     )
 
 
-def health(cluster: Json) -> Iterator[Finding]:
+def health(cluster: Cluster) -> Iterator[Finding]:
     """Yield a finding for the cluster's verdict, then one for each reason and warning, with its remedy."""
-    state = VERDICTS.get(str(cluster.get("verdict")), PROBLEM)
+    state = VERDICTS.get(cluster["verdict"], PROBLEM)
     level = f"; the ring is at epoch {cluster_text.ring(cluster)}"
     after = cluster_text.upgrade(cluster) if state == OK else "the reasons follow"
     yield Finding("health", state, cluster_text.verdict(cluster) + level, after)
-    remedies = summary_of(cluster).remedies
-    for one in (*cluster_text.reasons(cluster), *cluster_text.warnings(cluster)):
-        code = str(one.get("code"))
+    remedies = {one["code"]: one["remedy"] for one in cluster["summary"]["remedies"]}
+    for one in (*cluster["reasons"], *cluster["warnings"]):
+        code = one["code"]
         found = remedies.get(code, BY_ITSELF)
         yield Finding(
             CHECKS.get(code, "health"), state if state != OK else WARNING, cluster_text.coded(one), found
@@ -92,15 +90,14 @@ def _reach(client: Client) -> Iterator[Finding]:
     """One OK finding if the reported views of which peers are alive agree, even if some peers report none. Warnings if
     the views differ or none can be fetched."""
     try:
-        beliefs = beliefs_of(client.views())
+        found = opinions.judged(cast("Views", client.views()))["opinion"]
     except AtollError as problem:
         yield Finding("reach", WARNING, sentence(problem), "ask another peer with --endpoint")
         return
-    found = summary(beliefs, differing(beliefs))
-    if found.agree:
-        yield Finding("reach", OK, found.sentences[0])
+    if found["agree"]:
+        yield Finding("reach", OK, found["sentences"][0])
         return
-    for line in found.sentences:
+    for line in found["sentences"]:
         way = "allow TCP and UDP to the peer ports, both ways; page 4 of `atoll top` shows which peers reach each other"
         yield Finding("reach", WARNING, line, way)
 
@@ -139,15 +136,11 @@ def _each(nodes: Sequence[NodeInfo], ask: Callable[[NodeInfo], Any]) -> list[tup
         return list(zip(nodes, pool.map(ask, nodes), strict=True))
 
 
-def clocks(cluster: Json, now: datetime) -> Finding:
+def clocks(cluster: Cluster, now: datetime) -> Finding:
     """Warn if `now`, this machine's time, differs by more than SKEW_S from that of the peer that answered. Otherwise
     the finding is OK and gives the largest skew between peers; `health` has the warnings about that skew."""
     ahead_s = (now - parse_time(cluster.get("time"))).total_seconds()
-    skews = [
-        abs(node["clock_skew_s"])
-        for node in cluster.get("nodes") or ()
-        if node.get("clock_skew_s") is not None
-    ]
+    skews = [abs(node.get("clock_skew_s") or 0.0) for node in cluster["nodes"]]
     if abs(ahead_s) > SKEW_S:
         way = "ahead of" if ahead_s > 0 else "behind"
         message = f"this machine's clock is {abs(ahead_s):,.0f} s {way} the cluster's: signed requests may be refused"
@@ -157,9 +150,9 @@ def clocks(cluster: Json, now: datetime) -> Finding:
     )
 
 
-def versions(nodes: Sequence[NodeInfo]) -> Finding:
+def versions(nodes: Sequence[Node]) -> Finding:
     """A warning if the peers report different versions, otherwise an OK finding."""
-    found = {str(node.raw["version"]): node.name for node in nodes if node.raw.get("version")}
+    found = {version: node["name"] for node in nodes if (version := node["version"])}
     if len(found) > 1:
         some = ", ".join(f"{version} on {name}" for version, name in sorted(found.items()))
         return Finding(
@@ -171,19 +164,18 @@ def versions(nodes: Sequence[NodeInfo]) -> Finding:
     return Finding("versions", OK, f"all peers run version {next(iter(found), '?')}")
 
 
-def space(nodes: Sequence[NodeInfo]) -> Iterator[Finding]:
-    """A warning for each peer that uses at least FULL_PART of its capacity, otherwise one OK finding. Nothing if no
-    peer reports its usage."""
-    known = [
-        node for node in nodes if node.raw.get("used_bytes") is not None and node.raw.get("capacity_bytes")
-    ]
-    full = [node for node in known if node.raw["used_bytes"] >= FULL_PART * node.raw["capacity_bytes"]]
+def space(nodes: Sequence[Node]) -> Iterator[Finding]:
+    """A warning for each peer that is judged short of space, otherwise one OK finding. Nothing if no peer reports its
+    usage."""
+    known = [node for node in nodes if node["standing"]["space"] is not None]
+    full = [node for node in known if node["standing"]["space"] != FINE]
     for node in full:
-        used, capacity = node.raw["used_bytes"], node.raw["capacity_bytes"]
-        message = f"{node.name} uses {size_text(used)} of {size_text(capacity)}"
+        message = (
+            f"{node['name']} uses {size_text(node['used_bytes'])} of {size_text(node['capacity_bytes'])}"
+        )
         yield Finding("space", WARNING, message, "add a peer, or delete what is not needed")
     if known and not full:
-        most = max(100 * node.raw["used_bytes"] / node.raw["capacity_bytes"] for node in known)
+        most = max(100 * (node["used_bytes"] or 0) / node["capacity_bytes"] for node in known)
         yield Finding("space", OK, f"no peer uses more than {most:.0f} % of its capacity")
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from tools.cli.candidates import peers
-from tools.cli.cluster_text import redundancy
+from tools.cli.cluster_text import judged, redundancy
 from tools.cli.common_options import connects, current, lists
 from tools.cli.exits import PARTLY
 from tools.cli.output import Column, clean, emit, rate_text, seconds_text, size_text, write
@@ -47,7 +47,7 @@ def repair_status() -> int:
     """Show the workers of every peer that answers: queue, rate, time left and last error."""
     with connect() as client:
         answer = client.workers()
-        whole = redundancy(client.cluster().raw) if current().output == "table" else ""
+        whole = redundancy(judged(client.cluster().raw)) if current().output == "table" else ""
     if whole:
         write(clean(whole))
         write("")

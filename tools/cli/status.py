@@ -66,7 +66,7 @@ def _show(client: Client, plain: bool) -> None:
         emit_one(info.raw, info.verdict, [])
     elif plain:
         for line in (
-            *cluster_text.everything(info.raw),
+            *cluster_text.everything(cluster_text.judged(info.raw)),
             *cluster_text.workers(client.workers().get("workers", ())),
         ):
             write(clean(line))
@@ -76,10 +76,12 @@ def _show(client: Client, plain: bool) -> None:
 
 def _show_table(info: ClusterInfo) -> None:
     """Print the cluster's summary, then a table of its peers."""
-    for line in cluster_text.summary(info.raw):
+    cluster = cluster_text.judged(info.raw)
+    for line in cluster_text.summary(cluster):
         write(clean(line))
     write("")
-    print_table(NODE_COLUMNS, [[column.text(found.raw) for column in NODE_COLUMNS] for found in info.nodes])
+    rows = [{**node, "state": node["standing"]["word"]} for node in cluster["nodes"]]
+    print_table(NODE_COLUMNS, [[column.text(row) for column in NODE_COLUMNS] for row in rows])
 
 
 def _watch_screen(client: Client, interval_s: float) -> None:
@@ -161,12 +163,12 @@ def _ask(client: Client) -> tuple[str, dict[str, object], list[str]]:
     except AtollError:  # the peer may still know the verdict alone
         verdict = client.health()
         return verdict, {"verdict": verdict}, []
-    reasons = [dict(reason) for reason in info.raw.get("reasons", ())]
-    warnings = [dict(warning) for warning in cluster_text.warnings(info.raw)]
+    cluster = cluster_text.judged(info.raw)
+    reasons, warnings = cluster["reasons"], cluster["warnings"]
     record: dict[str, object] = {"verdict": info.verdict, "tolerates": info.tolerates, "reasons": reasons}
     record |= {"warnings": warnings, "redundancy": info.raw.get("redundancy")}
     lines = [
-        cluster_text.redundancy(info.raw),
-        *(str(reason.get("message")) for reason in (*reasons, *warnings)),
+        cluster_text.redundancy(cluster),
+        *(reason["message"] for reason in (*reasons, *warnings)),
     ]
     return info.verdict, record, [line for line in lines if line]

@@ -88,7 +88,8 @@ async def screenshot(layout: Layout, cluster: DevCluster) -> str:
                 """Let the UI handle its messages, then return whether it has the ring and counts exactly one dead peer."""
                 await pilot.pause()
                 seen = app.state.cluster
-                return seen is not None and seen.count("dead") == 1 and app.state.ring is not None
+                dead = [peer for peer in seen.peers if peer.node["state"] == "dead"] if seen else []
+                return len(dead) == 1 and app.state.ring is not None
 
             await until(settled, "the view of the dead peer")
             app.redraw()

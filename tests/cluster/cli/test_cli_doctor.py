@@ -9,11 +9,13 @@ from typing import Any
 
 import pytest
 
-from peer.client.model import NodeInfo, format_time, parse_time
+from peer.client.model import format_time, parse_time
 from peer.client.people import KeyInfo
 from peer.runtime import examine
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig
+from peer.state.records import Node
+from peer.status import standing
 from peer.storage.syscalls import FileSystem
 from tests.support.cli_runner import Atoll, Ran
 from tests.support.cluster_world import ClusterWorld
@@ -149,10 +151,8 @@ def test_dead_peers_and_wrong_credentials_are_reported_with_a_remedy(atoll: Atol
 def test_mixed_versions_full_disks_and_clock_skew_are_reported() -> None:
     """Goal: peers of different versions, almost full disks and wrong clocks are reported."""
 
-    def node(name: str, **told: Any) -> NodeInfo:
-        return NodeInfo.from_json(
-            {"name": name, "version": "1", "capacity_bytes": 100, "used_bytes": 10} | told
-        )
+    def node(name: str, **told: Any) -> Node:
+        return standing.judged({"name": name, "version": "1", "capacity_bytes": 100, "used_bytes": 10} | told)
 
     assert checkup.versions([node("a"), node("b")]).state == OK
     assert "2 on b" in checkup.versions([node("a"), node("b", version="2")]).message

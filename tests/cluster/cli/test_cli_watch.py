@@ -91,7 +91,7 @@ def test_status_prints_the_summary_and_remedies_before_the_verdict() -> None:
     summary = {"title": "Working", "told": "h2 is down.", "answers": answers, "remedies": remedies}
     ill = HEALTHY | {"verdict": "degraded", "tolerates": 1, "reasons": [reason("h2 is dead", "peer_down")]}
     verdict = ["degraded: tolerates 1 failure now, seen by peer-1", "  h2 is dead (peer_down)"]
-    assert list(cluster_text.summary(ill | {"summary": summary})) == [
+    assert list(cluster_text.summary(cluster_text.judged(ill | {"summary": summary}))) == [
         "Working. h2 is down.",
         "",
         "Can people work?        Yes      all answer",
@@ -100,7 +100,7 @@ def test_status_prints_the_summary_and_remedies_before_the_verdict() -> None:
         "To do: Start h2 again.",
         *verdict,
     ]
-    assert list(cluster_text.summary(ill)) == [
+    assert list(cluster_text.summary(cluster_text.judged(ill))) == [
         "To do: Start that peer again. If a peer is lost for good, remove it from the ring.",
         verdict[0],
         "Every object has its 3 copies.",
@@ -299,16 +299,14 @@ def test_a_connected_peer_that_sends_no_news_is_reported_once(listener: Listener
 
 def test_the_warning_that_no_failure_is_tolerated_is_not_duplicated() -> None:
     """Goal: the command adds the warning that no further failure is tolerated, unless the peer already sent it."""
-    assert [one["code"] for one in cluster_text.warnings({"tolerates": 0, "verdict": "degraded"})] == [
-        cluster_text.NO_FAILURES
-    ]
-    own = [reason("its own words", cluster_text.NO_FAILURES)]
-    assert cluster_text.warnings({"tolerates": 0, "verdict": "degraded", "warnings": own}) == own
-    assert (
-        cluster_text.warnings({"tolerates": 0, "verdict": "unavailable"})
-        == cluster_text.warnings({"tolerates": 1})
-        == []
-    )
+
+    def warnings(**changed: Any) -> list[Any]:
+        return cluster_text.judged(HEALTHY | changed)["warnings"]
+
+    assert [one["code"] for one in warnings(tolerates=0, verdict="degraded")] == ["no_failures_tolerated"]
+    own = [reason("its own words", "no_failures_tolerated")]
+    assert warnings(tolerates=0, verdict="degraded", warnings=own) == own
+    assert warnings(tolerates=0, verdict="unavailable") == warnings(tolerates=1) == []
 
 
 async def replayed(*events: Event) -> AsyncIterator[Event]:

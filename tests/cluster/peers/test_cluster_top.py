@@ -49,7 +49,7 @@ def test_top_shows_deaths_and_drains_and_moves_to_a_live_peer(
     """Goal: the view moves to another peer when its own dies. It shows the death, the return and a drain as they happen,
     says when no peer answers, and recovers. At its end it restores the terminal."""
     with filled(tmp_path, 4, OBJECTS, first=4) as world, top(world, tmp_path) as terminal:
-        screen = terminal.wait_for("HEALTHY", "tolerates 1 more failure", "4 of 4")
+        screen = terminal.wait_for("HEALTHY", "tolerates 1 failure", "4 of 4")
         assert viewed(screen) == "peer-1", screen
 
         world.kill(0)

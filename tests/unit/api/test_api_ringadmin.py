@@ -46,6 +46,10 @@ class Gossip:
     async def refresh(self) -> None:
         return
 
+    async def nodes(self) -> list[object]:
+        await self.refresh()
+        return []
+
 
 def admin_of(peer: Peer) -> tuple[RingAdmin, Gossip]:
     gossip = Gossip(peer)

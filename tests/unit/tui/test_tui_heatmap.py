@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.tui_canned import JSON, cluster, node, ring
+from tui import reading
 from tui.heatmap import (
     CHUNK,
     KEY,
@@ -160,8 +161,8 @@ def test_arbitrary_json_raises_no_error_and_shows_no_full_partition(told: Any) -
     """Goal: no JSON that a peer sends makes the map fail or show healthy partitions."""
     for document in (told, {"owners": told}, ring() | {"owners": [told]}, ring() | {"before": told}):
         if isinstance(document, dict):
-            table = table_of(document)
-            pending = pending_in(document | {"pending": told}, table.partitions)
+            table = table_of(reading.ring(document))
+            pending = pending_in(reading.ring(document | {"pending": told}), table.partitions)
             ranks = with_pending(ranks_of(table, Standing()), pending)
             assert counts_of(ranks)["full"] == 0
 

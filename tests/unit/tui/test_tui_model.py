@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.tui_canned import JSON, cluster, degraded, node, ring
+from tui import reading
 from tui.circle import Arc, draw, texture_of
 from tui.model import (
     Cluster,
@@ -19,40 +20,40 @@ from tui.model import (
     share_words,
     shares,
     size_words,
-    tolerance,
 )
 from tui.partitions import CLASSES, pending_in, ranks_of, standing_of, table_of, with_pending
-from tui.peers import PEER_COLUMNS
+from tui.peers import PEER_COLUMNS, PeerRow, _heard
+from tui.reasons import reason_lines
 from tui.ringview import health_around
 from tui.rows import fitting
+from tui.state import State
 
 
 def test_verdict_tolerance_epoch_and_peers_are_read_from_a_healthy_cluster() -> None:
     """Goal: verdict, tolerated failures, epoch and peers of a healthy cluster are taken over."""
     seen = cluster_of(cluster())
-    assert headline(seen) == "HEALTHY  tolerates 1 more failure now"
-    assert (epoch_words(seen.epoch, seen.epoch_kind), seen.replicas) == ("1.3", 3)
-    assert [(peer.label, peer.name, peer.state) for peer in seen.peers] == [
+    assert headline(seen) == "HEALTHY  tolerates 1 failure now"
+    assert (epoch_words(seen.epoch, seen.told["epoch"]["kind"]), seen.told["replicas"]) == ("1.3", 3)
+    assert [(peer.label, peer.name, peer.look.word) for peer in seen.peers] == [
         ("1", "peer-1", "alive"),
         ("2", "peer-2", "alive"),
         ("3", "peer-3", "alive"),
     ]
-    assert seen.peers[0].is_self and seen.peers[0].last_heard_s == 0.0
+    assert seen.peers[0].node["self"] and _heard(PeerRow(seen.peers[0], True, 0.0))[0] == "itself"
 
 
 def test_degraded_cluster_gives_reasons() -> None:
     """Goal: a dead peer is marked, and the API's reason is shown with its code."""
     seen = cluster_of(degraded())
-    assert [reason.words for reason in seen.reasons] == [
-        "peer-2 is dead: 4,096 partitions lack a copy (PeerDead)"
-    ]
+    first, _ = reason_lines(State(cluster=seen), 80, unicode=True)[0]
+    assert first == "  peer-2 is dead: 4,096 partitions lack a copy (PeerDead)"
     assert [peer.look.word for peer in seen.peers] == ["alive", "dead", "alive"]
-    assert seen.peers[1].used_bytes is None
+    assert seen.peers[1].node["used_bytes"] is None
 
 
 def test_a_living_peer_that_drains_has_the_state_draining() -> None:
     """Goal: a living peer that drains has the state "draining"."""
-    assert cluster_of(cluster(nodes=[node(1, ring="draining")])).peers[0].state == "draining"
+    assert cluster_of(cluster(nodes=[node(1, ring="draining")])).peers[0].look.word == "draining"
 
 
 def test_peers_are_sorted_numerically_by_name() -> None:
@@ -70,16 +71,22 @@ def test_a_peer_on_an_older_epoch_is_marked_as_behind() -> None:
 def test_missing_values_are_unknown_rather_than_healthy_or_zero() -> None:
     """Goal: missing or unknown values are shown as unknown, not as healthy or zero."""
     seen = cluster_of({})
-    assert (seen.verdict, seen.tolerates, seen.replicas, seen.peers) == ("unknown", None, None, ())
+    assert (seen.look.word, seen.told.get("tolerates"), seen.told.get("replicas"), seen.peers) == (
+        "UNKNOWN",
+        None,
+        None,
+        (),
+    )
+    assert (seen.summary["title"], seen.summary["answers"]) == ("", [])
     bare = cluster_of({"nodes": [{"name": "x"}], "verdict": "splendid"})
-    assert bare.verdict == "unknown" and bare.peers[0].state == "unknown"
-    assert bare.peers[0].used_bytes is None and bare.peers[0].share is None
+    assert bare.look.word == "UNKNOWN" and bare.peers[0].look.word == "not heard of"
+    assert not {"used_bytes", "share"} & bare.peers[0].node.keys()
 
 
 @given(
     st.dictionaries(
         st.sampled_from(
-            ["verdict", "reasons", "tolerates", "epoch", "peer", "partitions", "nodes", "replicas"]
+            ["verdict", "reasons", "tolerates", "epoch", "peer", "partitions", "nodes", "replicas", "summary"]
         ),
         JSON,
     )
@@ -93,9 +100,9 @@ def test_arbitrary_json_raises_no_error(document: dict[str, Any]) -> None:
 @pytest.mark.parametrize(
     ("failures", "verdict", "words"),
     [
-        (2, "healthy", "tolerates 2 more failures now"),
+        (2, "healthy", "tolerates 2 failures now"),
         (0, "degraded", "tolerates no further failure now"),
-        (0, "unavailable", "part of the data has no quorum"),
+        (0, "unavailable", "tolerates no further failure now"),
         (None, "healthy", "how many failures it tolerates is not known"),
     ],
 )
@@ -103,7 +110,7 @@ def test_the_text_gives_the_tolerated_failures_or_says_that_they_are_unknown(
     failures: int | None, verdict: str, words: str
 ) -> None:
     """Goal: the text says how many failures are tolerated, or that this is not known."""
-    assert tolerance(failures, verdict) == words
+    assert headline(cluster_of(cluster(tolerates=failures, verdict=verdict))) == f"{verdict.upper()}  {words}"
 
 
 def test_shares_sum_to_one() -> None:
@@ -119,7 +126,7 @@ def test_each_section_of_the_ring_has_the_state_of_its_worst_partition() -> None
     """Goal: each section of the ring has the state of its worst partition."""
 
     def around(table: dict[str, Any], slots: int, **changes: Any) -> list[str]:
-        read = table_of(table)
+        read = table_of(reading.ring(table))
         ranks = with_pending(
             ranks_of(read, standing_of(cluster_of(cluster(**changes)))), pending_in(table, read.partitions)
         )
@@ -232,4 +239,8 @@ def test_an_80_column_table_shows_zone_use_share_age_incarnation_and_version() -
 def test_a_number_that_no_float_can_hold_is_unknown() -> None:
     """Goal: an integer or a float that is too large becomes unknown instead of an error."""
     told = cluster_of({"tolerates": 10**400, "replicas": float("inf"), "nodes": [{"share": 10**400}]})
-    assert (told.tolerates, told.replicas, told.peers[0].share) == (None, None, None)
+    assert (told.told.get("tolerates"), told.told.get("replicas"), told.peers[0].node.get("share")) == (
+        None,
+        None,
+        None,
+    )

@@ -9,8 +9,8 @@ import { ask, user } from "../link/api.js";
 import { states } from "../link/events.js";
 import { copyable, dialog, field } from "../ui/dialog.js";
 import { fail, toast } from "../ui/toast.js";
+import { isDown } from "./judged.js";
 import { bytesIn } from "./quota.js";
-import { isDown } from "./standing.js";
 
 /** @typedef {Record<string, any>} Told */
 /** @typedef {import("../core/dom.js").Child} Child */
@@ -174,7 +174,8 @@ async function change(one) {
     const done = await dialog(one.title, content, () => ask(one.path, { method: "POST", json: one.json() ?? {} }), {
       does: one.does,
       danger: one.danger ?? false,
-      ready: () => Boolean(plan.value?.told && !tooMuch(plan.value.told)) && (!one.typed || typed.value === one.typed),
+      ready: () =>
+        Boolean(plan.value?.told && !plan.value.told.outlook?.overfull) && (!one.typed || typed.value === one.typed),
     });
     if (!done) return;
     const moves = done.copies ? `; about ${size(done.bytes)} move` : "";
@@ -221,9 +222,13 @@ function impact(one, plan) {
   if (!plan) return [h("p", { class: "soft" }, untracked(one.json) ? "Calculating how much data moves…" : "")];
   if (plan.wrong) return [h("p", { class: "wrong" }, plan.wrong)];
   const told = plan.told ?? {};
-  const cluster = untracked(() => states.value.cluster) ?? {};
-  const wrong = tooMuch(told);
-  const another = cluster.tolerates > 0 ? "Yes" : "No";
+  const another = untracked(() => states.value.cluster)?.summary?.answers[2]?.answer ?? "Not known";
+  const { afterwards, overfull } = told.outlook ??
+    {
+      afterwards: told.copies
+        ? "The peer that answers runs an older version, and does not say whether there is room."
+        : "",
+    };
   return [
     h(
       "p",
@@ -235,7 +240,8 @@ function impact(one, plan) {
     ),
     ...(told.copies ? [targets(told)] : []),
     told.copies ? h("p", {}, "May another peer fail meanwhile? ", h("b", {}, another), ".") : "",
-    wrong ? h("p", { class: "wrong" }, wrong) : "",
+    afterwards ? h("p", {}, afterwards) : "",
+    overfull ? h("p", { class: "wrong" }, overfull) : "",
   ];
 }
 
@@ -243,16 +249,10 @@ function impact(one, plan) {
  * known.
  * @param {Told} told */
 function gains(told) {
-  const known = new Map(
-    untracked(() => states.value.cluster?.nodes ?? []).map((/** @type {Told} */ one) => [one.id, one]),
-  );
-  const found = (told.nodes ?? []).map((/** @type {Told} */ one) => {
-    const peer = /** @type {Told | undefined} */ (known.get(one.id));
-    const part = peer?.capacity_bytes && peer.used_bytes !== null
-      ? (peer.used_bytes + one.bytes) / peer.capacity_bytes
-      : null;
-    return { name: String(one.name), bytes: Number(one.bytes), part };
-  });
+  const found = (told.nodes ?? []).map((/** @type {Told} */ one) => ({
+    ...one,
+    part: told.outlook?.fills[one.id] ?? null,
+  }));
   return found.sort((/** @type {Told} */ a, /** @type {Told} */ b) =>
     (b.part ?? 0) - (a.part ?? 0) || b.bytes - a.bytes
   );
@@ -280,10 +280,4 @@ function targets(told) {
     ...all.slice(0, NAMED_MOST).map(row),
     rest > 0 ? h("li", { class: "soft" }, `and ${count(rest)} more`) : "",
   );
-}
-
-/** A sentence that names the peer that a plan would overfill most; "" if it overfills none. @param {Told} told */
-function tooMuch(told) {
-  const full = gains(told).find((/** @type {Told} */ one) => one.part !== null && one.part > 1);
-  return full ? `${full.name} has no room for that. Add a peer first, or free space.` : "";
 }

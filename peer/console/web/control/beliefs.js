@@ -5,8 +5,9 @@ import { count } from "../core/format.js";
 import { to } from "../core/route.js";
 import { derived } from "../core/signal.js";
 import { states } from "../link/events.js";
-import { told as named } from "./folding.js";
-import { beliefOf, columnsOf, rowsOf, summary } from "./opinions.js";
+import { sentence, told as named } from "./folding.js";
+import { opinionOf } from "./judged.js";
+import { beliefOf, columnsOf, rowsOf } from "./opinions.js";
 
 /** @typedef {Record<string, any>} Told */
 
@@ -23,7 +24,9 @@ const MARKS = /** @type {Record<string, [string, string]>} */ ({
 /** The views of the peers, in sentences. */
 function said() {
   const told = states.value.views;
-  return told ? summary(told).sentences : ["Asking the peers…"];
+  return told
+    ? opinionOf(told).sentences.map((one) => sentence(one) + (one.endsWith("?") ? "" : "."))
+    : ["Asking the peers…"];
 }
 
 /** The first of these sentences, which is the most important one. */

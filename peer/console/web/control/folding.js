@@ -16,7 +16,7 @@ export const LOOKS = { error: "act", warning: "mind" };
  * the name of a peer, and stays as it is.
  * @param {string} message */
 export const sentence = (message) =>
-  message.replace(/^(the|a|all|some|no) /, (word) => word.charAt(0).toUpperCase() + word.slice(1));
+  message.replace(/^(the|a|all|some|no|only|and) /, (word) => word.charAt(0).toUpperCase() + word.slice(1));
 
 /** Folds what several peers say of one event. `entries` and the result have the newest first. An event has the time of
  * its first entry.

@@ -11,7 +11,7 @@ import { giveUp, mayAct, setReplicas } from "./act.js";
 import { beliefs, inShort } from "./beliefs.js";
 import { finder } from "./objects.js";
 import { DEGRADED, FULL, missing, MOVED, moved, MOVING, outline, ranked, UNAVAILABLE } from "./partitions.js";
-import { stateOf } from "./standing.js";
+import { standingOf } from "./judged.js";
 
 /** @typedef {Record<string, any>} Told */
 /** @typedef {import("./partitions.js").Run} Run */
@@ -55,8 +55,8 @@ function map(ring, nodes) {
     const peers = new Map(nodes().map((one) => [one.id, one]));
     const names = ring.value.owners[partition].map((/** @type {number} */ owner) => {
       const member = ring.value?.members[owner];
-      const [state, look] = stateOf(peers.get(member.id) ?? { state: "unknown" });
-      return look === "fine" ? member.name : `${member.name} (${state})`;
+      const { word, look } = standingOf(peers.get(member.id) ?? { state: "unknown" });
+      return look === "fine" ? member.name : `${member.name} (${word})`;
     });
     return `Partition ${count(partition)}: ${names.join(", ")}`;
   };
@@ -157,7 +157,7 @@ function reasons(ring, nodes) {
         "li",
         {},
         h("a", { href: to("~control", "peers", peer.name) }, peer.name),
-        ` is ${stateOf(peer)[0]}: its copies of ${counted(many, "partition")} do not count.`,
+        ` is ${standingOf(peer).word}: its copies of ${counted(many, "partition")} do not count.`,
       )
     ),
     rest > 0 ? h("li", {}, `The same holds for ${counted(rest, "more peer")}.`) : "",
@@ -237,7 +237,7 @@ function ring() {
       : "Ring");
   // The map is drawn again only when the state of a peer changes, not with each new figure.
   const standing = derived(() =>
-    JSON.stringify(nodes().map((/** @type {Told} */ one) => [one.id, one.state, one.whole, one.ring, one.flags]))
+    JSON.stringify(nodes().map((/** @type {Told} */ one) => [one.id, one.whole, standingOf(one).word]))
   );
   const steady = () => (standing.value ? untracked(nodes) : []);
   const why = () => (told.value ? reasons(told.value, steady()) : []);

@@ -8,7 +8,7 @@ import { go, place, to } from "../core/route.js";
 import { derived, ended, signal, untracked } from "../core/signal.js";
 import { ask, at, query } from "../link/api.js";
 import { states } from "../link/events.js";
-import { stateOf } from "./standing.js";
+import { standingOf } from "./judged.js";
 import { ring } from "./ring.js";
 
 /** @typedef {Record<string, any>} Told */
@@ -39,10 +39,11 @@ export function finder(before = "") {
 
 /** The look and the word for a copy. A copy counts only if its peer reports that it holds it. @param {Told} copy */
 function copyWord(copy) {
-  const [state, look] = stateOf({ ...copy, whole: true });
-  if (copy.holds === true) return ["fine", look === "fine" ? "has it" : `has it, ${state}`];
+  const peer = untracked(() => states.value.cluster?.nodes.find((/** @type {Told} */ one) => one.id === copy.id));
+  const { word, look } = standingOf(peer ?? copy);
+  if (copy.holds === true) return ["fine", word === "alive" ? "has it" : `has it, ${word}`];
   if (copy.holds === false) return ["act", "lacks it"];
-  return look === "fine" ? ["mind", "not known"] : [look, state];
+  return word === "alive" ? ["mind", "not known"] : [look === "act" ? look : "mind", word];
 }
 
 /** @param {Told[]} copies */

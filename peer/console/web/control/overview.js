@@ -64,7 +64,17 @@ function verdict() {
     ),
     h("ol", { class: () => (isOld() ? "answers old" : "answers") }, ...QUESTIONS.map(answer)),
     todo(),
+    h("p", { class: "soft advice", hidden: () => !besides() }, besides),
   );
+}
+
+/** The advice that is no remedy: that it heals by itself, or that healing is paused. */
+function besides() {
+  const { advice = [], remedies = [] } = summary() ?? {};
+  const others = advice.filter((/** @type {string} */ line) =>
+    !remedies.some((/** @type {Told} */ one) => one.remedy === line)
+  );
+  return others.join(" ");
 }
 
 /** The most urgent thing to do, with its buttons. */

@@ -1,14 +1,15 @@
 /** Ranks the partitions of the ring by the state of their copies. Pure.
  *
  * A partition is never shown better than it is: during a change of the ring the worse of its two sets of owners
- * counts, and a copy counts only if its peer is alive or suspected, and is not reported to lack anything. */
+ * counts, and a copy counts only if its peer is not down, and is not reported to lack anything. */
+
+import { isDown } from "./judged.js";
 
 /** @typedef {Record<string, any>} Told */
 /** Classes of partitions, the worst last. In MOVED and MOVING no copy is missing. A new owner must still fetch a MOVING
  * partition. A MOVED one waits for the end of the change. */
 export const [FULL, MOVED, MOVING, DEGRADED, UNAVAILABLE, UNKNOWN] = /** @type {const} */ ([0, 1, 2, 3, 4, 5]);
 const LIVE_MOST = 31;
-const VOTES = new Set(["alive", "suspect"]);
 
 /** Partitions with the same state, which lie side by side on the map.
  * @typedef {{kind: number, live: number, count: number}} Run */
@@ -43,7 +44,7 @@ function pendingIn(bitmap) {
 export function ranked(ring, nodes) {
   const known = new Map(nodes.map((node) => [node.id, node]));
   const states = ring.members.map((/** @type {Told} */ one) => known.get(one.id));
-  const votes = states.map((/** @type {Told | undefined} */ one) => VOTES.has(one?.state));
+  const votes = states.map((/** @type {Told | undefined} */ one) => Boolean(one && !isDown(one)));
   const whole = states.map((/** @type {Told | undefined} */ one, /** @type {number} */ at) =>
     votes[at] && one?.whole !== false
   );
@@ -114,7 +115,7 @@ export function missing(ring, nodes) {
       count: counts[at] ?? 0,
     }))
     .filter((/** @type {{peer: Told, count: number}} */ one) =>
-      one.count && (!VOTES.has(one.peer.state) || one.peer.whole === false)
+      one.count && (isDown(one.peer) || one.peer.whole === false)
     )
     .sort((/** @type {Told} */ a, /** @type {Told} */ b) => b.count - a.count);
 }

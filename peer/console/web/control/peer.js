@@ -11,16 +11,17 @@ import { copyable } from "../ui/dialog.js";
 import { fail } from "../ui/toast.js";
 import { drain, mayAct, remove, setCapacity, setZone, undrain } from "./act.js";
 import { folded, LOOKS, sentence } from "./folding.js";
+import { isDown, standingOf, workStanding } from "./judged.js";
 import { backButton, dev } from "./lab.js";
-import { everybody, heardOf, isDown, stateOf, stateWord, usedBar } from "./standing.js";
-import { WORK, workState } from "./work.js";
+import { everybody, heardOf, stateWord, usedBar } from "./standing.js";
+import { WORK } from "./work.js";
 
 /** @typedef {Record<string, any>} Peer */
 /** @typedef {import("../core/dom.js").Child} Child */
 
 const AGAIN_MS = 5_000;
 const ENTRIES = 12;
-const SKEW_S = 5;
+
 /** @param {string} name @param {Child | Child[]} value */
 const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, ...[value].flat()));
 
@@ -73,7 +74,7 @@ function inFull(peer) {
   const more =
     (/** @type {(one: Peer) => unknown} */ words) => () => (told.value?.process ? words(told.value) : "not known");
   const ring = derived(() => peer.value?.ring ?? "active");
-  const state = derived(() => stateOf(peer.value ?? first)[0]);
+  const state = derived(() => standingOf(peer.value ?? first).word);
   const down = derived(() => isDown(peer.value ?? first) || told.value?.silent === true);
   return [
     h(
@@ -121,7 +122,7 @@ function inFull(peer) {
         fact("Partitions", () => `copies of ${count(peer.value.partitions)}`),
         fact("Whole", () => (peer.value.whole ? "yes, its copies count" : "no, it may lack something")),
         fact("Epoch", () => (peer.value.epoch ?? ["?"]).join(".")),
-        fact("Clock", () => clock(peer.value.clock_skew_s)),
+        fact("Clock", () => clock(peer.value)),
         fact("Starts", () => count(peer.value.boot)),
         fact("Certificate", more((one) => (one.tls ? `until ${one.tls.not_after.slice(0, 10)}` : "none: plain HTTP"))),
       ]),
@@ -161,12 +162,13 @@ function diskState(one) {
   return "takes writes";
 }
 
-/** How far a peer's clock is ahead or behind, in words. @param {number | null | undefined} ahead_s */
-function clock(ahead_s) {
+/** How far a peer's clock is ahead or behind, in words. @param {Peer} peer */
+function clock(peer) {
+  const ahead_s = peer.clock_skew_s;
   if (ahead_s === null || ahead_s === undefined) return "not known";
   if (Math.abs(ahead_s) < 0.05) return "right";
   const words = `${Math.abs(ahead_s).toFixed(1)} s ${ahead_s > 0 ? "ahead" : "behind"}`;
-  return Math.abs(ahead_s) > SKEW_S ? `${words}: set it with NTP` : words;
+  return (standingOf(peer).clock ?? "fine") === "fine" ? words : `${words}: set it with NTP`;
 }
 
 /** @param {{value: Peer}} peer @param {string} ring */
@@ -186,8 +188,7 @@ function workers(peer) {
   const { id } = peer.value;
   const all = derived(() =>
     (states.value.repair?.workers ?? []).filter(
-      (/** @type {Peer} */ one) =>
-        one.node.id === id && (one.state !== "idle" || one.queue || typeof one.part === "number"),
+      (/** @type {Peer} */ one) => one.node.id === id && (workStanding(one).word !== "idle" || one.queue),
     )
   );
   const row = (/** @type {{value: Peer}} */ one) =>
@@ -198,7 +199,7 @@ function workers(peer) {
       h(
         "td",
         {},
-        h("span", { class: () => `state ${workState(one.value.state)[1]}` }, () => workState(one.value.state)[0]),
+        h("span", { class: () => `state ${workStanding(one.value).look}` }, () => workStanding(one.value).word),
       ),
       h("td", { class: "number" }, () => (one.value.queue ? `${count(one.value.queue)} wait` : "")),
       h("td", { class: "wide" }, () =>

@@ -12,18 +12,20 @@ import { states } from "../link/events.js";
 import { copyable } from "../ui/dialog.js";
 import { fail } from "../ui/toast.js";
 import { drain, mayAct, remove, undrain } from "./act.js";
+import { isDown, standingOf } from "./judged.js";
 import { addButton, dev } from "./lab.js";
 import { onePeer } from "./peer.js";
-import { everybody, heardOf, isDown, stateOf, stateWord, usedBar } from "./standing.js";
+import { everybody, heardOf, stateWord, usedBar } from "./standing.js";
 
 /** @typedef {Record<string, any>} Peer */
 /** @typedef {{value: Peer}} Live */
 /** `by`: the value to sort by. Columns with the look `wide` are left out where there is no room.
  * @typedef {{name: string, look?: string, by: (peer: Peer) => number | string, cell: (peer: Live) => import("../core/dom.js").Child}} Column */
 
-const LOOKS = { act: 0, mind: 1, fine: 2 };
 const SHORT_MOST = 12;
 
+/** For sorting peers, the worst first. @param {Peer} peer */
+const worry = (peer) => (isDown(peer) ? 0 : standingOf(peer).look === "fine" ? 2 : 1);
 /** @param {(peer: Peer) => unknown} words @returns {(peer: Live) => () => unknown} */
 const live = (words) => (peer) => () => words(peer.value);
 /** @param {number | null | undefined} bytes */
@@ -33,13 +35,13 @@ const requests = (peer) => (peer.all === null || peer.all === undefined ? "none"
 
 /** The state of a peer. Its element is made again only when the state changes. @param {Live} peer */
 function stateCell(peer) {
-  const state = derived(() => stateOf(peer.value)[0]);
+  const state = derived(() => standingOf(peer.value).word);
   return show(h("span", {}), () => (state.value ? untracked(() => stateWord(peer.value)) : ""));
 }
 
 /** @type {Column[]} */
 const SHORT = [
-  { name: "State", by: (peer) => LOOKS[stateOf(peer)[1]], cell: stateCell },
+  { name: "State", by: worry, cell: stateCell },
   { name: "Zone", look: "wide", by: (peer) => peer.zone, cell: live((peer) => peer.zone) },
   {
     name: "Used",
@@ -108,7 +110,7 @@ export function peerTable(lit) {
   const shown = () => {
     const all = everybody();
     if (all.length <= SHORT_MOST) return all;
-    return [...all].sort((a, b) => LOOKS[stateOf(a)[1]] - LOOKS[stateOf(b)[1]]).slice(0, SHORT_MOST);
+    return [...all].sort((a, b) => worry(a) - worry(b)).slice(0, SHORT_MOST);
   };
   const rest = () => (states.value.cluster?.nodes.length ?? 0) - SHORT_MOST;
   return h(
@@ -147,7 +149,7 @@ function summed() {
   const zones = new Set(all.map((peer) => peer.zone)).size;
   /** @type {Map<string, number>} */
   const ill = new Map();
-  for (const [word, look] of all.map(stateOf)) if (look !== "fine") ill.set(word, (ill.get(word) ?? 0) + 1);
+  for (const { word, look } of all.map(standingOf)) if (look !== "fine") ill.set(word, (ill.get(word) ?? 0) + 1);
   const versions = new Set(all.map((peer) => peer.version).filter(Boolean));
   const parts = [
     `${counted(all.length, "peer")} in ${counted(zones, "zone")}`,
@@ -163,7 +165,8 @@ function allPeers() {
   const shown = () => {
     const wanted = words.value.toLocaleLowerCase().split(/\s+/).filter(Boolean);
     const found = everybody().filter((peer) => {
-      const text = [peer.name, peer.zone, peer.version, peer.api_url, ...stateOf(peer)].join(" ").toLocaleLowerCase();
+      const { word, look } = standingOf(peer);
+      const text = [peer.name, peer.zone, peer.version, peer.api_url, word, look].join(" ").toLocaleLowerCase();
       return wanted.every((word) => text.includes(word));
     });
     const column = FULL.find((one) => one.name === sorted.value);

@@ -11,12 +11,12 @@ import { copyable, dialog, field } from "../ui/dialog.js";
 import { menuButton } from "../ui/menu.js";
 import { fail, toast } from "../ui/toast.js";
 import { mayAct } from "./act.js";
-import { listed } from "./opinions.js";
-import { everybody, isDown } from "./standing.js";
-import { WORK, workState, worst } from "./work.js";
+import { kindOf, workStanding } from "./judged.js";
+import { WORK } from "./work.js";
 
 /** @typedef {Record<string, any>} Told */
-/** The workers of one kind, on all peers or on one. @typedef {{worker: string, ones: Told[]}} Work */
+/** The workers of one kind, and how the peers judge them.
+ * @typedef {{worker: string, ones: Told[], judged: ReturnType<typeof kindOf>}} Work */
 
 const NAMED_MOST = 3;
 
@@ -34,54 +34,23 @@ function kinds() {
   }
   const order = Object.keys(WORK);
   const place = (/** @type {string} */ worker) => (order.includes(worker) ? order.indexOf(worker) : order.length);
-  return [...found].map(([worker, ones]) => ({ worker, ones })).sort((a, b) => place(a.worker) - place(b.worker));
+  return [...found].map(([worker, ones]) => ({ worker, ones, judged: kindOf(states.value.repair ?? {}, ones) })).sort((
+    a,
+    b,
+  ) => place(a.worker) - place(b.worker));
 }
 
-/** The worst state of all peers. Idle workers count as busy during a pass over the disk, and as waiting if their queue is
- * not empty.
- * @param {Work} work */
-function stateOf({ ones }) {
-  const state = worst(ones.map((one) => one.state));
-  if (state !== "idle") return state;
-  return ones.some((one) => typeof one.part === "number") ? "busy" : sum(ones, "queue") ? "waiting" : "idle";
+/** Idle work is drawn without a colour. @param {{word: string, look: string}} standing */
+const lookOf = ({ word, look }) => (word === "idle" ? "rest" : look);
+
+/** How far the work is, or how much is left. @param {string} worker @param {Told} work */
+function progress(worker, { part, queue }) {
+  if (typeof part === "number") return `${Math.floor(100 * part)} %`;
+  return queue ? `${counted(queue, WORK[worker]?.what ?? "item")} to go` : queue === 0 ? "nothing to do" : "";
 }
 
-/** How far the work is, or how much is left. @param {Work} work */
-function progress({ worker, ones }) {
-  const parts = ones.filter((one) => typeof one.part === "number").map((one) => one.part);
-  if (parts.length) return `${Math.floor(100 * Math.min(...parts))} %`;
-  const about = WORK[worker];
-  const waiting = about?.same ? Math.max(...ones.map((one) => one.queue)) : sum(ones, "queue");
-  return waiting ? `${counted(waiting, about?.what ?? "item")} to go` : "nothing to do";
-}
-
-/** The longest time that a peer still needs; "" if that is not known. @param {Work} work */
-function left({ ones }) {
-  const working = ones.filter((one) => one.queue || typeof one.part === "number");
-  if (!working.length) return "";
-  const known = working.map((one) => one.left_s).filter((one) => typeof one === "number");
-  return known.length ? `${duration(Math.max(...known))} left` : "";
-}
-
-/** What holds the work back: a failure, a pause, a peer that is down, clients, or a limit. @param {Work} work */
-function slowedBy(work) {
-  const { ones } = work;
-  const failing = ones.find((one) => one.state === "failing");
-  if (failing) return `${failing.node.name}: ${failing.last_error}. It tries again by itself.`;
-  const paused = ones.filter((one) => one.state === "paused");
-  if (paused.length) {
-    const names = paused.slice(0, NAMED_MOST).map((one) => one.node.name).join(", ");
-    return paused.length === ones.length
-      ? "Paused on all peers."
-      : `Paused on ${names}${paused.length > NAMED_MOST ? ", …" : ""}.`;
-  }
-  const down = everybody().filter(isDown).map((peer) => peer.name);
-  if (down.length && stateOf(work) === "waiting") {
-    return `Waits until ${listed(down)} ${down.length === 1 ? "is" : "are"} back, or removed.`;
-  }
-  const why = new Set(ones.map((one) => one.slowed_by).filter(Boolean));
-  return why.size ? `Slowed by ${[...why].join(", and by ")}.` : "";
-}
+/** @param {Told} work */
+const left = ({ left_s }) => (typeof left_s === "number" ? `${duration(left_s)} left` : "");
 
 // --- what can be done
 
@@ -184,7 +153,7 @@ function card(work, open) {
   const is_paused = () => work.value.ones.some((one) => one.state === "paused");
   return h(
     "li",
-    { class: () => `work ${workState(stateOf(work.value))[1]}` },
+    { class: () => `work ${lookOf(work.value.judged)}` },
     h(
       "div",
       { class: "what" },
@@ -194,14 +163,14 @@ function card(work, open) {
         h("button", { class: "bare unfold", "aria-expanded": () => String(is_open()), onclick: fold }, title(worker)),
       ),
       h("p", { class: "soft" }, WORK[worker]?.says ?? ""),
-      h("p", { class: "because" }, () => slowedBy(work.value)),
+      h("p", { class: "because" }, () => work.value.judged.held_by ?? ""),
     ),
     h(
       "div",
       { class: "far" },
-      h("span", { class: () => `state ${workState(stateOf(work.value))[1]}` }, () => workState(stateOf(work.value))[0]),
-      h("span", {}, () => progress(work.value)),
-      h("span", { class: "soft" }, () => [rate(work.value), left(work.value)].filter(Boolean).join(", ")),
+      h("span", { class: () => `state ${lookOf(work.value.judged)}` }, () => work.value.judged.word),
+      h("span", {}, () => progress(worker, work.value.judged)),
+      h("span", { class: "soft" }, () => [rate(work.value.ones), left(work.value.judged)].filter(Boolean).join(", ")),
     ),
     h(
       "div",
@@ -226,8 +195,8 @@ function card(work, open) {
   );
 }
 
-/** Items per second of all peers together; "" if they are not working. @param {Work} work */
-function rate({ ones }) {
+/** Items per second of all peers together; "" if they are not working. @param {Told[]} ones */
+function rate(ones) {
   const [items, working] = [sum(ones, "rate"), ones.some((one) => one.queue || typeof one.part === "number")];
   return working && items >= 0.05 ? `${items >= 10 ? count(Math.round(items)) : items.toFixed(1)}/s` : "";
 }
@@ -235,7 +204,6 @@ function rate({ ones }) {
 /** @param {{value: Work}} work */
 function perPeer(work) {
   const row = (/** @type {{value: Told}} */ one) => {
-    const alone = () => ({ worker: one.value.worker, ones: [one.value] });
     return h(
       "tr",
       {},
@@ -243,11 +211,11 @@ function perPeer(work) {
       h(
         "td",
         {},
-        h("span", { class: () => `state ${workState(stateOf(alone()))[1]}` }, () => workState(stateOf(alone()))[0]),
+        h("span", { class: () => `state ${lookOf(workStanding(one.value))}` }, () => workStanding(one.value).word),
       ),
-      h("td", { class: "number" }, () => progress(alone())),
-      h("td", { class: "number wide" }, () => rate(alone())),
-      h("td", { class: "number wide" }, () => left(alone())),
+      h("td", { class: "number" }, () => progress(one.value.worker, one.value)),
+      h("td", { class: "number wide" }, () => rate([one.value])),
+      h("td", { class: "number wide" }, () => left(one.value)),
       h("td", { class: "number wide" }, () => `${count(one.value.done)} done, ${size(one.value.bytes)}`),
       h(
         "td",

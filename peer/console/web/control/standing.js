@@ -1,40 +1,19 @@
-/** The peers in words: their state, when they were last heard from, and how full they are. */
+/** The peers in words: their standing, when they were last heard from, and how full they are. */
 
 import { h } from "../core/dom.js";
 import { duration, size, time } from "../core/format.js";
 import { effect } from "../core/signal.js";
 import { states } from "../link/events.js";
+import { standingOf } from "./judged.js";
 
 /** @typedef {Record<string, any>} Peer */
 
 /** Living peers are heard from every few seconds. */
 const JUST_S = 5;
-const FLAGS = /** @type {Record<string, string>} */ ({
-  full: "disk full",
-  slow: "slow disk",
-  "read-only": "disk read-only",
-  blocked: "hangs at times",
-});
-const DOWN = /** @type {Record<string, string>} */ ({ dead: "dead", left: "stopped", unknown: "not heard of" });
-
-/** Whether a peer is dead, stopped or unknown. @param {Peer} peer */
-export const isDown = (peer) => peer.state in DOWN;
-
-/** The state of a peer in a word or two, and how it looks: fine, mind (worth a look) or act (something is to be done).
- * @param {Peer} peer @returns {[string, "fine" | "mind" | "act"]} */
-export function stateOf(peer) {
-  const down = DOWN[peer.state];
-  if (down) return [down, "act"];
-  if (peer.state === "suspect") return ["suspected", "mind"];
-  const flag = (peer.flags ?? []).find((/** @type {string} */ one) => one in FLAGS);
-  if (flag) return [FLAGS[flag] ?? flag, "mind"];
-  if (peer.ring && peer.ring !== "active") return [peer.ring, peer.ring === "drained" ? "fine" : "mind"];
-  return peer.whole === false ? ["catching up", "mind"] : ["alive", "fine"];
-}
 
 /** @param {Peer} peer */
 export function stateWord(peer) {
-  const [word, look] = stateOf(peer);
+  const { word, look } = standingOf(peer);
   return h("span", { class: `state ${look}` }, word);
 }
 
@@ -72,7 +51,7 @@ export function usedBar(peer) {
   return h(
     "div",
     {
-      class: () => `used ${part() >= 90 ? "mind" : ""}`,
+      class: () => `used ${(standingOf(peer()).space ?? "fine") === "fine" ? "" : "mind"}`,
       title: () => (peer().seen_ms ? `As of ${time(peer().seen_ms)}` : null),
     },
     h("div", { class: "meter" }, bar),

@@ -1,8 +1,7 @@
 /** Background work in plain words. */
 
-/** The workers of a peer, by their names in the API. `what`: what their queue counts. `same`: all peers count the same
- * things, so their numbers are not added up.
- * @type {Record<string, {title: string, says: string, what: string, same?: boolean}>} */
+/** The workers of a peer, by their names in the API. `what`: what their queue counts.
+ * @type {Record<string, {title: string, says: string, what: string}>} */
 export const WORK = {
   hints: {
     title: "Catching up on missed changes",
@@ -24,7 +23,6 @@ export const WORK = {
     title: "Removing peers that stay away",
     says: "A peer that stays dead, by default for 15 minutes, is removed; the others restore its data.",
     what: "peer",
-    same: true,
   },
   recovery: {
     title: "Merging the data of survivors",
@@ -50,18 +48,3 @@ export const WORK = {
   sweep: { title: "Ending old sessions and links", says: "", what: "record" },
   usage: { title: "Counting used space", says: "For quotas, and for the page People.", what: "object" },
 };
-
-/** A word and a look for each state, the worst first. @type {Record<string, [string, "fine" | "mind" | "act" | "rest"]>} */
-const STATES = {
-  failing: ["fails", "act"],
-  paused: ["paused", "mind"],
-  busy: ["works", "fine"],
-  waiting: ["waits", "mind"],
-  idle: ["idle", "rest"],
-};
-
-/** A state in a word, and how it looks. @param {string} state */
-export const workState = (state) => STATES[state] ?? /** @type {[string, "mind"]} */ ([state, "mind"]);
-
-/** The worst state of several. @param {string[]} states */
-export const worst = (states) => Object.keys(STATES).find((one) => states.includes(one)) ?? states[0] ?? "idle";

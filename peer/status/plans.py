@@ -1,0 +1,39 @@
+"""Judges what a change of the ring means for the cluster: how full its peers get, and what may fail afterwards. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from peer.state.records import Node, RingChange
+
+
+def judged(change: RingChange, nodes: Sequence[Node], replicas: int | None, leaving: str = "") -> RingChange:
+    """The change with its `outlook`; one that it has already is kept. `leaving`: the id of a member that gives up
+    its data."""
+    if "outlook" in change:
+        return change
+    gains = {gain["id"]: gain.get("bytes", 0) for gain in change["nodes"]}
+    fills = {
+        node["id"]: (used + gains[node["id"]]) / node["capacity_bytes"]
+        for node in nodes
+        if node["id"] in gains and (used := node.get("used_bytes")) is not None and node.get("capacity_bytes")
+    }
+    fullest = max(nodes, key=lambda node: fills.get(node["id"], 0.0), default=None)
+    overfull = ""
+    if fullest is not None and fills.get(fullest["id"], 0.0) > 1:
+        overfull = f"{fullest['name']} has no room for that. Add a peer first, or free space."
+    afterwards = _afterwards(nodes, replicas, leaving) if leaving and replicas is not None else ""
+    return {**change, "outlook": {"fills": fills, "overfull": overfull, "afterwards": afterwards}}
+
+
+def _afterwards(nodes: Sequence[Node], replicas: int, leaving: str) -> str:
+    staying = sum(
+        node["id"] != leaving and not node["standing"]["down"] and node.get("ring", "active") == "active"
+        for node in nodes
+    )
+    copies = min(replicas, staying)
+    some = "1 peer keeps" if staying == 1 else f"{staying:,} peers keep"
+    many = "1 copy" if copies == 1 else f"{copies} copies"
+    return f"Afterwards {some} {many} of everything, of which {max(0, (copies - 1) // 2)} may fail."

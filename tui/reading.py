@@ -1,0 +1,123 @@
+"""Reads what a peer sends as the records of `peer.state`, and never raises. Pure.
+
+A missing or invalid field becomes None where the record allows that. Otherwise text, lists and records become empty, and a
+state becomes "unknown". Such a number or truth value is left out, never taken as zero: read it with `get`.
+
+Nothing is judged here. What an older peer has not judged is judged by the functions that a peer of this version calls.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import cache
+from importlib import import_module
+from sys import float_info
+from typing import TYPE_CHECKING, Any, Literal, cast, get_args, get_origin, get_type_hints, is_typeddict
+
+from peer.status import answers, opinions, work
+
+if TYPE_CHECKING:
+    from peer.state.records import Cluster, Lookup, RequestsEvent, Ring, RingChange, Views, Workers
+
+Reader = Callable[[Any], Any]
+"""Returns the value as its type has it, or INVALID."""
+INVALID = object()
+NOT_FILLED = frozenset(
+    {"standing", "summary", "remedies", "tolerance", "advice", "opinion", "kinds", "outlook", "used_bytes"}
+)
+"""Fields that stay absent: judgements, which are then made here, and a figure whose last value then stays."""
+
+
+def cluster(data: object, *, paused: bool = False) -> Cluster:
+    """`paused`: whether a worker is paused, which an older peer's advice does not say."""
+    return answers.judged(_read("Cluster", data), paused=paused)
+
+
+def workers(data: object) -> Workers:
+    found: Workers = _read("Workers", data)
+    return work.judged({**found, "workers": [one for one in found["workers"] if one["worker"]]})
+
+
+def views(data: object) -> Views:
+    return opinions.judged(_read("Views", data))
+
+
+def ring(data: object) -> Ring:
+    """The rows of owners are not checked: there may be 65,536, and `tui.partitions` marks the invalid ones."""
+    return cast("Ring", _read("Ring", data))
+
+
+def requests(data: object) -> RequestsEvent:
+    return cast("RequestsEvent", _read("RequestsEvent", data))
+
+
+def lookup(data: object) -> Lookup:
+    return cast("Lookup", _read("Lookup", data))
+
+
+def change(data: object) -> RingChange:
+    return cast("RingChange", _read("RingChange", data))
+
+
+def _read(record: str, data: object) -> Any:
+    records = import_module("peer.state.records")  # the first picture need not wait for msgspec
+    return _reader(getattr(records, record))(data if isinstance(data, Mapping) else {})
+
+
+@cache
+def _reader(kind: Any) -> Reader:
+    origin, parts = get_origin(kind), get_args(kind)
+    if is_typeddict(kind):
+        return _record(kind)
+    if type(None) in parts:
+        inner = _reader(parts[0])
+        return lambda value: None if (found := inner(value)) is INVALID else found
+    if origin is list:
+        item = _reader(parts[0]) if get_origin(parts[0]) is not list else lambda row: row
+        return lambda value: (
+            [one for one in map(item, value) if one is not INVALID] if isinstance(value, list) else INVALID
+        )
+    if origin is dict:
+        item = _reader(parts[1])
+        return lambda value: (
+            {key: found for key, one in value.items() if (found := item(one)) is not INVALID}
+            if isinstance(value, Mapping)
+            else INVALID
+        )
+    if kind in (int, float):
+        return lambda value: (
+            kind(value) if type(value) in (int, float) and abs(value) <= float_info.max else INVALID
+        )
+    plain = str if origin is Literal else kind  # a newer peer may know more words
+    return lambda value: value if isinstance(value, plain) else INVALID
+
+
+def _record(kind: Any) -> Reader:
+    """Fields that the record does not have are kept as they are."""
+    fields = [
+        (name, _reader(hint), _empty(hint) if name in kind.__required_keys__ - NOT_FILLED else INVALID)
+        for name, hint in get_type_hints(kind).items()
+    ]
+
+    def read(value: Any) -> Any:
+        if not isinstance(value, Mapping):
+            return INVALID
+        found = dict(value)
+        for name, reader, empty in fields:
+            one = reader(found.pop(name)) if name in found else INVALID
+            if one is INVALID and empty is not INVALID:
+                one = reader(empty)
+            if one is not INVALID:
+                found[name] = one
+        return found
+
+    return read
+
+
+def _empty(kind: Any) -> object:
+    if is_typeddict(kind):
+        return {}
+    if type(None) in get_args(kind):
+        return None
+    empty: dict[Any, object] = {str: "", Literal: "unknown", list: [], dict: {}}
+    return empty.get(get_origin(kind) or kind, INVALID)
