@@ -4,11 +4,9 @@ Start at `declare`: a route is a handler with `@route`, in the module of its sub
 Handlers, and the functions that read requests for them, raise the errors of `peer.errors`, which `server` renders.
 
 server        answers requests, and renders errors as JSON
-access        which requests a sender may send
 declare       how a route is declared
 routes        path -> route
 description   the OpenAPI document, from the routes
-undeclared    routes that are not declared yet
 context       what the handlers use of a peer
 errors        errors as JSON
 strayed       answers S3 clients that use this port

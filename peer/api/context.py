@@ -52,6 +52,8 @@ OPERATIONS: dict[str, str] = {
     OTHER: "",
 }
 """Operation -> the kind under which `atoll status` and the events count it; "" if it is no work for a client."""
+VIEW: Final = "x-atoll-view"
+"""The header for a viewer's pass, which is sent besides the credentials (PASS-3)."""
 _HOST: Final = re.compile(r"([A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?")
 
 

@@ -32,9 +32,6 @@ LINKS: Final = "/s/"
 _AS_JSON: Final = {"Content-Type": f"{JSON}; charset=utf-8"}
 
 
-OPEN, USER, VIEWER, OPERATOR = Action.Anybody, Action.Authenticated, Action.ViewCluster, Action.Operate
-
-
 class Header(NamedTuple):
     """A header of requests or answers, for the document. Handlers read and set headers themselves."""
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -11,7 +11,7 @@ from peer.api.arguments import Nothing
 from peer.api.context import Call
 from peer.api.declare import route
 from peer.base.shapes import Count
-from peer.errors import Conflict, Invalid
+from peer.errors import Conflict
 from peer.objects.masters import missing_master
 from peer.objects.upkeep import Upkeep
 
@@ -111,7 +111,7 @@ async def need_masters(call: Call) -> bytes:
     """Return the fingerprint of this peer's newest master key. Raises MissingMaster if this peer has none, and Conflict
     if another living peer lacks the newest one, because that peer could not serve what is encrypted next. The peers are
     asked anew; those that do not answer are not checked."""
-    prints = call.context.objects.keys.masters.fingerprints
+    prints = call.objects.keys.masters.fingerprints
     if not prints:
         raise missing_master()
     newest = prints[0].hex()
@@ -129,12 +129,3 @@ async def need_masters(call: Call) -> bytes:
             status=409,
         )
     return prints[0]
-
-
-def _truth(body: dict[str, Any], name: str) -> bool:
-    """Return the boolean `body[name]`. Raises Invalid if it is missing or no boolean, or if the body has other
-    fields."""
-    wanted = body.get(name)
-    if set(body) != {name} or not isinstance(wanted, bool):
-        raise Invalid(f'the body is {{"{name}": true}} or false', code="InvalidArgument")
-    return wanted

@@ -8,8 +8,7 @@ from typing import Annotated
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.api.access import VIEW
-from peer.api.context import Call
+from peer.api.context import VIEW, Call
 from peer.api.declare import Answer, route
 from peer.base.shapes import about
 from peer.errors import AtollError, Denied, Invalid

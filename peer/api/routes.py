@@ -16,11 +16,9 @@ from typing import Any, Final, TypeAlias
 from aiohttp import web
 
 from peer.access.actions import Action
-from peer.api.access import check_bucket
 from peer.api.context import Call
 from peer.api.declare import DECLARED, JSON, LINKS, Answer, Route, route
 from peer.api.opening import for_people
-from peer.api.undeclared import undeclared, with_undeclared
 from peer.errors import NotFound
 from peer.http.errors import MethodNotAllowed
 from peer.http.urls import decode_name, decode_segment
@@ -60,7 +58,7 @@ def document() -> dict[str, Any]:
     """The OpenAPI document of all routes."""
     from peer.api import description
 
-    return with_undeclared(description.document(DECLARED))
+    return description.document(DECLARED)
 
 
 @cache
@@ -68,10 +66,9 @@ def _described() -> bytes:
     return json.dumps(document(), indent=1).encode()
 
 
-_ALL: Final = [*DECLARED, *undeclared(DECLARED)]
 ROUTES: Final[dict[str, dict[str, Route]]] = {}
 """Path, as the document writes it -> its routes."""
-for _route in _ALL:
+for _route in DECLARED:
     ROUTES.setdefault(_route.path.replace("+}", "}"), {})[_route.method] = _route
 
 OPEN_PATHS: Final = {
@@ -92,7 +89,7 @@ _IN_BUCKET: Final = {
 def _patterns() -> list[tuple[re.Pattern[str], Methods]]:
     """The paths with parameters outside of buckets; those whose last parameter may contain slashes come last."""
     paths = dict.fromkeys(
-        one.path for one in _ALL if "{" in one.path and not one.path.startswith((BUCKETS, LINKS))
+        one.path for one in DECLARED if "{" in one.path and not one.path.startswith((BUCKETS, LINKS))
     )
     return [
         (
@@ -127,21 +124,12 @@ def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     raw_name, _, tail = raw[len(BUCKETS) :].partition("/")
     name = decode_name(raw_name)
     part, slash, raw_key = tail.partition("/")
-    methods = _IN_BUCKET.get(part + slash)
-    if slash and methods is not None:
-        key = decode_segment(raw_key) or call.query.pop(KEY, "").encode()
-        if _ungated(call, methods):
-            check_bucket(call, name, part, key)
-        return route_of(call, methods).serve(call, name, key)
-    if _ungated(call, methods or {}):
-        check_bucket(call, name, tail, None)
-    if methods is None:
+    if (methods := _IN_BUCKET.get(part + slash)) is None:
         raise NotFound(f"a bucket has no {part[:80]!r}; see /openapi.json", code="NoSuchPath")
+    if slash:
+        key = decode_segment(raw_key) or call.query.pop(KEY, "").encode()
+        return route_of(call, methods).serve(call, name, key)
     return route_of(call, methods).serve(call, name)
-
-
-def _ungated(call: Call, methods: Methods) -> bool:
-    return call.method not in methods or not methods[call.method].action.on_bucket
 
 
 def elsewhere(call: Call, raw: str) -> Awaitable[web.StreamResponse]:

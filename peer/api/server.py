@@ -7,9 +7,8 @@ from collections.abc import Mapping
 from aiohttp import web
 
 from peer.accounts.principal import ROOT, Principal
-from peer.api.access import VIEW
 from peer.api.console import SIGNED, check_origin, is_page, page, signed
-from peer.api.context import ApiContext, Call
+from peer.api.context import VIEW, ApiContext, Call
 from peer.api.declare import LINKS, encode
 from peer.api.dev import TICKET, holder
 from peer.api.errors import Error, Problem, error_fields, member_names

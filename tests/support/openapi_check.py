@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import json
 import re
 from typing import Any
@@ -23,30 +22,12 @@ def strict(node: Any) -> Any:
     if not isinstance(node, dict):
         return node
     closed = {name: strict(part) for name, part in node.items()}
-    if "allOf" in closed:
-        closed["unevaluatedProperties"] = False
-    elif "properties" in closed and isinstance(closed["properties"], dict):
+    if "properties" in closed and isinstance(closed["properties"], dict):
         closed.setdefault("additionalProperties", False)
     return closed
 
 
-def _closed() -> dict[str, Any]:
-    """The document with schemas that allow no unknown fields."""
-    document = copy.deepcopy(DOCUMENT)
-    schemas = document["components"]["schemas"]
-    if "allOf" not in schemas["NodeInFull"]:
-        return dict(strict(document))
-    whole_node = copy.deepcopy(schemas["NodeInFull"])
-    # A schema that allows no further fields cannot be extended, so the two halves of a node become one object here.
-    merged = {"type": "object", "properties": {}, "required": []}
-    for half in (schemas["Node"], whole_node["allOf"][1]):
-        merged["properties"] |= half["properties"]
-        merged["required"] += half["required"]
-    schemas["NodeInFull"] = merged
-    return dict(strict(document))
-
-
-STRICT = _closed()
+STRICT = strict(DOCUMENT)
 
 
 def operation(method: str, route: str) -> dict[str, Any]:
