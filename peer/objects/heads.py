@@ -7,7 +7,7 @@ Bucket, format 1:  [1, id, name, created us, shards, generation, state, deleting
 Bucket, format 2:  [2, ... as format 1 ..., versioning, gates, tenant id, key number, map of more fields or nil]
 
 A record is written in format 1 if that can hold all of its fields, so that peers of the first release can read it. Fields of
-the last map that this version does not know are kept.
+the last map that this version does not know are kept; they must not use msgpack's timestamps.
 
 `kind` says where the bytes are; `peer.objects.layout` reads `names`:
 
@@ -29,6 +29,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 import msgpack
+import msgspec
 
 from peer.errors import Corrupt
 from peer.replication.garbage.attempts import place_of
@@ -60,8 +61,10 @@ CHUNKS_IN_HEAD = 64
 ACTIVE, DELETING = 1, 2
 _BUCKETS_ID = b"\0" * 7 + b"\1"
 _BUCKET_SHARDS = 16
-PLAIN_HEAD, _FULL_HEAD = b"\x99\1", b"\x9f\2"
-"""How heads of formats 1 and 2 begin: a msgpack array of 9 or 15 fields, and the number of the format."""
+PLAIN_HEAD = b"\x99\1"
+"""How a head of format 1 begins: a msgpack array of 9 fields, and the number of the format."""
+_WITHOUT_FORMAT = {PLAIN_HEAD: b"\x98", b"\x9f\2": b"\x9e"}
+"""How heads of formats 1 and 2 begin, and how an array of only their other fields begins."""
 
 _pack = msgpack.Packer().pack
 _space = lru_cache(4096)(Space)  # every request needs one, and finding it is faster than making it
@@ -98,12 +101,10 @@ class Head(NamedTuple):
     def decode(payload: bytes) -> Head:
         """Decode a head. Raises Corrupt for anything but a head of a known format. That includes an unsettled head,
         which `decode_head` reads."""
-        try:  # a listing decodes thousands, so the first bytes stand in for the checks of `fields_in`
-            if payload.startswith((PLAIN_HEAD, _FULL_HEAD)):
-                return Head(*msgpack.unpackb(payload)[1:])
-        except ValueError:
-            pass  # `fields_in` says what is wrong
-        return Head(*fields_in(payload, (9, 15), "an object's head"))
+        try:  # a listing decodes thousands, and msgspec builds the tuple itself
+            return _decode_typed(_WITHOUT_FORMAT[payload[:2]] + payload[2:])
+        except (KeyError, msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError):
+            return Head(*fields_in(payload, (9, 15), "an object's head"))
 
     @property
     def needs_level_2(self) -> bool:
@@ -145,6 +146,9 @@ class Head(NamedTuple):
 
 _PLAIN = (NULL_VERSION, None, b"", 0, b"", None)
 """The values of the fields that format 1 lacks."""
+_decode_typed = msgspec.msgpack.Decoder(
+    Head, ext_hook=lambda code, it: msgpack.ExtType(code, bytes(it))
+).decode
 
 
 class Found(NamedTuple):

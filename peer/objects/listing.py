@@ -56,7 +56,7 @@ async def list_objects(
                     if (head := settled[key] if key in settled else Head.decode(payload))
                     and not head.flags & DELETE_MARKER
                 ]
-                filling.add_all([(entry[0], entry) for entry in heads])
+                filling.add_all(heads)
             else:
                 for key, payload in found.entries:
                     if key < filling.behind:  # not decoded: there may be many

@@ -28,6 +28,7 @@ Position = tuple[bytes, str]
 """A key and one of its versions or uploads, or "" for all of them. Or a common prefix and ""."""
 
 E = TypeVar("E")
+V = TypeVar("V")
 
 
 class PageBuilder(Generic[E]):
@@ -106,11 +107,12 @@ class PageBuilder(Generic[E]):
             self.behind = prefix_end(common) or key + b"\0"
         return True
 
-    def add_all(self, entries: Sequence[tuple[bytes, E]]) -> None:
-        """Add pairs (key, entry) in a listing without a delimiter. If not all fit, add the first ones and set `next`."""
+    def add_all(self: PageBuilder[tuple[bytes, V]], entries: Sequence[tuple[bytes, V]]) -> None:
+        """Add entries that begin with their key, in a listing without a delimiter. If not all fit, add the first ones
+        and set `next`."""
         taken = entries[: self.left]
         if taken:
-            self.entries += [entry for _, entry in taken]
+            self.entries += taken
             self._last = taken[-1][0], ""
         if len(taken) < len(entries):
             self.next = self._last

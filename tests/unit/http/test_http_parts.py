@@ -365,12 +365,12 @@ def test_adding_keys_in_batches_fills_a_page_like_adding_them_singly(
     """Goal: adding many keys at once fills a page exactly as adding them one by one."""
     keys.sort()
     env: Any = SimpleNamespace(now=lambda: 0.0)
-    one_by_one: PageBuilder[bytes] = PageBuilder(env, b"", b"", limit)
-    together: PageBuilder[bytes] = PageBuilder(env, b"", b"", limit)
+    one_by_one: PageBuilder[tuple[bytes, bytes]] = PageBuilder(env, b"", b"", limit)
+    together: PageBuilder[tuple[bytes, bytes]] = PageBuilder(env, b"", b"", limit)
     for at in range(0, len(keys), batch):
         some = keys[at : at + batch]
         for key in some:
-            one_by_one.add(key, key)
+            one_by_one.add(key, (key, key))
         together.add_all([(key, key) for key in some])
         assert (one_by_one.entries, one_by_one.next) == (together.entries, together.next)
         if together.next is not None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgpack
 import pytest
 from hypothesis import given, settings
@@ -26,6 +28,7 @@ from peer.objects.heads import (
     Unsettled,
     bucket_names,
     decode_head,
+    fields_in,
     place_in,
 )
 from peer.replication.registers.acceptor import needs_room
@@ -133,6 +136,28 @@ def test_random_bytes_raise_corrupt_when_decoded(data: bytes) -> None:
     for kind in (Head, Bucket):
         with pytest.raises(Corrupt):
             kind.decode(data)
+
+
+def test_typed_decoding_reads_what_plain_decoding_reads_and_refuses_what_it_refuses() -> None:
+    """Goal: unknown optional fields stay byte for byte, and a changed or missing byte has the same effect."""
+    later = {"later": [1.5, None, {"a": b"b"}, msgpack.ExtType(7, b"x")]}
+    full = Head.decode(INLINE_HEAD)._replace(more=later).encode()
+    assert Head.decode(full).encode() == full
+
+    def outcome(decode: Callable[[bytes], object], payload: bytes) -> str:
+        try:
+            return repr(decode(payload))
+        except Corrupt:
+            return "corrupt"
+
+    def plainly(payload: bytes) -> Head:
+        return Head(*fields_in(payload, (9, 15), "a head"))
+
+    for good in (INLINE_HEAD, VERSION):
+        for at in range(len(good)):
+            for byte in (b"", b"\0", b"\x90", b"\xa0", b"\xc0", b"\xc1", b"\xc3", b"\xc4", b"\xff"):
+                changed = good[:at] + byte + good[at + 1 :]
+                assert outcome(Head.decode, changed) == outcome(plainly, changed), changed
 
 
 def test_unknown_versions_are_refused() -> None:
