@@ -21,6 +21,7 @@ from peer.objects.keyrows import (
     HistoryRow,
     KeyRow,
     PartRow,
+    Payloads,
     UnsettledRow,
     UploadRow,
     read_row,
@@ -122,25 +123,13 @@ class Export:
             row, payload = register.row, register.payload
             bucket = names.get(row[3:11], f"bucket-{row[3:11].hex()}")
             try:
-                found = None if payload is None else self._current(read_row(row, payload))
+                found = None if payload is None else _current(read_row(row, payload), self._copies.payloads)
             except Corrupt as error:
                 yield f"{bucket}/{row[PREFIX_BYTES:].decode(errors='replace')}: {error}"
                 continue
             if found is not None and not found.head.is_marker:
                 held = register if found.row == row else self._copies.register(found.row)
                 yield Found(bucket, found.key, found.head, found.row, tuple(held.newest.items()))
-
-    def _current(self, found: KeyRow) -> HeadRow | HistoryRow | None:
-        """The version that this row makes the key's current one. Old versions and unfinished uploads are not exported."""
-        match found:
-            case HeadRow():
-                return found
-            case UnsettledRow():
-                return found.successor(self._copies.payloads)
-            case HistoryRow() | UploadRow() | PartRow():
-                return None
-            case _:
-                assert_never(found)
 
     def data(self, found: Found) -> Iterator[bytes]:
         """The object's bytes, chunk by chunk, verified and decrypted. Raises Corrupt, perhaps after some chunks, if
@@ -196,6 +185,19 @@ class Export:
         if data is None:
             raise Corrupt(f"chunk {name.hex()} is on none of these disks")
         return data
+
+
+def _current(found: KeyRow, payloads: Payloads) -> HeadRow | HistoryRow | None:
+    """The version that this row makes the key's current one. Old versions and unfinished uploads are not exported."""
+    match found:
+        case HeadRow():
+            return found
+        case UnsettledRow():
+            return found.successor(payloads)
+        case HistoryRow() | UploadRow() | PartRow():
+            return None
+        case _:
+            assert_never(found)
 
 
 def _text_of(file: Path) -> str:

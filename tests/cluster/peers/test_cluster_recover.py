@@ -25,7 +25,7 @@ from peer.objects.heads import DELETE_MARKER, INLINE, Head, bucket_names
 from peer.recovery.export import Export
 from peer.recovery.override import Override, plan, write_ring
 from peer.replication import meta
-from peer.replication.keys import partition_in
+from peer.replication.keys import OBJECT, partition_in
 from ring.changes import drained, joint_of
 from ring.epoch import Epoch
 from ring.placement import place
@@ -178,8 +178,11 @@ def test_export_lists_exact_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 def test_export_skips_delete_markers() -> None:
     """Goal: a delete marker that was not yet moved to the key's history is not exported. An empty object is."""
     empty = Head(0, "", 0, "", None, bytes(16), INLINE, b"")
-    rows = [(bytes(20), b"", head.encode(), ()) for head in (empty, empty._replace(flags=DELETE_MARKER))]
-    (found,) = Export.objects(Mock(buckets=dict, _registers=lambda *_: rows))
+    rows = [
+        Mock(row=bytes((OBJECT,)) + bytes(20), payload=head.encode(), newest={})
+        for head in (empty, empty._replace(flags=DELETE_MARKER))
+    ]
+    (found,) = Export.objects(Mock(buckets=dict, _copies=Mock(registers=lambda *_: rows)))
     assert not isinstance(found, str) and not found.head.is_marker
 
 
