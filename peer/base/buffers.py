@@ -244,21 +244,21 @@ class BufferPool:
         """Take a buffer if one is free and no caller waits for one; else return None."""
         with self._lock:
             buffer = None if self._waiters else self._pop()
-        return None if buffer is None else self._lease(buffer)
+        return None if buffer is None else Lease(_NO_BYTES, (self, buffer))
 
     async def take(self, deadline_s: float) -> Lease:
         """Take a buffer, waiting for `deadline_s` seconds at most. Raises Unavailable (SlowDown) if none came free."""
         with self._lock:
             buffer = None if self._waiters else self._pop()
             if buffer is not None:
-                return self._lease(buffer)
+                return Lease(_NO_BYTES, (self, buffer))
             loop = asyncio.get_running_loop()
             future: asyncio.Future[Buffer] = loop.create_future()
             waiter = _Waiter(loop, future)
             self._enqueue(waiter)
         timer = loop.call_later(max(0.0, deadline_s), self._expire, waiter, deadline_s)
         try:
-            return self._lease(await future)
+            return Lease(_NO_BYTES, (self, await future))
         except asyncio.CancelledError:
             self._withdraw(waiter)
             # The loop may have delivered the buffer in the same iteration as the cancellation.
@@ -274,20 +274,17 @@ class BufferPool:
         with self._lock:
             buffer = None if self._waiters else self._pop()
             if buffer is not None:
-                return self._lease(buffer)
+                return Lease(_NO_BYTES, (self, buffer))
             waiter = _Waiter()
             self._enqueue(waiter)
         assert waiter.wake is not None
         if not waiter.wake.wait(max(0.0, timeout_s)):
             self._withdraw(waiter)
         if waiter.buffer is not None:
-            return self._lease(waiter.buffer)
+            return Lease(_NO_BYTES, (self, waiter.buffer))
         with self._lock:
             self._timeouts += 1
         raise self._no_buffer(timeout_s)
-
-    def _lease(self, buffer: Buffer) -> Lease:
-        return Lease(_NO_BYTES, (self, buffer))
 
     def _share(self, buffer: Buffer) -> None:
         with self._lock:

@@ -83,20 +83,21 @@ async def send_object(
     and can be answered. A later error aborts the connection before it is raised. Up to SMALL_BYTES from one chunk are
     returned as an unsent response; any other response is already sent when this returns.
     """
-    sender = _Sender(call, found, stop)
-    try:
-        async with contextlib.aclosing(call.context.objects.read(found, start, stop)) as pieces:
-            first = await anext(pieces, None)
-            if permit is not None:
-                await permit()
-            if first is None or (stop - start <= SMALL_BYTES and first.length == stop - start):
-                body = b"" if first is None else bytes(first.data)
-                return web.Response(status=status, body=body, headers=headers)
+    async with contextlib.aclosing(call.context.objects.read(found, start, stop)) as pieces:
+        first = await anext(pieces, None)
+        if permit is not None:
+            await permit()
+        if first is None or first.length == stop - start <= SMALL_BYTES:
+            body = b"" if first is None else bytes(first.data)
+            return web.Response(status=status, body=body, headers=headers)
+        sender = _Sender(call, found, stop)
+        try:
             await sender.fast(start, status, headers, first, pieces)
-        await sender.slowly()
-        return await sender.end()
-    finally:
-        sender.transfer.done()
+            await pieces.aclose()  # a slow client must not keep these buffers
+            await sender.slowly()
+            return await sender.end()
+        finally:
+            sender.transfer.done()
 
 
 async def copy_out(

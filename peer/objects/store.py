@@ -421,7 +421,8 @@ class Objects:
                 raise Corrupt("a chunk of this object has another length than its head says")
             if cipher is not None:
                 await self.uploads.work(lease.length, partial(cipher.open, lease.data, piece.salt))
-            lease.select(min(stop, piece.stop) - piece.start, start=at - piece.start)
+            if at > piece.start or stop < piece.stop:
+                lease.select(min(stop, piece.stop) - piece.start, start=at - piece.start)
             return lease.hand_on()
 
     async def _why_gone(self, found: Found, error: Corrupt) -> AtollError:

@@ -196,7 +196,8 @@ class Upload:
         finally:
             for task in self._tasks:
                 task.cancel()
-            await asyncio.gather(*self._tasks, return_exceptions=True)
+            if self._tasks:
+                await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def _run(self) -> Stored:
         """Do the work of `run`. After an error, puts of chunks may still be running."""

@@ -122,7 +122,9 @@ class Chunks:
         After a success, owners that proved to lack a good copy are told to fetch one (read repair).
         """
         self.counts["gets"] += 1
-        return await self._found(Get(self._shared, name, self._places(name), self._pool, HEDGE_READ_S))
+        return await Get(self._shared, name, self._places(name), self._pool, HEDGE_READ_S).run(
+            self._repair_after
+        )
 
     async def load(self, name: bytes) -> bytes:
         """Return a copy of a chunk's verified bytes, for manifests."""
@@ -137,13 +139,7 @@ class Chunks:
         Repairs do not hedge: no client is waiting, and a second request would add load.
         """
         places = [member for member in self._places(name, also) if member != self._me]
-        return await self._found(Get(self._shared, name, places, self._replica_pool, None))
-
-    async def _found(self, get: Get) -> Lease:
-        with await get.run() as lease:
-            if get.failures:
-                self._repair_after(get)
-            return lease.hand_on()
+        return await Get(self._shared, name, places, self._replica_pool, None).run(self._repair_after)
 
     def _places(self, name: bytes, also: Sequence[str] = ()) -> list[str]:
         """The members to ask for a chunk, each once, in this order: owners, former owners, fallbacks, `also`."""

@@ -10,7 +10,7 @@ CHUNK-4  A chunk counts as lost only when every member of the ring has said that
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -54,24 +54,31 @@ class Get:
         self._running: list[Cancellable] = []
         self._timer: Cancellable | None = None
         self._asked_all = False
-        self._held = ExitStack()  # holds the lease of the result until `run` resumes
+        self._found: Lease | None = None  # held from the first success until `run` returns it
 
-    async def run(self) -> Lease:
-        """Return a lease on the chunk. Raises Corrupt if the chunk is lost (CHUNK-4), else Unavailable."""
+    async def run(self, repair: Callable[[Get], None]) -> Lease:
+        """Return a lease on the chunk, after calling `repair` if a member has failed. Raises Corrupt if the chunk is
+        lost (CHUNK-4), else Unavailable."""
         watch = Watchdog(self._shared.heard, lambda: self._pending, self._waits_for_owners, self._give_up)
-        with self._held:
+        try:
             try:
                 await self._next()
-                found: Lease | None = await self._future
+                await self._future
             finally:
-                self._future.cancel()
                 watch.end()
                 if self._timer is not None:
                     self._timer.cancel()
                 if self._pending:  # each has a buffer
                     self._shared.env.call_later(OVERTAKEN_S, self._cut)
-            if found is not None:
-                return found.hand_on()
+            if self._found is not None:
+                if self.failures:
+                    repair(self)
+                return self._found
+        except BaseException:
+            self._future.cancel()
+            if self._found is not None:
+                self._found.release()
+            raise
         if all(isinstance(error, NotFound) for _, error in self.failures):
             name = self.name.hex()
             raise Corrupt(f"chunk {name} is on none of its owners: data is lost unless a peer returns")
@@ -96,13 +103,13 @@ class Get:
                 return
             if self._timer is not None:
                 self._timer.cancel()
-            if self._places and self._hedge_s is not None:
-                self._timer = self._shared.env.call_later(self._hedge_s, lambda: self._hedge(member))
             self._pending.add(member)
             if member == self._shared.me:
                 self._shared.store.read(self.name, lease, partial(self._got, member))
             else:
                 self._fetch(member, lease)
+        if member in self._pending and self._places and self._hedge_s is not None:  # not after a cached read
+            self._timer = self._shared.env.call_later(self._hedge_s, lambda: self._hedge(member))
 
     def _fetch(self, member: str, lease: Lease) -> None:
         """Fetch the chunk from another member by bulk transfer, and verify it here."""
@@ -143,7 +150,8 @@ class Get:
             self._left -= 1
             self.source = member
             lease.select(result)
-            self._future.set_result(self._held.enter_context(lease.hand_on()))
+            self._future.set_result(None)
+            self._found = lease.hand_on()
             return
         if isinstance(result, AtollError):
             self._failed(member, result)
