@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import signal
-import subprocess
 import sys
 import urllib.request
 from collections.abc import Iterator
@@ -29,10 +28,9 @@ def dev(home: Path, *words: str) -> Iterator[str]:
     log = home / "dev.log"
     command = [sys.executable, "-m", "tools.cli", "dev", "--plain", "--data", str(home / "data"), *words]
     environment = peer_environment() | {"ATOLL_CONFIG_HOME": str(home / "config"), "NO_COLOR": "1"}
+    environment["ATOLL_PARTITION_POWER"] = "8"
     with log.open("wb") as output:
-        process = subprocess.Popen(
-            command, env=environment, stdout=output, stderr=output, start_new_session=True
-        )
+        process = forked.Popen(command, env=environment, stdout=output, stderr=output, start_new_session=True)
     try:
         wait_until(lambda: process.poll() is not None or READY in log.read_text())
         assert process.poll() is None, log.read_text()
@@ -68,8 +66,11 @@ def signs_in(said: str) -> None:
         assert json.load(answer)["operator"]
 
 
+@pytest.mark.parametrize(
+    "again", [False, pytest.param(True, marks=pytest.mark.full)], ids=["one-start", "three-starts"]
+)
 def test_the_profile_is_enough_over_tls_which_stays_on_until_turned_off(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, again: bool
 ) -> None:
     """Goal: commands, programs, `dev kill` and `dev add` work over TLS with the profile alone. The next start keeps TLS, and
     --no-tls turns it off for the same data."""
@@ -89,6 +90,8 @@ def test_the_profile_is_enough_over_tls_which_stays_on_until_turned_off(
         with Client.from_profile() as client:
             wait_until(lambda: len(client.cluster().nodes) == 3)
             assert all(node.api_url.startswith("https://") for node in client.cluster().nodes)
+    if not again:
+        return
     with dev(tmp_path) as said:
         assert "https://" in said
         assert atoll(tmp_path, "ls", "box", "-o", "name") == "file\n"
