@@ -67,7 +67,7 @@ class BucketOperations:
     @Operation
     def create_bucket(self, name: str, *, shards: int | None = None) -> Call[bool]:
         """Create a bucket. Returns True if it is new, and False if you have it already; it is not changed then. After a
-        lost answer, False may also mean that the first attempt created it.
+        lost answer, a peer of an earlier version may answer False although the first attempt created it.
 
         `shards`: into how many shards its keys are divided, for good; None: the peers' default. Raises Conflict if
         another tenant has a bucket of this name, and Invalid if the name is malformed.

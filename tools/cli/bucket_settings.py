@@ -14,9 +14,9 @@ from tools.cli.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from
 from tools.cli.candidates import buckets, targets, tenants
 from tools.cli.common_options import connects, current, lists
 from tools.cli.env_command import s3_access, s3_addresses
-from tools.cli.limits import limits, limits_text
+from tools.cli.limits import LIMITS, limits, limits_text
 from tools.cli.output import Column, count_text, emit, emit_one, json_text, size_text, write
-from tools.cli.rules import excludes
+from tools.cli.rules import COMMAND, excludes, needs
 from tools.cli.session import BucketName, client_of, connect, note, resolve
 
 
@@ -26,6 +26,7 @@ def bucket() -> None:
 
 
 @bucket.command()
+@excludes("--set", "--remove")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option(
     "--set", "source", type=click.Path(allow_dash=True), metavar="FILE",
@@ -39,8 +40,6 @@ def lifecycle(name: str, source: str | None, remove: bool) -> None:
 
     `-o json` prints the rules in the form that --set reads.
     """
-    if remove and source is not None:
-        raise click.UsageError("--set and --remove exclude each other")
     rules = None if source is None else _read(source, '{"rules": [...]}')
     if rules is not None and "Rules" in rules:
         rules = _converted(lifecycle_from_aws, rules, f"lifecycle rules of {name}")
@@ -85,6 +84,11 @@ def versioning(name: str, enable: bool | None) -> None:
 
 
 @bucket.command()
+@excludes("--no-default", "--mode")
+@excludes("--days", "--years")
+@needs("--mode", "--days", "--years")
+@needs("--days", "--mode")
+@needs("--years", "--mode")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option("--enable", is_flag=True, help="Allow versions to be locked. This cannot be undone.")
 @click.option(
@@ -105,9 +109,6 @@ def lock(
     The bucket must keep versions. --mode implies --enable, which cannot be undone: versioning can then no longer be
     suspended. S3 clients can also lock single versions, or put them on legal hold.
     """
-    if (mode is None) != (days is None and years is None) or (days and years):
-        raise click.UsageError("give --mode together with either --days or --years")
-    _at_most_one(mode is not None, no_default)
     with connect() as client:
         if mode is not None:
             info = client.set_lock(name, mode=mode, days=days or 0, years=years or 0)
@@ -128,6 +129,8 @@ def _lock_text(lock: Json | None) -> str:
 
 
 @bucket.command()
+@excludes("--set", "--remove", "--public")
+@excludes("--remove", "--public")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option(
     "--public", metavar="PREFIX", help="Let everybody read objects whose keys begin with PREFIX; '' for all."
@@ -145,7 +148,6 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
     \b
       atoll bucket policy demo --public site/     # a website's files
     """
-    _at_most_one(public is not None, source is not None, remove)
     profile = resolve(current())
     if public is None and source is None and not remove:
         write(_shown(profile, name, "policy")["policy"])
@@ -166,6 +168,7 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
 
 
 @bucket.command()
+@excludes("--set", "--remove")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option(
     "--set", "source", type=click.Path(allow_dash=True), metavar="FILE",
@@ -175,7 +178,6 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
 @connects
 def cors(name: str, source: str | None, remove: bool) -> None:
     """Show, set or remove a bucket's CORS rules: which websites may use it from a browser, through S3."""
-    _at_most_one(source is not None, remove)
     profile = resolve(current())
     if source is None and not remove:
         write(json.dumps(cors_to_aws(_shown(profile, name, "cors")), indent=2))
@@ -228,6 +230,9 @@ EVENTS = {"put": "s3:ObjectCreated:*", "delete": "s3:ObjectRemoved:*", "expire":
 
 
 @bucket.command()
+@needs("--events", "--to", "--remove")
+@needs("--prefix", "--to", "--remove")
+@needs("--suffix", "--to", "--remove")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option("--to", "target", metavar="TARGET", shell_complete=targets, help="Notify this webhook.")
 @click.option(
@@ -253,8 +258,6 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
     """
     named = _events(events)
     chosen = click.get_current_context().get_parameter_source("events") is not ParameterSource.DEFAULT
-    if target is None and not remove and (chosen or prefix or suffix):
-        note("--events, --prefix and --suffix have no effect without --to or --remove")
     with connect() as client:
         rules = client.notifications(name)["rules"]
         if remove:
@@ -313,13 +316,6 @@ def _removal_text(name: str, before: list[Json], after: list[Json]) -> str:
     text = f"{len(before) - len(after)} of {count_text(len(before), 'rule')} of {name} removed"
     changed = sum(rule not in before for rule in after)
     return f"{text}; {count_text(changed, 'rule')} kept with fewer events" if changed else text
-
-
-def _at_most_one(*given: bool) -> None:
-    """Raise UsageError if more than one argument is true. Each says whether an option that changes the setting was
-    given."""
-    if sum(given) > 1:
-        raise click.UsageError("give only one option that changes the setting")
 
 
 def _converted(convert: Callable[[Json], Json], given: Json, about: str) -> Json:
@@ -390,6 +386,7 @@ def _public(name: str, prefix: str | None) -> Json:
 
 
 @bucket.command("set")
+@needs(COMMAND, "--title", "--tenant", *LIMITS, "--encrypt")
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option("--title", metavar="TEXT", help='The drive\'s name in the browser; "" for none.')
 @click.option(
@@ -412,10 +409,6 @@ def set_(
     If one of several changes fails, those that were made before it stay.
     """
     limited = not (tenant is None and max_bytes is None and max_objects is None)
-    if not (limited or encrypt or title is not None):
-        raise click.UsageError(
-            "give what to change: --title, --tenant, --quota, --quota-objects or --encrypt"
-        )
     with connect() as client:
         if title is not None:
             info = client.rename_bucket(name, title)

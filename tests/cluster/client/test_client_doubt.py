@@ -183,3 +183,14 @@ def test_a_write_that_is_sent_only_once_goes_to_a_peer_that_has_just_answered(an
     core.book.done(urls[answered], worked=True)
     write = steps.send(None)
     assert isinstance(write, Call) and core.attempts(write.request).pick() == urls[answered]
+
+
+@pytest.mark.parametrize(("code", "ends"), [("NoSuchUser", StopIteration), ("NoSuchPath", UnknownOutcome)])
+def test_a_removal_counts_as_done_only_if_the_peer_knows_where_to_look(
+    code: str, ends: type[Exception]
+) -> None:
+    steps = once(calls.remove("/v1/users/ann", "delete user ann"), Core("peer:1", None, None, pin=True).book)
+    next(steps)
+    steps.throw(UnknownOutcome("the answer was lost"))
+    with pytest.raises(ends):
+        steps.send((404, {}, b'{"error": {"code": "%s", "message": "no"}}' % code.encode()))

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from peer.client import AsyncClient, Client, UnknownOutcome, parts
+from peer.client import AsyncClient, Client, NotFound, UnknownOutcome, parts
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
 from tests.support.losing_relay import Relay, losing_relay
 from tests.support.waiting import wait_until
@@ -267,7 +267,10 @@ def test_accounts_that_were_disabled_meanwhile_stay_disabled(s: Stage) -> None:
 
 @writes("create_bucket", "delete_bucket")
 def test_a_bucket_is_not_made_or_deleted_again(s: Stage) -> None:
-    assert s.lose("create_bucket", s.name, shards=1) is not UNKNOWN
+    assert s.lose("create_bucket", s.name, shards=1, then=lambda: s.other.delete_bucket(s.name)) is True
+    with pytest.raises(NotFound):
+        s.other.bucket(s.name)
+    assert s.lose("create_bucket", s.name, shards=1) is True
     assert s.lose("delete_bucket", s.name, then=s.bucket) is UNKNOWN
     assert s.other.bucket(s.name) and s.lose("delete_bucket", s.name) is None
 
