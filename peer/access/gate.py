@@ -167,10 +167,10 @@ class Gate:
     def _open(permit: Permit) -> Permit:
         """Let the running request act for the sender, and find the permit's bucket (GATE-1)."""
         CALLER.set(permit.ask.principal.caller)
+        opened = JUDGED.get()
+        if opened is None:
+            JUDGED.set(opened := {})
         if permit.ask.action.on_bucket:
-            opened = JUDGED.get()
-            if opened is None:
-                JUDGED.set(opened := {})
             opened[permit.ask.bucket] = permit
         return permit
 

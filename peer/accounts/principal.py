@@ -71,11 +71,6 @@ class Principal:
         """Whether the sender may see the state of the cluster."""
         return self.operator or self.viewer
 
-    def need_view(self) -> None:
-        """Raise Denied unless the sender may see the state of the cluster."""
-        if not self.sees_cluster:
-            self.need_operator()
-
     def need_operator(self) -> None:
         """Raise Denied unless the sender is an operator."""
         if not self.operator:

@@ -19,8 +19,6 @@ from peer.http.accounting import OTHER, Requests
 from peer.http.bodies import Transfers
 from peer.http.limits import HttpLimits
 from peer.http.proxies import Proxies
-from peer.objects.callers import CALLER
-from peer.objects.deletions import Deletions
 from peer.objects.store import Objects
 from peer.replication.replica import Replica
 from peer.tls.certificates import Certificates
@@ -39,14 +37,12 @@ class Context:
     proxies: Proxies = field(default_factory=Proxies)
     gate: Gate = field(init=False)
     transfers: Transfers = field(init=False)
-    deletions: Deletions = field(init=False)
     certificates: Certificates | None = None
     """The certificates that the port shows to clients; None if it speaks plain HTTP."""
 
     def __post_init__(self) -> None:
         self.gate = Gate(self.objects, self.replica)
         self.transfers = Transfers(self.objects, self.requests, self.limits)
-        self.deletions = Deletions(self.objects)
 
 
 FROM_HEADERS = {"aws:referer": "Referer", "aws:useragent": "User-Agent"}
@@ -78,10 +74,8 @@ class Call(Generic[ContextT_co]):
     """Whether a trusted proxy has said who the client is, or how it has connected."""
 
     def act_for(self, principal: Principal) -> None:
-        """Record `principal` as the sender, and set CALLER, which limits the look-up of buckets to its tenant. Checks no
-        credentials or rights."""
+        """Record `principal` as the sender. That opens no bucket: only a permit does."""
         self.principal = principal
-        CALLER.set(principal.caller)
 
     def need(
         self, action: Action, bucket: str = "", key: bytes = b"", version: str | None = None, does: Does = PLAIN

@@ -78,9 +78,6 @@ def as_system() -> AbstractContextManager[None]:
     return _Acting(SYSTEM)
 
 
-unrestricted = as_system
-
-
 def acting_for(tenant: bytes) -> AbstractContextManager[None]:
     """Within a `with` block, find the buckets of this tenant. The user stays the same. No rights are checked here."""
     return _Acting(Caller(tenant, user()))

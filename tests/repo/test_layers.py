@@ -276,6 +276,38 @@ def circles() -> set[frozenset[str]]:
     return found
 
 
+ONLY_IN = {
+    r"\bPermit\(|\b(CALLER|JUDGED)\.set\(": ("access/gate.py", "objects/callers.py"),
+    r"\b(as_system|acting_for)\b": (
+        *("access/", "objects/callers.py"),
+        *(
+            "runtime/peer.py",
+            "accounts/quotas.py",
+            "accounts/reports.py",
+        ),  # workers; limits and sums of buckets
+    ),
+    r"\b(Objects|Gate)\(": (
+        "access/gate.py",
+        "objects/",
+        "http/context.py",
+        "runtime/assembly.py",
+    ),
+    r"\bcontext\.objects\b": ("http/sending.py",),  # it sends what a handler has found through a permit
+    r"\bprincipal\.(need|need_whole|need_unlock|may|knows)\b": ("access/gate.py", "accounts/"),
+}
+"""What only these files of `peer/` may do."""
+
+
+@pytest.mark.parametrize("pattern", ONLY_IN)
+def test_handlers_reach_objects_only_through_the_gate(pattern: str) -> None:
+    """GATE-1: nothing else makes a permit, opens a bucket, or judges grants."""
+    room = ROOT / "peer"
+    found = {
+        str(path.relative_to(room)) for path in room.rglob("*.py") if re.search(pattern, path.read_text())
+    }
+    assert found and not [name for name in found if not name.startswith((*ONLY_IN[pattern], "client/"))]
+
+
 def test_no_circle_of_imports() -> None:
     """Goal: no modules import each other in a circle, type hints included."""
     assert not [" <-> ".join(sorted(circle)) for circle in circles()]

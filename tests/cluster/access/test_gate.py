@@ -266,6 +266,7 @@ def column(gated: Gated, sender: str, name: str) -> dict[str, str]:
     for key, tags in (
         ("d/new", ""),
         ("d/red", "colour=red"),
+        ("d/whole", "colour=red"),
         ("d/copy", "colour=red"),
     ):  # peer 1 learns the rule
         assert gated.senders["bob"].api("PUT", f"{API}/objects/{key}", b"bytes", x_atoll_tags=tags) == 200

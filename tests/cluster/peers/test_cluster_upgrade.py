@@ -7,6 +7,7 @@ import signal
 import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -150,7 +151,8 @@ def test_accounts_versions_and_encryption_outlive_a_rolling_upgrade(tmp_path: Pa
         "Action": "s3:GetObject",
         "Resource": "arn:aws:s3:::safe/steady/*",
     }
-    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+    denial = statement | {"Effect": "Deny", "Resource": "arn:aws:s3:::safe/secret"}
+    policy = json.dumps({"Version": "2012-10-17", "Statement": [statement, denial]})
     with (
         ClusterWorld(tmp_path / "peers", environment=environment, code=earlier) as world,
         ExitStack() as stack,
@@ -180,6 +182,11 @@ def test_accounts_versions_and_encryption_outlive_a_rolling_upgrade(tmp_path: Pa
         for number, size in enumerate(STEADY):
             ada.put("safe", f"steady/{number}", content(number, size))
         versions: dict[str, bytes] = {}
+        session = {"Authorization": f"Bearer {token}"}
+
+        def names_the_deny(peer: int) -> bool:
+            notes = world.json_of("/v1/cluster", peer=peer).get("notes", [])
+            return any(one["code"] == "deny_widened" and "safe" in one["message"] for one in notes)
 
         def add_a_version_and_read_all(peer: int) -> None:
             client, body = client_of("ada", peer), content(100 + len(versions), 30_000)
@@ -187,7 +194,7 @@ def test_accounts_versions_and_encryption_outlive_a_rolling_upgrade(tmp_path: Pa
             listed = [one.version for one in client.versions("safe", "diary")]
             assert listed == list(reversed(versions))
             assert {one: client.get("safe", "diary", version=one).read() for one in listed} == versions
-            path, session = "/v1/buckets/safe/objects/diary", {"Authorization": f"Bearer {token}"}
+            path = "/v1/buckets/safe/objects/diary"
             assert world.call("GET", path, headers=session, peer=peer).body == body
             with pytest.raises(NotFound):
                 client_of("stranger", peer).stat("safe", "diary")
@@ -203,6 +210,9 @@ def test_accounts_versions_and_encryption_outlive_a_rolling_upgrade(tmp_path: Pa
                 upgrade(world, peer)
                 for asked in (peer, (peer + 1) % 3):
                     add_a_version_and_read_all(asked)
+                    secret = world.call("GET", "/v1/buckets/safe/objects/secret", headers=session, peer=asked)
+                    assert secret.status == (403 if asked <= peer else 404), "only new peers obey a Deny here"
+                wait_until(partial(names_the_deny, peer), "the status does not name the bucket", HEALTHY_S)
                 reader.wait_for(5)
                 writer.wait_for(5)
         assert reader.failure is None, f"a read failed: {reader.failure!r}"

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from functools import wraps
 from typing import Any, ClassVar
+from unittest.mock import patch
 
 import pytest
 
@@ -21,7 +22,9 @@ from peer.accounts.records import Grant
 from peer.errors import AtollError, Denied, Unavailable
 from peer.objects.callers import CALLER, NOBODY, Caller, acting_for, as_system
 from peer.objects.conditions import Conditions
+from peer.objects.deletions import Deletion
 from peer.objects.heads import ACL
+from peer.objects.store import Deleted
 from tests.support.objects_world import Body, objects_of
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import World
@@ -179,6 +182,23 @@ async def test_roles_and_grants_allow_what_the_table_says(scene: Scene) -> None:
 
 
 @in_scene
+async def test_a_refusal_says_what_the_key_lacks(scene: Scene) -> None:
+    for action, lacks in {
+        Action.GetObject: "read 'a' in",
+        Action.HeadBucket: "read",
+        Action.PutObject: "write 'a' in",
+        Action.PutObjectAcl: "write 'a' in",
+        Action.LiftLegalHold: "write 'a' in",
+        Action.CreateBucket: "write",
+        Action.DeleteBucket: "change",
+    }.items():
+        with pytest.raises(Denied, match=f"may not {lacks} bucket 'box'"):
+            await scene.permit(SENDERS["elsewhere"], action, b"a")
+    assert not (await scene.permit(SENDERS["writer"], Action.ListAllMyBuckets)).shows("box", b"d/a")
+    assert (await scene.permit(SENDERS["reader"], Action.ListAllMyBuckets)).shows("box", b"d/a")
+
+
+@in_scene
 async def test_a_grant_covers_only_its_prefix(scene: Scene) -> None:
     key = key_with(read=True, write=True, unlock=True)
     for action in (Action.GetObject, Action.PutObject, Action.PutObjectAcl, Action.LiftLegalHold):
@@ -202,11 +222,25 @@ async def test_a_request_finds_only_the_buckets_that_it_has_permits_for(scene: S
     await scene.gate.look("box", fresh=False)
     await scene.gate.find(ANN, "box")
     assert await outcome(scene.gate.find(EVE, "box")) == await outcome(find("box")) == MISSING
+    await scene.permit(ANN, Action.Authenticated)
+    assert await outcome(find("box")) == MISSING
     permit = await scene.permit(ANN, Action.GetObject, b"red")
     assert permit.objects is scene.objects and permit.bucket == scene.gate.cached("box") == await find("box")
     assert CALLER.get() == ANN.caller and await outcome(find("second")) == MISSING
     await scene.permit(ANN, Action.GetObject, b"red", bucket="second")
     assert await outcome(find("box")) == await outcome(find("second")) == OK
+
+
+@in_scene
+async def test_an_owners_plain_request_is_not_judged(scene: Scene) -> None:
+    await scene.gate.look("box", fresh=False)
+    with patch("peer.access.gate.Judge", None):
+        first = await scene.permit(ANN, Action.GetObject, b"red")
+        permit = await scene.gate.offer(ANN, Action.DeleteObject, "box", b"red", None, Api())
+        assert (
+            permit is not None and permit.guard(None) is None and await first.allows(Action.GetObjectTagging)
+        )
+    assert await permit.deletions.run("box", [Deletion(b"red")]) == [Deleted(True, None, False)]
 
 
 @in_scene
@@ -279,6 +313,9 @@ async def test_policies_know_actions_by_the_names_of_s3(scene: Scene) -> None:
     await scene.govern(rule("Deny", "GetObjectVersion*"))
     assert await scene.answer(ANN, Action.GetObject, b"red", "null") == NO
     permit = await scene.permit(ANN, Action.DeleteObject, b"red", "null")
+    offered = scene.gate.offer
+    assert await offered(ANN, Action.GetObject, "box", b"red", "null", Api()) is None
+    assert await offered(ANN, Action.GetObject, "box", b"red", None, Api()) is not None
     assert not permit.allows_all and not await permit.allows(Action.GetObjectTagging)
     assert await permit.allows(Action.GetObjectTagging, b"plain")
 
@@ -355,6 +392,22 @@ async def test_conditions_see_what_a_request_does(scene: Scene) -> None:
         now_s = scene.peer.env.wall_us() // 10**6
         await scene.govern(rule("Deny", DateGreaterThan={key: now_s - 1}, DateLessThan={key: now_s + 9}))
         assert await scene.answer(ANN, get, b"red") == NO
+
+
+@in_scene
+async def test_a_further_action_is_judged_by_its_own_key_and_head(scene: Scene) -> None:
+    red = {"StringEquals": {"s3:ExistingObjectTag/colour": "red"}}
+    await scene.govern(rule("Deny", "GetObject", **red))
+    with as_system():
+        head = (await scene.elsewhere.find("box", b"red")).head
+    permit, get = await scene.permit(ANN, Action.PutObject, b"red", head=head), Action.GetObject
+    assert [await permit.allows(get, key) for key in (b"red", b"plain")] == [False, True]
+    assert not await permit.allows(get, b"plain", head)
+    for key, allowed in ((b"red", False), (b"plain", True)):
+        assert (await scene.gate.offer(ANN, get, "box", key, None, Api()) is not None) == allowed
+    await scene.govern(rule("Deny", on="box/\ufffd"))
+    with pytest.raises(Denied, match="for '\ufffd' in it"):
+        await scene.permit(ANN, get, b"\xff")
 
 
 @in_scene
@@ -545,10 +598,12 @@ async def test_all_permits_of_a_request_hold_under_the_same_rights(scene: Scene)
 
 @in_scene
 async def test_a_request_loses_a_bucket_that_is_given_away(scene: Scene) -> None:
-    await scene.govern(rule("Allow"))
+    await scene.gate.look("box", fresh=False)
     permit = await scene.permit(ANN, Action.GetObject, b"red")
     with as_system():
         await scene.elsewhere.buckets.set_tenant("box", RIVALS)
+    assert await outcome(scene.gate.find(ANN, "box")) == OK  # by the cache
+    assert await outcome(scene.gate.find(ANN, "box", fresh=True)) == MISSING
     assert await outcome(permit.objects.find("box", b"red")) == MISSING
 
 
@@ -565,7 +620,8 @@ async def test_an_upgraded_peer_names_the_denies_for_a_week(scene: Scene) -> Non
         with acting_for(TEAM):
             await scene.elsewhere.buckets.create(name, 1)
         await scene.govern(rule("Deny", who=who, on=name), name=name)
-    await scene.govern(rule("Allow"))
+    await scene.govern(rule("Deny"))
+    await scene.govern(rule("Allow"), heard=False)
     await scene.govern(name="second", acl="public-read")
     page, failures = scene.objects.buckets.page, [Unavailable("no majority")]
 

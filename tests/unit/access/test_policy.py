@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from contextlib import nullcontext
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 from peer.access.policy import (
     ALLOW,
     DENY,
+    MAX_BYTES,
     ON_OBJECTS,
     Pattern,
     Policy,
@@ -204,3 +206,95 @@ def test_the_actions_of_operations_have_the_kind_of_their_resource() -> None:
     for table in (BUCKET, OBJECT):
         for action in filter(None, {operation.action for operation in table}):
             assert (action.in_policies(None).lower() in ON_OBJECTS) == (table is OBJECT), action
+
+
+def test_the_parts_of_a_pattern_match_in_their_order() -> None:
+    assert not Pattern("a*b*c").matches("xbc") and not Pattern("ab*b*c").matches("abc")
+
+
+@pytest.mark.parametrize(
+    ("condition", "found", "holds"),
+    [
+        ({"DateEquals": {"aws:CurrentTime": "1970-01-01T02:00:00+02:00"}}, "0", True),
+        ({"DateEquals": {"aws:CurrentTime": "1970-01-01T00:00:00"}}, "0", True),
+        ({"IpAddress": {"aws:SourceIp": "10.1.2.3/8"}}, "10.9.9.9", True),
+        ({"StringEquals": {"aws:Referer": True}}, "true", True),
+        ({"StringEquals": {"aws:Referer": "Red"}}, "red", False),
+        ({"StringLike": {"s3:x-amz-copy-source": "/box/%61 b=/*"}}, "box/a%20b=/c", True),
+        ({"StringEquals": {"s3:x-amz-copy-source": "box/\ud800/"}}, "box/%ED%A0%80/", True),
+    ],
+)
+def test_values_of_conditions_are_read_as_s3_reads_them(
+    condition: dict[str, Any], found: str, holds: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked = RequestedAction("s3:GetObject", "box/a", frozenset(), lambda _: found)
+    with monkeypatch.context() as patched:
+        patched.setenv("TZ", "EAST-9")
+        time.tzset()
+        said = policy({"Condition": condition}).judge(asked)
+    time.tzset()
+    assert (said == ALLOW) == holds
+
+
+def test_a_policy_knows_what_its_conditions_ask_for() -> None:
+    for key, kept, tags, headers in (
+        ("s3:ExistingObjectTag/A/b", "s3:existingobjecttag/A/b", True, False),
+        ("s3:RequestObjectTag/a", "s3:requestobjecttag/a", False, True),
+        ("s3:X-Amz-Acl", "s3:x-amz-acl", False, True),
+        ("aws:Referer", "aws:referer", False, False),
+    ):
+        found = policy({"Condition": {"Null": {key: True}}})
+        assert (found.keys, found.asks_for_tags, found.asks_for_headers) == ({kept}, tags, headers)
+
+
+STATEMENT = {"Sid": "a", "Effect": "Deny", "Principal": "*", "Action": "S3:*", "Resource": "arn:aws:s3:::box"}
+
+
+def test_a_policy_may_have_the_optional_fields_and_the_full_length() -> None:
+    principals = {"CanonicalUser": "abc", "AWS": ["ann", "*"]}
+    for version in ({}, {"Version": "2008-10-17"}):
+        text = json.dumps({"Id": "a", **version, "Statement": STATEMENT | {"Principal": principals}})
+        assert Policy.parse(text.ljust(MAX_BYTES), "box", {}).statements and names_in(text) == {"abc", "ann"}
+    with pytest.raises(PolicyError, match=f"up to {MAX_BYTES} bytes"):
+        Policy.parse(text.ljust(MAX_BYTES + 1), "box", {})
+
+
+@pytest.mark.parametrize(
+    ("document", "statement", "status", "says"),
+    [
+        ({"Version": "2020-01-01"}, {}, 400, "valid version"),
+        ({"Statement": []}, {}, 400, "field Statement"),
+        ({"Other": 1}, {}, 400, "Unknown field Other"),
+        ({}, {"Effect": "deny"}, 400, "Invalid effect"),
+        ({}, {"Principal": "ann"}, 400, "Invalid principal"),
+        ({}, {"Principal": {}}, 400, "Invalid principal"),
+        ({}, {"Principal": {"AWS": [""]}}, 400, "invalid principal"),
+        ({}, {"NotPrincipal": "*"}, 400, "field Principal"),
+        ({}, {"Principal": {"Service": "a"}}, 501, "of the kind Service"),
+        ({}, {"Action": [1]}, 400, "invalid action"),
+        ({}, {"Action": "kms:*"}, 400, "invalid action"),
+        ({}, {"NotAction": "*"}, 400, "field Action"),
+        ({}, {"Resource": "box"}, 400, "box is not in the bucket"),
+        ({}, {"Resource": "arn:aws:s3:::box/${a}"}, 501, "policy variables"),
+        ({}, {"Condition": {"Bool": "true"}}, 400, "invalid conditions"),
+        ({}, {"Condition": {"Null": {"s3:prefix": [None]}}}, 400, "invalid values of s3:prefix"),
+        ({}, {"Condition": {"Null": {"s3:prefix": []}}}, 400, "invalid values of s3:prefix"),
+        ({}, {"Condition": {"Null": {"s3:prefix": "so"}}}, 400, "condition Null of s3:prefix"),
+        ({}, {"Condition": {"Null": {"s3:prefix": "${a}"}}}, 501, "policy variables"),
+        ({}, {"Condition": {"Null": {"s3:other": True}}}, 501, "condition key s3:other"),
+        ({}, {"Condition": {"ArnLike": {"s3:prefix": "a"}}}, 501, "condition operator ArnLike"),
+    ],
+)
+def test_a_refused_policy_is_told_what_is_wrong(
+    document: dict[str, Any], statement: dict[str, Any], status: int, says: str
+) -> None:
+    with pytest.raises(PolicyError, match=says) as refused:
+        Policy.parse(json.dumps({"Statement": STATEMENT | statement} | document), "box", {})
+    assert refused.value.status == status
+
+
+def test_a_statement_that_cannot_apply_is_told_which_resource_it_needs() -> None:
+    for action, has, needs in (("GetObject", "box", "box/*"), ("ListBucket", "box/*", "box")):
+        (statement,) = policy({"Action": f"s3:{action}", "Resource": f"arn:aws:s3:::{has}"}).statements
+        with pytest.raises(PolicyError, match=f":::{re.escape(needs)}$"):
+            statement.check_applies("box")
