@@ -65,7 +65,10 @@ async def holder(call: Call, ticket: str) -> Principal:
     return Principal(NOBODY, "an operator", operator=True)
 
 
-@route("GET /v1/dev", "view_cluster", Action.Operate, headers=_TICKET, secret=True)
+@route(
+    "GET /v1/dev", "view_cluster", Action.Operate, headers=_TICKET, secret=True,
+    errors=[(404, "NotADevCluster: a ticket was sent to a peer that `atoll dev` did not start.")],
+)  # fmt: skip
 async def show_dev(call: Call) -> Dev:
     """What was done to each peer on purpose, in clusters that `atoll dev` runs."""
     lab = call.context.lab
