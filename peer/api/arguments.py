@@ -179,11 +179,9 @@ class Parameter:
         self._least = next((one.ge for one in self.notes if one.ge is not None), 0)
         self._most = next((one.le for one in self.notes if one.le is not None), 10**18 - 1)
 
-    def parse(self, text: str | None) -> Any:
-        """The value for the handler; `text` is None if the query lacks it."""
+    def parse(self, text: str) -> Any:
+        """The value for the handler."""
         kind, name = self.kind, self.name
-        if text is None:
-            raise Invalid(f"the query lacks {name}; add ?{name}=...", code="InvalidArgument")
         if kind is bytes:
             return text.encode()
         if kind is int:

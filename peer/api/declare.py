@@ -20,6 +20,7 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.api.arguments import Parameter, decode, read_json
 from peer.api.context import Call
+from peer.errors import Invalid
 
 T_co = TypeVar("T_co", covariant=True)
 Handler: TypeAlias = Callable[..., Awaitable[Any]]
@@ -162,34 +163,41 @@ class Route:
         return not (self.by_handler or self.is_open)
 
     @cached_property
-    def _needs_query(self) -> bool:
-        return any(one.required for one in self.signature.query.values())
+    def _required(self) -> list[Parameter]:
+        return [one for one in self.signature.query.values() if one.required]
 
-    async def serve(self, call: Call, *parts: Any) -> web.StreamResponse:
+    async def serve(self, call: Call, parts: tuple[Any, ...] = ()) -> web.StreamResponse:
         """Ask the gate, decode the request, run the handler, and encode its result. `parts`: the path's parameters."""
         if self._asks:
-            bucket, key = (*parts, b"")[:2] if self.action.on_bucket else ("", b"")
-            call.permit = await call.need(
-                self.action, bucket, key, call.query.get("version") if key else None
-            )
-        given = self._query(call) if call.query or self._needs_query else {}
+            if not self.action.on_bucket:
+                call.permit = await call.need(self.action)
+            elif len(parts) == 1:
+                call.permit = await call.need(self.action, parts[0])
+            else:
+                call.permit = await call.need(self.action, parts[0], parts[1], call.query.get("version"))
+        given = self._query(call) if call.query or self._required else {}
         if self.audit:
             call.audit(self.audit, *parts[:1])
         signature = self.signature
         if signature.body is not None:
             given["body"] = partial(self._body, call) if signature.later else await self._body(call)
         result = await self.handler(call, *parts, **given)
+        if type(result) is web.Response:  # spares most gets the slow isinstance of an ABC
+            return result
         return result if isinstance(result, web.StreamResponse) else self._response(result)
 
     def _query(self, call: Call) -> dict[str, Any]:
         known, query = self.signature.query, call.query
         if not self.any_query and not query.keys() <= known.keys():
             call.only(*known)
-        return {
-            one.argument: one.parse(query.get(name))
-            for name, one in known.items()
-            if name in query or one.required
-        }
+        given = {}
+        for name, text in query.items():
+            if (one := known.get(name)) is not None:
+                given[one.argument] = one.parse(text)
+        for one in self._required:
+            if one.name not in query:
+                raise Invalid(f"the query lacks {one.name}; add ?{one.name}=...", code="InvalidArgument")
+        return given
 
     async def _body(self, call: Call) -> Any:
         return decode(await read_json(call, self.most), self.signature.body, self.what)

@@ -116,7 +116,7 @@ def of_link(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
     """Answer a request for a path under LINKS, which a share link opens. `raw` is the path as it was sent."""
     token, slash, key = raw[len(LINKS) :].partition("/")
     methods = ROUTES["/s/{token}/{key}" if slash else "/s/{token}"]
-    return for_people(call, route_of(call, methods).serve(call, token, decode_segment(key)))
+    return for_people(call, route_of(call, methods).serve(call, (token, decode_segment(key))))
 
 
 def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
@@ -128,8 +128,8 @@ def in_bucket(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
         raise NotFound(f"a bucket has no {part[:80]!r}; see /openapi.json", code="NoSuchPath")
     if slash:
         key = decode_segment(raw_key) or call.query.pop(KEY, "").encode()
-        return route_of(call, methods).serve(call, name, key)
-    return route_of(call, methods).serve(call, name)
+        return route_of(call, methods).serve(call, (name, key))
+    return route_of(call, methods).serve(call, (name,))
 
 
 def elsewhere(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
@@ -140,7 +140,7 @@ def elsewhere(call: Call, raw: str) -> Awaitable[web.StreamResponse]:
         raise NotFound(f"there is nothing at {raw[:200]!r}; see /openapi.json", code="NoSuchPath")
     if call.method not in methods and all(one.action in _NOT_FOR_ALL for one in methods.values()):
         call.context.gate.check(call.principal, Action.Operate)
-    return route_of(call, methods).serve(call, *map(decode_name, parts))
+    return route_of(call, methods).serve(call, tuple(map(decode_name, parts)))
 
 
 def is_view(call: Call, raw: str) -> bool:

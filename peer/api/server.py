@@ -54,7 +54,7 @@ class ApiServer(Server[ApiContext]):
             return await of_link(call, raw)
         if raw == "/metrics" and self.context.metrics_public:
             call.act_for(ROOT)
-        elif f"&{SIGNED}=" in f"&{query}" and call.method in ("GET", "HEAD"):
+        elif SIGNED in query and f"&{SIGNED}=" in f"&{query}" and call.method in ("GET", "HEAD"):
             call.query = parse_query(query)
             return await signed(call, raw)
         elif (ticket := headers.get(TICKET)) is not None and raw.startswith("/v1/dev"):
@@ -63,7 +63,8 @@ class ApiServer(Server[ApiContext]):
             call.act_for(await self._sender(call, raw))
         if headers.get("Expect", "100-continue").lower() != "100-continue":
             raise Invalid("Expect: only 100-continue is known here", code="ExpectationFailed", status=417)
-        call.query = parse_query(query)
+        if query:
+            call.query = parse_query(query)
         if raw.startswith(BUCKETS):
             return await in_bucket(call, raw)
         return await elsewhere(call, raw)

@@ -83,14 +83,14 @@ def test_a_union_is_the_first_form_whose_first_field_is_given() -> None:
 @pytest.mark.parametrize(
     ("kind", "good", "value", "bad"),
     [
-        (Annotated[int, Meta(ge=1, le=9)] | None, "9", 9, ["", "0", "10", "+1", "1.0", "٣", None]),
+        (Annotated[int, Meta(ge=1, le=9)] | None, "9", 9, ["", "0", "10", "+1", "1.0", "٣"]),
         (bool, "true", True, ["", "1", "True"]),
         (float, "0.5", 0.5, ["", "-1", "nan", "inf"]),
         (Literal["a", "b"], "a", "a", ["", "c"]),
-        (bytes, "ä", "ä".encode(), [None]),
+        (bytes, "ä", "ä".encode(), []),
     ],
 )
-def test_parameters_of_the_query_are_strict(kind: Any, good: str, value: Any, bad: list[str | None]) -> None:
+def test_parameters_of_the_query_are_strict(kind: Any, good: str, value: Any, bad: list[str]) -> None:
     parameter = Parameter(inspect.Parameter("from_", inspect.Parameter.KEYWORD_ONLY), kind)
     assert parameter.parse(good) == value
     for text in bad:
