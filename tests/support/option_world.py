@@ -293,7 +293,7 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
     if last == "delete":
         return {"results": json.loads(body or b"")["objects"]}
     if last in ("workers", "views", "epochs"):
-        return {last: []}
+        return {last: [], "members": []}
     if last == "locked":
         return RECORD | {"lock": {"mode": "governance", "days": 1, "years": 0}}
     if last == "lookup":

@@ -15,7 +15,9 @@ from typing import Any
 import pytest
 
 from peer.client import AsyncClient, Client, NotFound, UnknownOutcome, parts
+from tests.support.client_adapter import BlockingAsyncClient
 from tests.support.cluster_world import PATIENCE_S, ClusterWorld
+from tests.support.effort import only
 from tests.support.losing_relay import Relay, losing_relay
 from tests.support.waiting import wait_until
 from tests.support.webhook_world import Hook
@@ -27,6 +29,7 @@ NO_REQUESTS = "close from_profile on_trouble send"
 UNKNOWN = object()
 """The result of a write that has raised UnknownOutcome."""
 PASSWORD = "correct horse battery"
+BOTH = pytest.mark.parametrize("kind", [Client, BlockingAsyncClient], ids=["blocking", "async"])
 covered: dict[str, tuple[str, ...]] = {}
 _numbers = itertools.count()
 
@@ -97,6 +100,12 @@ def _stage(request: pytest.FixtureRequest, kind: Any, world: ClusterWorld, relay
         failed = request.session.testsfailed
         yield stage
     assert request.session.testsfailed > failed or stage.tried == set(covered[request.function.__name__])
+
+
+@pytest.fixture(params=only([Client], [BlockingAsyncClient]), ids=["blocking", "async"])
+def kind(request: pytest.FixtureRequest) -> Any:
+    """Both clients run the same operations, so `make test` has only a few tests of the asynchronous one (BOTH)."""
+    return request.param
 
 
 @pytest.fixture(scope="module")
@@ -170,6 +179,7 @@ def test_copies_and_moves_leave_a_new_target_and_a_new_source(s: Stage) -> None:
     assert s.content() == {"a": b"333", "b": b"22"}
 
 
+@BOTH
 @writes("put", "abort_upload")
 def test_an_upload_in_parts_makes_its_object_once(s: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
     """Goal: the same for each of its requests: begin, two parts, complete. Only an upload without parts may be left."""
@@ -206,6 +216,7 @@ def _setting(s: Stage, method: str, read: Callable[[], object], *place: Any, min
     assert read() != wanted, method
 
 
+@BOTH
 @writes("set_tags")
 def test_tags_are_not_set_again(s: Stage) -> None:
     box = s.bucket()

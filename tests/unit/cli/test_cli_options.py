@@ -6,6 +6,7 @@ LINES, a new option with a value needs one in VALUES.
 
 from __future__ import annotations
 
+import inspect
 import itertools
 import re
 from collections.abc import Iterable, Iterator
@@ -15,6 +16,7 @@ from typing import Any
 import click
 import pytest
 
+from tests.support.effort import FULL
 from tests.support.option_world import OptionWorld, Seen, commands
 from tools.cli.common_options import CLUSTER
 from tools.cli.exits import USAGE
@@ -137,6 +139,13 @@ def _ignored(world: OptionWorld, name: str, line: str, options: list[click.Optio
             yield _flag(option)
 
 
+def _is_repetition(name: str, options: list[click.Option]) -> bool:
+    """Whether these are options for the cluster, in a module that leaves them to `connect` as that of `ls` does."""
+    module = vars(inspect.getmodule(inspect.unwrap(COMMANDS[name].callback or cli)))
+    shared = bool(options) and all(_flag(one) in CLUSTER for one in options)
+    return not FULL and shared and name != "ls" and "connect" in module
+
+
 def _cases(names: Iterable[str]) -> list[Any]:
     """`init` and `doctor` repeat the options of `peer`."""
     return [pytest.param(name, marks=[pytest.mark.full] * (name in ("init", "doctor"))) for name in names]
@@ -145,10 +154,10 @@ def _cases(names: Iterable[str]) -> list[Any]:
 @pytest.mark.parametrize("name", _cases(filter(_options, COMMANDS)))
 def test_each_option_has_an_effect_or_is_refused(world: OptionWorld, name: str) -> None:
     assert len({one.name for one in _options(name)}) == len(_options(name)), "two options share their value"
-    ignored = {}
+    ignored, options = {}, [one for one in _options(name) if not _is_repetition(name, [one])]
     for line in (f"{name} {mode}".strip() for mode in _lines(name) if not mode.startswith("!")):
         assert world.see(line).code != USAGE and world.see(line) == world.run(line), world.see(line)
-        ignored[line] = set(_ignored(world, name, line, _options(name)))
+        ignored[line] = set(_ignored(world, name, line, options))
     nowhere = set.intersection(*ignored.values())
     assert not {line: found for line, flags in ignored.items() if (found := flags - ALWAYS_HOLD | nowhere)}
 
@@ -189,6 +198,8 @@ def _tries(name: str, rule: Rule) -> Iterator[tuple[str, list[click.Option]]]:
 @pytest.mark.parametrize("name", _cases(name for name, command in COMMANDS.items() if rules_of(command)))
 def test_each_rule_refuses_flags_but_no_variables(world: OptionWorld, name: str) -> None:
     for message, options in (one for rule in rules_of(COMMANDS[name]) for one in _tries(name, rule)):
+        if _is_repetition(name, options):
+            continue
         given = {one: _words(name, one).split()[:2] for one in options}
         if value := re.match(r"(--output) (table|name)", message):
             given |= {one: list(value.groups()) for one in options if one.name == "output"}
