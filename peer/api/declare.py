@@ -184,7 +184,9 @@ class Route:
         result = await self.handler(call, *parts, **given)
         if type(result) is web.Response:  # spares most gets the slow isinstance of an ABC
             return result
-        return result if isinstance(result, web.StreamResponse) else self._response(result)
+        if type(result) is Reply or not isinstance(result, web.StreamResponse):
+            return self._response(result)
+        return result
 
     def _query(self, call: Call) -> dict[str, Any]:
         known, query = self.signature.query, call.query

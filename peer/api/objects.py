@@ -157,12 +157,19 @@ async def get_object(call: Call, bucket: str, key: bytes, *, version: VersionId 
     request, permit = call.request, call.permit
     found = await permit.objects.find(bucket, key, inline=request.method == "GET", version=version)
     head = found.head
-    headers = object_headers(head, METADATA_PREFIX) | version_header(head) | UNTRUSTED
+    headers = object_headers(head, METADATA_PREFIX)
+    headers |= UNTRUSTED
+    if not head.is_null:
+        headers |= version_header(head)
     if head.tags and await permit.allows(Action.GetObjectTagging):
         headers |= tags_header(head.tags)
     if head.more and CUT.name in head.more:
         headers[CUT.name] = str(head.more[CUT.name])
-    if "%" in request.raw_path.rpartition("/")[2] and (made := disposition_of(key)):
+    if (
+        "%" in request.raw_path
+        and "%" in request.raw_path.rpartition("/")[2]
+        and (made := disposition_of(key))
+    ):
         headers.setdefault("Content-Disposition", made)
     return await answer_object(call, found, headers)
 

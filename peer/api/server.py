@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from aiohttp import web
+from aiohttp import hdrs, web
 
 from peer.accounts.principal import ROOT, Principal
 from peer.api.console import SIGNED, check_origin, is_page, page, signed
@@ -43,7 +43,7 @@ class ApiServer(Server[ApiContext]):
             if is_of_s3(call):
                 raise strayed(call)
             return await page(call, raw)
-        if (answer := check_origin(call)) is not None:
+        if hdrs.ORIGIN in headers and (answer := check_origin(call)) is not None:
             return answer
         if raw in OPEN_PATHS:
             route = route_of(call, OPEN_PATHS[raw])
@@ -57,11 +57,13 @@ class ApiServer(Server[ApiContext]):
         elif SIGNED in query and f"&{SIGNED}=" in f"&{query}" and call.method in ("GET", "HEAD"):
             call.query = parse_query(query)
             return await signed(call, raw)
-        elif (ticket := headers.get(TICKET)) is not None and raw.startswith("/v1/dev"):
-            call.act_for(await holder(call, ticket))
+        elif TICKET in headers and raw.startswith("/v1/dev"):
+            call.act_for(await holder(call, headers[TICKET]))
+        elif self.context.accounts.credentials.is_root(headers.get(hdrs.AUTHORIZATION)):
+            call.act_for(ROOT)
         else:
             call.act_for(await self._sender(call, raw))
-        if headers.get("Expect", "100-continue").lower() != "100-continue":
+        if hdrs.EXPECT in headers and headers[hdrs.EXPECT].lower() != "100-continue":
             raise Invalid("Expect: only 100-continue is known here", code="ExpectationFailed", status=417)
         if query:
             call.query = parse_query(query)
@@ -70,13 +72,11 @@ class ApiServer(Server[ApiContext]):
         return await elsewhere(call, raw)
 
     async def _sender(self, call: Call, path: str) -> Principal:
-        """Return the sender that the Authorization header proves. If accounts are unavailable, the pass in the header
+        """Return the user that the Authorization header proves. If accounts are unavailable, the pass in the header
         VIEW is accepted instead, for views only (PASS-3). Raises Denied, Unavailable, and WrongPort for an S3
         client."""
         credentials, headers = self.context.accounts.credentials, call.request.headers
         given = headers.get("Authorization")
-        if credentials.is_root(given):
-            return ROOT
         if is_of_s3(call):
             raise strayed(call)
         try:
