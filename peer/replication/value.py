@@ -27,6 +27,7 @@ REMOVING = bytes((0x94, 3))
 that begins with 3. It is soon replaced."""
 _VERSION = 1
 _HEADER = struct.Struct(">IB20sQ")
+_checked = struct.Struct(">IB28xB").unpack_from  # checksum, version, first byte of the value
 ROW_HEADER_BYTES = _HEADER.size
 _CRC_BYTES = 4
 BALLOT_SLICE = slice(5, 5 + BALLOT_BYTES)
@@ -138,8 +139,7 @@ def decode_row(key: bytes, row: bytes | None) -> Accepted:
 def payload_in(key: bytes, row: bytes) -> bytes | None:
     """The payload in a stored row; None for a tombstone. Raises Corrupt. It is faster than `decode_row`, for loops over
     many rows."""
-    sum = zlib.crc32(row[_CRC_BYTES:], zlib.crc32(key)).to_bytes(_CRC_BYTES, "big")
-    if len(row) <= ROW_HEADER_BYTES or row[:_CRC_BYTES] != sum or row[_CRC_BYTES] != _VERSION:
+    crc, version, kind = _checked(row) if len(row) > ROW_HEADER_BYTES else (0, 0, 0)
+    if version != _VERSION or crc != zlib.crc32(row[_CRC_BYTES:], zlib.crc32(key)):
         return payload_of(decode_row(key, row).value)  # says what is wrong
-    kind = row[ROW_HEADER_BYTES]
     return None if kind & _TOMBSTONE else row[ROW_HEADER_BYTES + 1 + (kind & 0x1F) * OP_ID_BYTES :]

@@ -26,9 +26,11 @@ SCAN-6  An owner that walks leaves out a row only if it is a tombstone with a co
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_right
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import accumulate
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 import blake3
@@ -74,6 +76,7 @@ ROWS_IN_DOUBT = SHARDS_A_MESSAGE * 31
 """The most rows of doubtful shards in one answer, so that it fits into a message (ROW_BYTES)."""
 EPOCHS_MOST = 4
 """The most attempts at a page. Each further one uses a newer epoch."""
+_KEY = itemgetter(0)
 
 
 class Stale(Refused):
@@ -467,11 +470,11 @@ class Scans:
         unsure: list[bytes] = []
         for shard in shards:
             if shard.rows is not None:
-                self._take(shard.rows[2], bound, entries, unsure)
+                self._take(shard, bound, entries, unsure)
             else:
                 self._compare(shard, bound, entries, unsure)
         await self._read_registers(unsure, gate, entries)
-        entries.sort()
+        entries.sort(key=_KEY)
         if len(entries) > limit:
             del entries[limit:]
             bound = entries[-1][0]
@@ -479,21 +482,21 @@ class Scans:
 
     @staticmethod
     def _take(
-        rows: list[Any], bound: bytes | None, entries: list[tuple[bytes, bytes]], unsure: list[bytes]
+        shard: _Shard, bound: bytes | None, entries: list[tuple[bytes, bytes]], unsure: list[bytes]
     ) -> None:
         """Add the live keys of one shard's rows, up to `bound`, to `entries`, and damaged rows to `unsure`, to be
         read."""
+        rows = shard.rows[2]
+        if bound is not None:
+            rows = rows[: bisect_right(rows, shard.prefix + bound, key=_KEY)]
         for row_key, row in rows:
-            key = row_key[PREFIX_BYTES:]
-            if bound is not None and key > bound:
-                return
             try:
                 payload = payload_in(row_key, row)
             except Corrupt:
                 unsure.append(row_key)
                 continue
             if payload is not None:
-                entries.append((key, payload))
+                entries.append((row_key[PREFIX_BYTES:], payload))
 
     @staticmethod
     def _compare(
