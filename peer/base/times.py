@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+from datetime import date, timedelta
 from functools import lru_cache
 
 SECOND_US = 1_000_000
@@ -10,6 +10,7 @@ DAY_US = 86_400 * SECOND_US
 LAST_SECOND = 253_402_300_799
 """The last second of the year 9999, as Unix time. Later times cannot be formatted and are shown as this one."""
 _DIGITS = tuple(f"{number:03d}" for number in range(1000))  # listings format thousands of times
+_SIXTY = tuple(digits[1:] for digits in _DIGITS[:60])
 _MILLISECONDS = tuple(f".{digits}Z" for digits in _DIGITS)
 
 
@@ -27,4 +28,10 @@ def iso_millisecond(us: int) -> str:
 def _iso_second(second: int) -> str:
     """Unix time as 2026-11-21T01:02:03, in UTC, capped at LAST_SECOND. Cached, because many objects in a listing were
     stored within the same few seconds."""
-    return datetime.fromtimestamp(min(second, LAST_SECOND), UTC).strftime("%Y-%m-%dT%H:%M:%S")
+    day, rest = divmod(min(second, LAST_SECOND), 86_400)
+    return f"{_iso_day(day)}T{_SIXTY[rest // 3600]}:{_SIXTY[rest // 60 % 60]}:{_SIXTY[rest % 60]}"
+
+
+@lru_cache(4096)
+def _iso_day(day: int) -> str:
+    return (date(1970, 1, 1) + timedelta(days=day)).isoformat()
