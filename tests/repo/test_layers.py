@@ -6,6 +6,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -181,19 +182,21 @@ def imports(path: Path, module: str) -> Iterator[tuple[int, str]]:
                 yield line, f"{base}.{name}"
 
 
-def statements(path: Path, module: str) -> Iterator[tuple[int, str, list[str]]]:
-    """Yield each import, also those for type hints and within functions: line, source, and imported names."""
+@cache
+def statements(path: Path, module: str) -> list[tuple[int, str, list[str]]]:
+    """Each import, also those for type hints and within functions: line, source, and imported names."""
     package = module if path.name == "__init__.py" else module.rpartition(".")[0]
+    found = []
     for node in ast.walk(ast.parse(path.read_text())):
         if isinstance(node, ast.Import):
-            for alias in node.names:
-                yield node.lineno, alias.name, []
+            found += [(node.lineno, alias.name, []) for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
             base = node.module or ""
             if node.level:
                 parts = package.split(".")
                 base = ".".join([*parts[: len(parts) - node.level + 1], *([base] if base else [])])
-            yield node.lineno, base, [alias.name for alias in node.names]
+            found.append((node.lineno, base, [alias.name for alias in node.names]))
+    return found
 
 
 def is_module(name: str) -> bool:
@@ -381,6 +384,5 @@ def in_table(text: str) -> set[str]:
 def test_no_test_imports_another() -> None:
     """Goal: what tests share is in tests/support."""
     for path in sorted((ROOT / "tests").rglob("*.py")):
-        for line, name in imports(path, "tests"):
-            shared = name == "tests" or within(name, ("tests.support",))
-            assert shared or not name.startswith("tests."), f"{path.relative_to(ROOT)}:{line} imports {name}"
+        imported = re.findall(r"^\s*(?:from|import) (tests\.\S+)", path.read_text(), re.MULTILINE)
+        assert [name for name in imported if not within(name, ("tests.support",))] == [], path

@@ -19,7 +19,7 @@ def sources() -> list[Path]:
 
 def test_no_except_is_bare_or_swallows_base_exception() -> None:
     """Goal: there is no bare `except`, and each `except BaseException` raises an exception again."""
-    for path in sources():
+    for path in (path for path in sources() if re.search(r"except *:|BaseException", path.read_text())):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.ExceptHandler):
                 where = f"{path.relative_to(ROOT)}:{node.lineno}"

@@ -31,6 +31,7 @@ from peer.replication.registers.coordinator import Current
 from ring.changes import drained
 from ring.epoch import Epoch
 from ring.placement import place
+from tests.support.effort import only
 from tests.support.replication_chunks import SMALL, Store, name_of, simulate_stores
 from tests.support.replication_collected import Collected
 from tests.support.replication_purging import purging, rows_of
@@ -191,7 +192,7 @@ async def _look(peer: Peer, how: int) -> bytes | str | None:
 # --- (6) N gateways race create-if-absent
 
 
-@pytest.mark.parametrize("gateways", [2, 3, 5, 8])
+@pytest.mark.parametrize("gateways", only([2, 5], [3, 8]))
 @pytest.mark.parametrize("late_s", [0.0, 0.002, 0.15])
 def test_of_gateways_that_race_to_create_a_key_exactly_one_succeeds(gateways: int, late_s: float) -> None:
     """Schedule 6, in the simulator (over HTTP: test_cluster_schedules): several gateways create one key at once, and

@@ -6,9 +6,10 @@ from collections import Counter
 
 import pytest
 
+from tests.support.effort import few
 from tools.sim.chunk_world import CONTROLS, hunt, run_chunk_seed
 
-SEEDS = 40
+SEEDS = few(10, 40)
 
 
 def test_chunks_survive_crashes() -> None:

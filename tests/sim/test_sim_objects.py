@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from peer.errors import Corrupt
-from tests.support.effort import few
+from tests.support.effort import few, only
 from tests.support.sim_repeats import digests_elsewhere
 from tools.sim import linear
 from tools.sim.batch import Totals, run_seeds
@@ -27,6 +27,8 @@ FOUND_BUGS = {
     74: "a digest that was dropped while a pull waited ended anti-entropy",
 }
 """With three peers, a bucket without versions, puts in one piece, and nothing that expires."""
+SLOW = ("expired_by_age_alone",)
+"""Controls that need many whole runs to be noticed."""
 RARE = (
     "removed by itself", "removal held back", "came back removed", "chunk corrupt", "bad_references", "overload refused",
     "adopted", "rebuilt", "kept", "bad_rows", "strays", "events settled",
@@ -80,7 +82,7 @@ def test_found_bugs_stay_fixed(seed: int) -> None:
     assert not result.problems, f"{FOUND_BUGS[seed]}: {result.problems[:3]}"
 
 
-@pytest.mark.parametrize("name", OBJECT_CONTROLS)
+@pytest.mark.parametrize("name", only([name for name in OBJECT_CONTROLS if name not in SLOW], SLOW))
 def test_a_missing_safeguard_is_caught(name: str) -> None:
     """Goal (negative controls): without the safeguard a check fails within a few seeds. With it the same seed passes."""
     control = OBJECT_CONTROLS[name]

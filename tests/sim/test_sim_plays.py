@@ -8,6 +8,7 @@ import pytest
 
 from peer.replication.messages import COPY_DIGESTS, COPY_FETCH, COPY_LEAVES, COPY_LIST, HINTS
 from ring.changes import drained
+from tests.support.effort import few
 from tests.support.waiting import until
 from tools.sim import linear
 from tools.sim.cluster import SimPeer
@@ -16,8 +17,10 @@ from tools.sim.object_world import ObjectOptions, ObjectWorld, Schedule, run_obj
 LOST = -1.0
 COPIES = (COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH)
 
+SEEDS = few(1, 2)
 
-def sound(schedule: Schedule, peers: int, seeds: int = 2) -> None:
+
+def sound(schedule: Schedule, peers: int, seeds: int = SEEDS) -> None:
     """Run the scenario with several seeds and check that no problem is found."""
     for seed in range(seeds):
         result = run_object_seed(seed, ObjectOptions(peers=peers, schedule=schedule))

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
+from tests.support.effort import few
 from tests.support.sim_repeats import digests_elsewhere
 from tools.sim import versioned
 from tools.sim.batch import run_seeds
@@ -17,7 +18,7 @@ from tools.sim.version_controls import VERSION_CONTROLS, hunt
 from tools.sim.version_world import VersionOptions, run_version_seed, version_totals
 from tools.sim.versioned import Op, Read, ReadAll, Refused, Remove, Retag, Version, Write, check
 
-SEEDS = 3_000
+SEEDS = few(1_000, 3_000)
 
 
 def test_concurrent_operations_on_versions_are_linearizable_under_faults() -> None:

@@ -20,7 +20,7 @@ from tools.sim.result import Result
 from tools.sim.workload import Habits
 from tools.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
 
-SEEDS = few(32, 200)
+SEEDS = few(26, 200)
 SCHEDULED = few(4, 20)
 OTHER_SIZES = {1: few(2, 6), 2: few(2, 8), 5: few(2, 12), 7: few(1, 6)}
 FOUND_BUGS = {

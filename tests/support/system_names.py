@@ -30,7 +30,7 @@ def used() -> dict[tuple[str, str], list[str]]:
     """For each (module, name), the files that use it. `peer/base/system.py` is left out."""
     found: dict[tuple[str, str], list[str]] = {}
     for path in (path for package in PACKAGES for path in sorted((ROOT / package).rglob("*.py"))):
-        if path == ROOT / "peer" / "system.py":
+        if path == ROOT / "peer" / "base" / "system.py":
             continue
         nodes = list(ast.walk(ast.parse(path.read_text())))
         imported = {

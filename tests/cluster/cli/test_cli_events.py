@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.client import Event
+from peer.status import answers, opinions, work
 from tests.support.api_listening import check
 from tests.support.cluster_world import ClusterWorld
 from tests.support.recordings import BYTES_MOST, DATA, STORIES
@@ -16,12 +17,13 @@ from tools.cli.events import recorded as recorded_line
 from tui.source import recorded
 
 MADE_HERE = ("connected", "unreachable")
+JUDGES = {"cluster": answers.judged, "views": opinions.judged, "repair": work.judged}
 
 
 @pytest.mark.parametrize("name", STORIES)
 def test_recorded_events_match_the_api_schema_and_can_be_printed(name: str) -> None:
-    """Goal: every recorded event matches today's openapi.json and can be printed as a line. `python -m
-    tests.support.recordings` records them again."""
+    """Goal: every recorded event matches today's description, with the judgements that its older peer lacked, and can
+    be printed as a line. `python -m tests.support.recordings` records them again."""
     path = DATA / f"events-{name}.jsonl"
     assert path.stat().st_size <= BYTES_MOST
     before_s = 0.0
@@ -31,7 +33,7 @@ def test_recorded_events_match_the_api_schema_and_can_be_printed(name: str) -> N
         before_s = at_s
         kinds.add(event.kind)
         if event.kind not in MADE_HERE:
-            check(event.kind, event.data)
+            check(event.kind, JUDGES.get(event.kind, dict)(event.data))
         assert len(as_text(at_s, event).split(maxsplit=2)) == 3, event.kind
     assert {"connected", "hello", "cluster", "ring", "views", "repair", "requests", "log"} <= kinds
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from contextlib import closing
 from http.client import HTTPConnection
 
+from tests import ROOT
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_suite.relay import HOST, relay
-from tests.support.s3_suite.run import FAILED, HERE, PASSED, Lists, problems
+from tests.support.s3_suite.run import FAILED, PASSED, Lists, problems
 
 
 def test_no_test_is_in_two_lists() -> None:
@@ -20,7 +21,7 @@ def test_no_test_is_in_two_lists() -> None:
 def test_the_page_about_s3_has_the_counts() -> None:
     """Goal: docs/s3.md gives the numbers of tests in the lists."""
     lists = Lists.read()
-    page = (HERE.parent.parent / "docs" / "s3.md").read_text()
+    page = (ROOT / "docs" / "s3.md").read_text()
     assert f" {len(lists.expected)} tests pass, and {len(lists.later)} are " in page
 
 

@@ -24,11 +24,11 @@ from xml.etree import ElementTree
 
 import boto3
 
+from tests import ROOT
 from tests.support.cluster_world import ClusterWorld
 from tests.support.s3_suite.relay import relay
 
 HERE = Path(__file__).parent
-ROOT = HERE.parent.parent
 PYTHON = ROOT / ".venv-s3-tests" / "bin" / "python"
 USERS = {
     "s3 main": "main",

@@ -6,6 +6,7 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
+from peer.base.buffers import BufferPool
 from peer.errors import Full
 from peer.replication.healing.adoption import RECORDS_A_STEP, Adoption
 
@@ -56,13 +57,10 @@ def test_a_segment_is_adopted_only_after_a_row_that_a_full_disk_refused_is_writt
     """Goal (ADOPT-1): a segment counts as adopted only once every chunk in it has a row, also if the disk was full for a
     while."""
 
-    async def take(wait_s: float) -> object:
-        return object()
-
     async def scenario() -> None:
         disk, store = Disk(), Store()
         rows = SimpleNamespace(commit=lambda writes, told: told(None))
-        pool = SimpleNamespace(take=take, give=lambda buffer: None)
+        pool = BufferPool(1, chunk_bytes=4096)
         env: Any = SimpleNamespace(now=lambda: 0.0, future=asyncio.get_running_loop().create_future)
         storage: Any = SimpleNamespace(rows=rows, disk=disk, pool=pool)
         ended: list[bool] = []
@@ -75,6 +73,6 @@ def test_a_segment_is_adopted_only_after_a_row_that_a_full_disk_refused_is_writt
                 refusals += 1
                 assert disk.done == [] and not ended
         assert refusals == 1 and disk.done == [1] and ended == [True]
-        assert store.names == {name for name, _ in RECORDS}
+        assert store.names == {name for name, _ in RECORDS} and pool.stats.lent == 0
 
     asyncio.run(scenario())
