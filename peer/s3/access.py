@@ -5,6 +5,8 @@ Keys in a body or a header (DeleteObjects, a form, the source of a copy) are ask
 
 from __future__ import annotations
 
+from multidict import istr
+
 from peer.access.actions import Action
 from peer.access.facts import PLAIN, Does
 from peer.access.gate import Forbidden
@@ -20,16 +22,20 @@ ALSO = {
     locks.HOLD: Action.PutObjectLegalHold,
 }
 """Header of a request that writes an object -> the action that it needs in addition."""
+_TELLING = tuple(map(istr, (*ALSO, encryption.HEADER, "x-amz-copy-source")))
+"""A request with none of these headers and no query needs nothing but its action."""
 
 
 async def enter(call: S3Call, action: Action) -> None:
     """Set `call.permit` for the action on the request's bucket and key."""
-    reads, query = call.method in ("GET", "HEAD"), call.query
-    if not reads and call.key and _needs_present_record(call):
-        await call.context.gate.look(call.bucket, fresh=True)  # renews the cache
-    does = PLAIN if reads and not query else _does(call, action)
+    gate, does, version = call.context.gate, PLAIN, None
+    writes = call.method not in ("GET", "HEAD")
+    if call.query or (writes and any(map(call.headers.__contains__, _TELLING))):
+        if writes and call.key and _needs_present_record(call):
+            await gate.look(call.bucket, fresh=True)  # renews the cache
+        does, version = _does(call, action), call.query.get("versionId")
     try:
-        call.permit = await call.need(action, call.bucket, call.key, query.get("versionId"), does)
+        call.permit = await gate.permit(call.principal, action, call.bucket, call.key, version, call, does)
     except Forbidden as error:
         if error.status == 405:
             raise S3Error(error.code, str(error), Method=call.method) from None
@@ -40,10 +46,8 @@ def _does(call: S3Call, action: Action) -> Does:
     """What the request does, as far as its query and headers say it."""
     headers, query = call.headers, call.query
     if action is Action.PutObject:
-        also = tuple([besides for header, besides in ALSO.items() if header in headers])
+        also = tuple(besides for header, besides in ALSO.items() if header in headers)
         copies = "x-amz-copy-source" in headers and headers.get("x-amz-tagging-directive") != "REPLACE"
-        if not (also or copies or query):
-            return PLAIN
         return Does(tags_later=copies, upload=query.get("uploadId", ""), also=also)
     return Does(
         tags_later=action is Action.PutObjectTagging,

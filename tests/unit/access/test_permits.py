@@ -547,6 +547,10 @@ async def test_only_those_who_may_list_learn_that_a_key_is_missing(scene: Scene)
         False,
         False,
     ]
+    await scene.govern(
+        rule("Allow", "ListBucket", on="box", Null={"s3:VersionId": True}), rule("Allow", "GetObject*")
+    )
+    assert not await (await scene.permit(EVE, get, b"missing", "null", by=S3())).hides_missing()
     assert not await (await scene.permit(EVE, Action.ListBucket, by=S3(), prefix=b"d/")).hides_missing()
 
 
@@ -628,7 +632,8 @@ async def test_an_upgraded_peer_names_the_denies_for_a_week(scene: Scene) -> Non
     async def few(after: str, _: int) -> Any:
         if after and failures:
             raise failures.pop()
-        return await page(after, 4)
+        found, rest = await page(after, 4)
+        return [*found, *(replace(one, name="deleted-since") for one in found)], rest
 
     scene.objects.buckets.page = few  # type: ignore[assignment,method-assign]
     scene.peer.replica.identity.boot = 2
