@@ -15,7 +15,7 @@ import pytest
 
 from peer.replication import messages
 from tests import ROOT
-from tests.support.documents import anchors, every_option, fences, parse, prose
+from tests.support.documents import anchors, every_option, fences, health_codes, parse, prose
 from tools.cli import exits
 
 DOCUMENTS = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").rglob("*.md"))]
@@ -195,16 +195,14 @@ def test_documented_exit_codes_match_the_code() -> None:
 
 
 def test_every_health_code_is_explained() -> None:
-    """Goal: troubleshoot.md has a row with a remedy for each code that a reason or warning of the verdict can have."""
+    """Goal: troubleshoot.md has a meaning and a remedy for each code that a reason or warning of the verdict can have."""
     codes = set()
     for name in ("answers", "health", "reasons", "redundancy", "members", "service"):
         for node in ast.walk(ast.parse((ROOT / "peer" / "status" / f"{name}.py").read_text())):
             codes |= set(_codes_in(node))
     assert {"peer_down", "disk_full", "no_failures_tolerated", "ring_changing"} <= codes, "they are found"
-    section = (ROOT / "docs" / "troubleshoot.md").read_text().partition("## Health codes")[2]
-    rows = re.findall(r"^\| `(\w+)` \| (.+) \| (.+) \|$", section.partition("\n## ")[0], re.MULTILINE)
-    assert {code for code, _, _ in rows} == codes
-    assert len(rows) == len(codes)
+    told = [code for code, text in health_codes() if re.fullmatch(r".+ \*To do:\* .+", text)]
+    assert sorted(told) == sorted(codes)
 
 
 def _codes_in(node: ast.AST) -> Iterator[str]:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from tests import ROOT
 from tools.cli.root import cli
 
 FENCE = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
@@ -18,6 +19,13 @@ def fences(path: Path, *languages: str) -> list[str]:
 
 def prose(path: Path) -> str:
     return FENCE.sub("", path.read_text())
+
+
+def health_codes() -> list[tuple[str, str]]:
+    """The codes that troubleshoot.md explains, each with its text on one line."""
+    section = (ROOT / "docs" / "troubleshoot.md").read_text().partition("## Health codes")[2]
+    unwrapped = section.partition("\n#")[0].replace("\n  ", " ")
+    return re.findall(r"^- \*\*`(\w+)`\*\*: (.+)$", unwrapped, re.MULTILINE)
 
 
 def anchors(path: Path) -> set[str]:

@@ -14,7 +14,7 @@ from textual.pilot import Pilot
 from peer.base.remedies import REMEDIES
 from peer.client import Event
 from peer.status.answers import BY_ITSELF, PAUSED
-from tests import ROOT
+from tests.support.documents import health_codes
 from tests.support.tui_canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
 from tui import reading
 from tui.answers import answer_rows
@@ -100,9 +100,7 @@ def test_each_reason_shows_its_code_with_the_remedy_below() -> None:
 
 def test_every_code_has_a_remedy_or_heals_by_itself() -> None:
     """Goal: every health code in docs/troubleshoot.md has a remedy, except for those that heal by themselves."""
-    manual = (ROOT / "docs" / "troubleshoot.md").read_text()
-    listed = manual.partition("## Health codes")[2].partition("\n#")[0]
-    codes = set(re.findall(r"^\| `(\w+)` \|", listed, re.MULTILINE))
+    codes = {code for code, _ in health_codes()}
     assert codes - REMEDIES.keys() == {
         "catching_up", "changes_missed", "hints_dropped", "ring_changing", "chunks_moving", "chunks_damaged", "rows_damaged",
     }  # fmt: skip
