@@ -9,8 +9,8 @@ Nothing is judged here. What an older peer has not judged is judged by the funct
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import cache
-from importlib import import_module
 from sys import float_info
 from typing import TYPE_CHECKING, Any, Literal, cast, get_args, get_origin, get_type_hints, is_typeddict
 
@@ -60,8 +60,16 @@ def change(data: object) -> RingChange:
 
 
 def _read(record: str, data: object) -> Any:
-    records = import_module("peer.state.records")  # the first picture need not wait for msgspec
-    return _reader(getattr(records, record))(data if isinstance(data, Mapping) else {})
+    import msgspec  # the first picture need not wait for it
+
+    from peer.state import records
+
+    kind = getattr(records, record)
+    if kind is not records.Ring:
+        with suppress(msgspec.ValidationError):
+            msgspec.convert(data, kind)  # many times faster, which counts with thousands of workers
+            return data
+    return _reader(kind)(data if isinstance(data, Mapping) else {})
 
 
 @cache
@@ -95,7 +103,7 @@ def _reader(kind: Any) -> Reader:
 def _record(kind: Any) -> Reader:
     """Fields that the record does not have are kept as they are."""
     fields = [
-        (name, _reader(hint), _empty(hint) if name in kind.__required_keys__ - NOT_FILLED else INVALID)
+        (name, _reader(hint), _empty(name, hint) if name in kind.__required_keys__ - NOT_FILLED else INVALID)
         for name, hint in get_type_hints(kind).items()
     ]
 
@@ -114,7 +122,9 @@ def _record(kind: Any) -> Reader:
     return read
 
 
-def _empty(kind: Any) -> object:
+def _empty(name: str, kind: Any) -> object:
+    if name == "down":
+        return True  # a peer counts only if it is known to be up
     if is_typeddict(kind):
         return {}
     if type(None) in get_args(kind):

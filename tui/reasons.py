@@ -67,7 +67,9 @@ def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -
     wrong = [(reason, cluster.look.colour) for reason in cluster.told["reasons"]]
     wrong += [(warning, "yellow") for warning in cluster.told["warnings"] if warning["code"] != ANSWERED]
     arrow = "\N{RIGHTWARDS ARROW}" if unicode else "->"
-    hints = [(_cut(f"{arrow} {one_line(hint)}", width), "bold") for hint in cluster.summary["advice"]]
+    later = {one["remedy"] for one in cluster.summary["remedies"][1:]}
+    advice = sorted(cluster.summary["advice"], key=later.__contains__)  # a pause must not be crowded out
+    hints = [(_cut(f"{arrow} {one_line(hint)}", width), "bold") for hint in advice]
     copies = _redundancy(cluster.told["redundancy"], width)
     lines = [*copies, *_bounded(wrong, width, rows=ROWS_EACH), *hints[:HINTS]]
     if len(lines) > room:

@@ -112,7 +112,7 @@ def summary(repair: Workers) -> list[tuple[str, str]]:
     parts += [(f" {len(ones):,} {look.word}", look.colour) for look, ones in _by_look(reports)]
     queue, rate = total(kind["queue"] for kind in kinds), total(one.get("rate") for one in reports)
     ending = f", {_left_words(left_s(reports))}" if queue != 0 else ""
-    parts.append((f"; {_many(queue)} waiting, {rate_words(rate)}{ending}", ""))
+    parts.append((f"; {_many(queue)} queued, {rate_words(rate)}{ending}", ""))
     return parts
 
 

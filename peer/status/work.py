@@ -26,6 +26,8 @@ SHARED_QUEUE: Final = frozenset({"eviction"})
 
 def judged(answer: Workers) -> Workers:
     """The answer with each worker's `standing`, and with `kinds`. Those that it has already are kept."""
+    if "kinds" in answer and all("standing" in one for one in answer["workers"]):
+        return answer
     workers: list[Worker] = [{"standing": standing_of([one]), **one} for one in answer["workers"]]
     kinds: dict[str, list[Worker]] = {}
     for one in workers:

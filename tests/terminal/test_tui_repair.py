@@ -115,7 +115,7 @@ def test_a_sum_is_unknown_if_the_value_of_one_peer_is() -> None:
     stuck = repair_of({"workers": [worker("hints", 1, **BUSY), worker("hints", 2, queue=5)]})["workers"]
     assert left_s(stuck) is None and left_s(reports[:1]) == 100.0
     idle = summary(repair_of({"workers": [worker("hints", 1)]}))[-1][0]
-    assert idle == "; 0 waiting, 0/s"
+    assert idle == "; 0 queued, 0/s"
     assert "time left not known" in summary(repair_of({"workers": [worker("hints", 2, queue=5)]}))[-1][0]
 
 

@@ -74,7 +74,7 @@ function inFull(peer) {
   const more =
     (/** @type {(one: Peer) => unknown} */ words) => () => (told.value?.process ? words(told.value) : "not known");
   const ring = derived(() => peer.value?.ring ?? "active");
-  const state = derived(() => standingOf(peer.value ?? first).word);
+  const state = derived(() => JSON.stringify(standingOf(peer.value ?? first)));
   const down = derived(() => isDown(peer.value ?? first) || told.value?.silent === true);
   return [
     h(

@@ -35,7 +35,7 @@ const requests = (peer) => (peer.all === null || peer.all === undefined ? "none"
 
 /** The state of a peer. Its element is made again only when the state changes. @param {Live} peer */
 function stateCell(peer) {
-  const state = derived(() => standingOf(peer.value).word);
+  const state = derived(() => JSON.stringify(standingOf(peer.value)));
   return show(h("span", {}), () => (state.value ? untracked(() => stateWord(peer.value)) : ""));
 }
 

@@ -1,0 +1,258 @@
+"""`atoll status`, `atoll top` and the page show the judgement that a peer sends, and work with peers that send none."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.sync_api import Page
+from textual.pilot import Pilot
+
+from peer.client import Event
+from peer.status import answers, opinions, work
+from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.cli_runner import Atoll
+from tests.support.cluster_world import ClusterWorld
+from tests.support.earlier import BEFORE_RELEASE, RELEASED, WITH_ACCOUNTS, earlier_code, replace_code
+from tests.support.fake_api import fake_cluster
+from tests.support.tmux_screen import Terminal, needs_tmux
+from tests.support.tui_canned import cluster as canned
+from tests.support.tui_canned import node, play, screen, tell
+from tests.support.waiting import wait_until
+from tools.dev.layout import peer_environment
+from tui.app import TopApp
+from tui.model import COLOURS
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+PASSWORD = "correct horse battery"
+
+
+@contextmanager
+def control_room(world: ClusterWorld) -> Iterator[Page]:
+    """The page that the first peer serves, with a viewer signed in."""
+    viewer = {"name": "judging", "password": PASSWORD, "role": "viewer"}
+    assert world.call("POST", "/v1/users", json.dumps(viewer).encode()).status == 201
+    with browsers() as browser, page_of(browser, f"{world.api_url()}/admin") as page:
+        yield page
+
+
+def sign_in(page: Page) -> None:
+    page.get_by_label("Name or e-mail").fill("judging")
+    page.get_by_label("Password").fill(PASSWORD)
+    page.keyboard.press("Enter")
+
+
+def standings(page: Page) -> list[tuple[str, str]]:
+    """The word and the look of each peer in the page's table."""
+    cells = page.locator(".peer-table .state").evaluate_all(
+        "all => all.map(one => [one.innerText, one.className])"
+    )
+    return [(word, classes.removeprefix("state ")) for word, classes in cells]
+
+
+def flat(text: str) -> str:
+    return " ".join(text.split())
+
+
+# --- the same states in all three
+
+
+def judged(verdict: str, tolerates: int, code: str, *nodes: Any, paused: bool = False) -> Any:
+    reasons = [{"code": code, "message": f"peer-2 has {code}", "node": "peer-2"}] if code else []
+    redundancy = {"whole": not code, "lacking": 0, "objects": 9, "left_s": None, "message": "Nine objects."}
+    facts: Any = canned(verdict=verdict, tolerates=tolerates, reasons=reasons, redundancy=redundancy)
+    facts["nodes"][1:] = nodes
+    facts["partitions"]["unavailable"] = 4096 * (verdict == "unavailable")
+    return answers.judged(facts, paused=paused)
+
+
+def states() -> list[Any]:
+    """The last is judged as this version never would, so a client that judges by itself shows something else."""
+    later = judged("healthy", 1, "", node(2), node(3))
+    later["nodes"][1]["standing"] |= {"word": "too warm", "look": "act"}
+    later["summary"] |= {
+        "title": "Working, but warm",
+        "advice": ["Open a window."],
+        "tolerance": "tolerates heat",
+    }
+    later["summary"]["answers"][2] |= {"answer": "Rather not", "look": "mind"}
+    return [
+        judged("degraded", 0, "disk_full", node(2, flags=["full"]), node(3, ring="draining"), paused=True),
+        judged("unavailable", 0, "no_quorum", node(2, "left"), node(3, "dead")),
+        judged("degraded", 0, "catching_up", node(2, whole=False), node(3, "suspect")),
+        later,
+    ]
+
+
+def words_of(state: Any) -> list[str]:
+    """The four answers, what to do first, and whether healing is paused."""
+    summary = state["summary"]
+    paused = [line for line in summary["advice"] if line == answers.PAUSED]
+    return [
+        *(f"{one['question']} {one['answer']}" for one in summary["answers"]),
+        summary["advice"][0],
+        *paused,
+    ]
+
+
+def standings_of(state: Any) -> list[tuple[str, str]]:
+    return [(one["standing"]["word"], one["standing"]["look"]) for one in state["nodes"]]
+
+
+VIEWS: Any = opinions.judged({"members": [], "views": []})
+VIEWS["opinion"]["sentences"] = ["peer-3 is in two minds"]
+REPAIR: Any = work.judged({"workers": [{"worker": "scrub", "node": node(1), "state": "idle"}], "failed": []})  # type: ignore[typeddict-item]
+REPAIR["kinds"][0] |= {"word": "dozing", "look": "mind", "left_s": 42.0, "held_by": "Waits for the night."}
+
+
+def check_status(atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
+    with fake_cluster() as peers:
+        atoll.use(peers)
+        for state in states():
+            monkeypatch.setattr(peers, "view", lambda *_, state=state: state)
+            shown, summary = flat(atoll("status").out), state["summary"]
+            for words in (*words_of(state), summary["title"], f"{state['verdict']}: {summary['tolerance']}"):
+                assert words in shown
+            assert re.findall(r"peer-\d(?: \*)? (\w+(?: \w+)?) (?:active|draining) rack", shown) == [
+                word for word, _ in standings_of(state)
+            ]
+
+
+async def check_top(app: TopApp, pilot: Pilot[None]) -> None:
+    for state in states():
+        await tell(app, pilot, Event("cluster", state))
+        shown = flat(screen(app))
+        for words in (*words_of(state), f"{state['verdict'].upper()} {state['summary']['tolerance']}"):
+            assert words in shown
+        assert re.findall(r"\d peer-\d(?: <)? \S (\w+(?: \w+)?) rack", shown) == [
+            word for word, _ in standings_of(state)
+        ]
+        assert app.state.cluster is not None
+        colours = [peer.look.colour for peer in app.state.cluster.peers]
+        assert colours == [COLOURS[look] for _, look in standings_of(state)]
+    for key, expected in (
+        ("4", ["peer-3 is in two minds"]),
+        ("5", ["dozing", "42 s", "Waits for the night."]),
+    ):
+        await pilot.press(key)
+        await tell(app, pilot)
+        assert all(words in screen(app) for words in expected), screen(app)
+
+
+def check_page(page: Page) -> None:
+    events = {"views": VIEWS, "repair": REPAIR}
+
+    def stream() -> str:
+        return "".join(f"event: {kind}\ndata: {json.dumps(data)}\n\n" for kind, data in events.items())
+
+    page.route("**/v1/events", lambda route: route.fulfill(body=stream(), content_type="text/event-stream"))
+    sign_in(page)
+    for state in states():
+        events["cluster"] = state
+        shown = flat(until(page, state["summary"]["title"]))
+        for words in words_of(state):
+            assert words in shown
+        assert standings(page) == standings_of(state)
+    page.evaluate("location.hash = '#/~control/ring/beliefs'")
+    until(page, "peer-3 is in two minds")
+    page.evaluate("location.hash = '#/~control/repair'")
+    shown = until(page, "Waits for the night.")
+    assert "dozing" in shown and "42 s" in shown
+
+
+def test_status_top_and_the_page_show_the_same_judgement_of_the_same_states(
+    cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    play([Event("views", VIEWS), Event("repair", REPAIR)], check_top, size=(110, 40))
+    with control_room(cluster) as page:
+        check_page(page)
+    check_status(Atoll(tmp_path, monkeypatch), monkeypatch)
+
+
+# --- during an upgrade
+
+
+def command(
+    world: ClusterWorld, code: Path | None, peer: int, *arguments: str
+) -> tuple[list[str], dict[str, str]]:
+    """The command line and the environment that run `atoll` of this code against one peer; None: today's code."""
+    access, secret = world.credentials
+    environment = peer_environment() | {
+        "ATOLL_ENDPOINT": world.api_url(peer), "ATOLL_ACCESS_KEY": access, "ATOLL_SECRET_KEY": secret,
+        "HOME": str(world.layout.data), "ATOLL_CONFIG_HOME": str(world.layout.data), "LC_ALL": "C.UTF-8",
+        "TERM": "xterm-256color", "PYTHONPATH": str(code or ""),
+    }  # fmt: skip
+    return [sys.executable, "-P", "-m", "tools.cli", *arguments], environment
+
+
+def printed(world: ClusterWorld, code: Path | None, peer: int, *arguments: str) -> str:
+    line, environment = command(world, code, peer, *arguments)
+    ran = subprocess.run(line, env=environment, capture_output=True, text=True, timeout=120, check=False)
+    assert ran.returncode == 0, ran.stderr
+    return flat(ran.stdout)
+
+
+def healthy(world: ClusterWorld) -> bool:
+    return all(world.json_of("/v1/cluster", peer=peer)["verdict"] == "healthy" for peer in range(3))
+
+
+@pytest.mark.full
+@needs_tmux
+@pytest.mark.parametrize(
+    "commit", [BEFORE_RELEASE, RELEASED, WITH_ACCOUNTS], ids=["unreleased", "0.2.0", "0.7.0"]
+)
+def test_status_and_top_of_either_version_work_with_peers_of_the_other(tmp_path: Path, commit: str) -> None:
+    earlier = earlier_code(tmp_path / "earlier", commit)
+    with ClusterWorld(tmp_path / "peers", code=earlier) as world, ExitStack() as stack:
+        replace_code(world, 0, None)
+        wait_until(lambda: healthy(world), "all peers call the cluster healthy")
+        assert "standing" not in world.json_of("/v1/cluster", peer=1)["nodes"][0]
+        pairs = [(None, 1)] if commit == BEFORE_RELEASE else [(None, 1), (earlier, 0)]
+        tops = [stack.enter_context(Terminal(tmp_path, *command(world, *pair, "top"))) for pair in pairs]
+        for pair, top in zip(pairs, tops, strict=True):
+            top.wait_for(
+                "HEALTHY", "3 of 3", "1 more failure" if pair[0] else "1 failure"
+            )  # as each words it
+            assert "healthy: tolerates 1 failure now" in printed(world, *pair, "status")
+
+        world.kill(2)
+        for pair, top in zip(pairs, tops, strict=True):
+            top.wait_for("DEGRADED", "tolerates no further failure", "✗ dead", "peer_down")
+            shown = printed(world, *pair, "status")
+            assert "degraded: tolerates no further failure now" in shown and "peer-3 dead" in shown
+            top.press("5")
+            top.wait_for("on 2 peers", "did not answer: peer-3")
+        assert "May another peer fail? Not now" in printed(world, None, 1, "status")
+        if commit != BEFORE_RELEASE:
+            for top in tops:
+                top.press("4")
+                top.wait_for("agree: 2 alive, 1 dead (peer-3)")
+
+
+@pytest.mark.full
+def test_the_page_goes_on_at_a_released_peer_and_calls_nothing_fine_by_itself(tmp_path: Path) -> None:
+    with ClusterWorld(tmp_path / "peers", code=earlier_code(tmp_path / "earlier", WITH_ACCOUNTS)) as world:
+        replace_code(world, 0, None)
+        with control_room(world) as page:
+            sign_in(page)
+            until(page, "All is well")
+            assert standings(page) == [("alive", "fine")] * 3
+            world.kill(0)
+            assert "May another peer fail? Not now" in flat(until(page, "Working, with one peer down"))
+            assert standings(page) == [("dead", "act"), ("alive", "rest"), ("alive", "rest")]
+            for place, words in (
+                ("peers/peer-1", "peer-1 does not answer"),
+                ("ring", "with 2 of 3 copies"),
+                ("ring/beliefs", "does not compare the views"),
+                ("repair", "Checking disks"),
+            ):
+                page.evaluate(f"location.hash = '#/~control/{place}'")
+                until(page, words)
+            assert page.locator(".page .fine").count() == 0
