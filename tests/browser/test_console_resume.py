@@ -16,7 +16,9 @@ from tests.support.cluster_world import ClusterWorld
 from tests.support.console_steps import Owner
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
-FORMS = re.compile(r"/upload\?")
+HOLD_UPLOADS = "() => { Worker.prototype.postMessage = () => {}; }"
+"""Until a reload, the worker gets no file. Aborting its requests would not do: one that is under way when the page
+closes can reach the peer."""
 LOOKUPS = re.compile(r"/objects\?.*after=")
 KEPT = """async (entries) => {
   const { src } = document.querySelector("script[type=module]");
@@ -70,16 +72,17 @@ def test_go_on_after_a_reload_sends_all_loose_files(
     with page_of(browser, cluster.api_url()) as page:
         page.on("dialog", lambda dialog: dialog.accept())  # whether to leave the page during an upload
         ann = Owner(cluster, page, "resume-ann")
-        page.context.route(FORMS, lambda route: route.abort())
+        page.evaluate(HOLD_UPLOADS)
         for files, words in ((first, "Uploading 7 files"), (second, "Uploading 14 files")):
             drop(page, *files)
             until(page, words, ".tray")
+        assert len(page.evaluate(KEPT, [])) == 2  # reading waits until both rows are written
         page.reload()
-        page.context.unroute(FORMS)
         second.pop(3).unlink()
         until(page, "Go on", ".tray")
         go_on = page.locator(".tray .notes").get_by_role("button", name="Go on", exact=True)
         assert go_on.count() == 2
+        assert not stored(ann)
         go_on.first.click()
         seven_first = "7 files" in until(page, "files stored", ".tray header")
         go_on.click()
@@ -106,7 +109,7 @@ def test_loose_files_that_changed_are_all_sent_again(
                 files[number].write_text("x" * 100)
             files[6].unlink()
         page.get_by_label("Keep both").check()
-        page.get_by_role("button", name="Go on").click()
+        page.locator("dialog").get_by_role("button", name="Go on").click()
         until(page, "so it started again", ".tray")
         until(page, "1 file not stored", ".tray")
         assert "a6.txt" in page.inner_text(".tray .failed")
