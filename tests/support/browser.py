@@ -19,13 +19,23 @@ PATIENCE_S = 120.0
 PLAIN_CHOOSER = "delete window.showOpenFilePicker"
 """Playwright can answer only the file dialogs of <input>."""
 QUIET = ("--disable-background-networking", "--disable-component-update", "--disable-sync")
+UNWANTED = (
+    "WebUIOmniboxPopup", "WebUIOmniboxAimPopup", "SpareRendererForSitePerProcess",
+    "AimEnabled", "AvoidCorsURLLoaderRestartOnRedirect", "AvoidUnnecessaryBeforeUnloadCheckSync",
+    "DestroyProfileOnBrowserClose", "HttpsFirstBalancedModeAutoEnable", "HttpsUpgrades", "LensOverlay", "MediaRouter",
+    "NetworkTimeServiceQuerying", "OptimizationHints", "PaintHolding", "PreconnectToSearch",
+    "SuppressFullscreenFromUnfocusedView", "ThirdPartyStoragePartitioning",
+)  # fmt: skip
+"""Features of Chromium. Those of the first line cost most of a CPU-second for each window. The others are those that
+Playwright disables, whose list this one replaces."""
+FRUGAL = ("--disable-gpu", "--disable-software-rasterizer", f"--disable-features={','.join(UNWANTED)}")
 
 
 @contextmanager
 def browsers(*more: str) -> Iterator[Browser]:
     """Yield a browser that is closed with the block. `more`: further options of Chromium."""
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=[*QUIET, *more])
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=[*QUIET, *FRUGAL, *more])
         try:
             yield browser
         finally:
@@ -36,7 +46,10 @@ def browsers(*more: str) -> Iterator[Browser]:
 def page_of(browser: Browser, url: str, width: int = 1440, *, dark: bool = False) -> Iterator[Page]:
     """Yield a page with its own cookies. Fail if a script on it raises an error, or its security policy blocks anything."""
     context = browser.new_context(
-        viewport={"width": width, "height": 900}, color_scheme="dark" if dark else "light", locale="en-GB"
+        viewport={"width": width, "height": 900},
+        color_scheme="dark" if dark else "light",
+        locale="en-GB",
+        reduced_motion="reduce",
     )
     context.add_init_script(PLAIN_CHOOSER)
     page = context.new_page()
@@ -54,10 +67,11 @@ def page_of(browser: Browser, url: str, width: int = 1440, *, dark: bool = False
 
 def until(page: Page, words: str, selector: str = "body", patience_s: float = PATIENCE_S) -> str:
     """Wait until the element contains these words; return its text."""
-    end_s = time.monotonic() + patience_s
+    began_s = time.monotonic()
     while words not in (text := page.inner_text(selector)):
-        assert time.monotonic() < end_s, f"{words!r} is not on the screen: {text[:2000]}"
-        time.sleep(0.05)
+        waited_s = time.monotonic() - began_s
+        assert waited_s < patience_s, f"{words!r} is not on the screen: {text[:2000]}"
+        time.sleep(min(max(waited_s / 10, 0.05), 0.25))
     return text
 
 
