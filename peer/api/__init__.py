@@ -24,11 +24,7 @@ limits        limits of users, tenants and buckets in requests and answers
 users         /v1/users
 tenants       /v1/tenants
 keys          /v1/keys
-<<<<<<< HEAD
-versions      /v1/buckets/{bucket}/versions, and versions in other answers
-=======
 versions      /v1/buckets/{bucket}/versions
->>>>>>> bc36b5f1 (Declare the API's routes to objects, and put them behind the gate)
 tags          /v1/buckets/{bucket}/tags
 archives      /v1/archives: many objects as one zip file
 shares        /v1/shares: share links, for their users

@@ -58,3 +58,9 @@ def test_references_to_documents_lead_somewhere() -> None:
             assert re.search(rf"^#+ {heading}$", pages[page], re.MULTILINE) or not heading, (
                 f"{path.relative_to(ROOT)}: {page} has no heading {heading!r}"
             )
+
+
+def test_no_marks_of_a_merge_are_left() -> None:
+    """Goal: no docstring or document has the marks of a conflict, which no other check sees there."""
+    paths = [*sources(), *ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+    assert [path for path in paths if re.search(r"^(<{7}|>{7}) ", path.read_text(), re.MULTILINE)] == []
