@@ -65,7 +65,6 @@ class Raw(NamedTuple):
 
     text: str
     media: Media
-    required: bool = True
 
 
 @dataclass(slots=True)
@@ -106,9 +105,8 @@ class Route:
     by_handler: bool = False
     """The handler asks the gate itself, because it knows more of the request."""
     id: str = ""
-    """With `summary` and `tag`: replaces what the document derives from the handler and the path."""
+    """With `summary`: replaces what the document derives from the handler."""
     summary: str = ""
-    tag: str = ""
     status: int = 0
     answers: Sequence[Answer] = ()
     """The usual one first."""

@@ -155,9 +155,7 @@ class _Writer:
         name = re.sub("_(.)", lambda found: found[1].upper(), route.handler.__name__)
         told: dict[str, Any] = {
             "operationId": route.id or name,
-            "tags": [
-                route.tag or next(tag for tag, (start, _) in TAGS.items() if re.match(start, route.path))
-            ],
+            "tags": [next(tag for tag, (start, _) in TAGS.items() if re.match(start, route.path))],
             "summary": route.summary or summary,
             "description": f"{_FOR.get(route.action, '')} {more}".strip(),
             "parameters": list(_parameters(route)),
@@ -174,7 +172,7 @@ class _Writer:
     def _body(self, route: Route) -> dict[str, Any] | None:
         if route.raw is not None:
             content = self._content(route.raw.media, self._taken)
-            return {"required": route.raw.required, "description": route.raw.text, "content": content}
+            return {"required": True, "description": route.raw.text, "content": content}
         if (body := route.signature.body) is None:
             return None
         forms = types.multi_type_info([one for one in _alternatives(body) if one is not NoneType])
