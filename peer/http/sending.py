@@ -32,17 +32,17 @@ SLOW_S = 0.5
 OF_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 """The headers that let a client update its cached copy (RFC 9110, section 15.4.5)."""
 
-Permit = Callable[[], Awaitable[None]]
+BeforeSending = Callable[[], Awaitable[None]]
 """Awaited once before the first byte of an object is sent. If it raises, the client gets that error instead."""
 
 
 async def answer_object(
-    call: Call[Context], found: Found, headers: dict[str, str], permit: Permit | None = None
+    call: Call[Context], found: Found, headers: dict[str, str], before: BeforeSending | None = None
 ) -> web.StreamResponse:
     """Answer a GET or HEAD of an object: check its conditions and range, and answer with its bytes or with 304. The
     range is ignored for HEAD, and with an If-Range other than the ETag, such as a date.
 
-    `headers` describe the object; for a range, Content-Range is added to them in place. `permit` is awaited only for a
+    `headers` describe the object; for a range, Content-Range is added to them in place. `before` is awaited only for a
     GET that gets 200 or 206. A streamed response is already sent when this returns (`send_object`). Raises Invalid for a
     failed condition (412) or a malformed header, RangeNotSatisfiable, and as `send_object`.
     """
@@ -66,27 +66,27 @@ async def answer_object(
         headers["Content-Range"] = f"bytes {span.start}-{span.stop - 1}/{head.size}"
     status = 206 if span.partial else 200
     if found.inline is None:
-        return await send_object(call, found, span.start, span.stop, status, headers, permit)
-    if permit is not None:
-        await permit()
+        return await send_object(call, found, span.start, span.stop, status, headers, before)
+    if before is not None:
+        await before()
     body = found.inline[span.start : span.stop] if span.partial else found.inline
     return web.Response(status=status, body=body, headers=headers)
 
 
 async def send_object(
     call: Call[Context], found: Found, start: int, stop: int, status: int, headers: dict[str, str],
-    permit: Permit | None = None,
+    before: BeforeSending | None = None,
 ) -> web.StreamResponse:  # fmt: skip
     """Answer with bytes [start, stop) of an object. Each chunk is verified whole before its first byte is sent.
 
-    Nothing is sent until the first chunk is read and `permit`, if given, has returned. So an error of either is raised,
+    Nothing is sent until the first chunk is read and `before`, if given, has returned. So an error of either is raised,
     and can be answered. A later error aborts the connection before it is raised. Up to SMALL_BYTES from one chunk are
     returned as an unsent response; any other response is already sent when this returns.
     """
     async with contextlib.aclosing(call.context.objects.read(found, start, stop)) as pieces:
         first = await anext(pieces, None)
-        if permit is not None:
-            await permit()
+        if before is not None:
+            await before()
         if first is None or first.length == stop - start <= SMALL_BYTES:
             body = b"" if first is None else bytes(first.data)
             return web.Response(status=status, body=body, headers=headers)
