@@ -10,6 +10,7 @@ from typing import Any
 from unittest.mock import patch
 
 from textual._compositor import Compositor
+from textual.css.stylesheet import Stylesheet
 
 SKIPPED_S = 0.025
 """Textual waits 1/60 s for a frame, and 1/50 s to see whether it is idle. Longer waits take real time, so that the deadlines
@@ -45,11 +46,24 @@ def _only_screenshots(compositor: Compositor, full: bool = False, **options: Any
     return _render_update(compositor, full, **options) if full else None
 
 
+_parse_rules = Stylesheet._parse_rules
+_rules: dict[object, Any] = {}
+
+
+def _parsed_once(sheet: Stylesheet, *source: Any, **options: Any) -> Any:
+    """Textual parses all its style sheets anew for each app."""
+    key = source, frozenset(options.items()), frozenset(sheet._variables.items())
+    if key not in _rules:
+        _rules[key] = _parse_rules(sheet, *source, **options)
+    return _rules[key]
+
+
 def run_quickly(main: Coroutine[Any, Any, None]) -> None:
     """Like `asyncio.run`. Widgets are rendered only when a test reads the screen."""
     with (
         asyncio.Runner(loop_factory=_Loop) as runner,
         patch("textual._time.get_time", runner.get_loop().time),
         patch.object(Compositor, "render_update", _only_screenshots),
+        patch.object(Stylesheet, "_parse_rules", _parsed_once),
     ):
         runner.run(main)
