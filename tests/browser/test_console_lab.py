@@ -11,9 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from axe_playwright_python.sync_playwright import Axe
 
-from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until, violations
+from tests.support.effort import few
 from tests.support.ports import free_base
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
@@ -34,6 +34,7 @@ def link_of_dev(data: Path) -> Iterator[str]:
         str(free_base(3)),
     ]
     environment = os.environ | {"ATOLL_CONFIG_HOME": str(data.parent / "config"), "PYTHONUNBUFFERED": "1"}
+    environment["ATOLL_PARTITION_POWER"] = str(few(8, 12))
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:
         try:
             assert process.stdout is not None
@@ -56,8 +57,7 @@ def test_the_link_of_dev_signs_in_once_and_lets_an_operator_break_and_restore_pe
             page.get_by_role("button", name="Freeze peer-1").click()
             until(page, "this page went on through peer-", ".aftermath")
             page.locator(".aftermath li:not(.next):not(.coming)", has_text="dead, say the others").wait_for()
-            found = Axe().run(page)
-            assert found.violations_count == 0, found.generate_report()
+            assert not (found := violations(page)), found
             page.get_by_role("button", name="Bring peer-1 back").click()
             page.locator(".aftermath li:not(.next):not(.coming)", has_text="whole again").wait_for()
             for peer in ("peer-1", "peer-2"):
