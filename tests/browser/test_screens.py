@@ -10,29 +10,35 @@ import pytest
 from peer.console.pages import pages
 from tests.support.browser import CHROMIUM, MISSING, browsers, violations
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import FULL
 from tests.support.screens.content import fill
 from tests.support.screens.scenes import SCENES
 from tests.support.screens.taking import Stage
 
 pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+CHECKED_ELSEWHERE = {"drive-preview", "drive-share", "you", "peer"}
+"""Other tests run axe on these screens."""
+DARK = {"sign-in", "drive-selected", "overview", "ring"}
 
 
 def test_axe_finds_no_accessibility_problem_on_the_screens_of_a_healthy_cluster(
     cluster: ClusterWorld,
 ) -> None:
     """Goal: axe finds nothing wrong on any screen, except that costly scenes and those with a peer down are left out. The
-    dark theme is checked for contrast alone, because it differs only in its colours."""
+    dark theme is checked for contrast alone, because it differs only in its colours. `make test` leaves out
+    CHECKED_ELSEWHERE, and checks the dark theme only on DARK."""
     content = fill(cluster, "-screens", small=True)
+    cheap = (scene for scene in SCENES if not scene.costly and not scene.down)
+    scenes = [scene for scene in cheap if FULL or scene.name not in CHECKED_ELSEWHERE]
     wrong = []
     with browsers() as browser:
         stage = Stage(browser, cluster.api_url(), content, 1440, 900)
-        for scene in SCENES:
-            if scene.costly or scene.down:
-                continue
-            with stage.opened(scene) as page:
-                wrong.append(violations(page))
+        for scene, page in stage.tour(scenes, fresh=FULL):
+            wrong.append(violations(page))
+            if FULL or scene.name in DARK:
                 page.emulate_media(color_scheme="dark")
                 wrong.append(violations(page, "color-contrast"))
+                page.emulate_media(color_scheme="light")
         stage.close()
     assert not any(wrong), "\n".join(wrong)
 

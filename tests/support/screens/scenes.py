@@ -15,6 +15,10 @@ from tests.support.screens.content import FOLDER, OPERATOR, OTHERS, USER
 Steps = Callable[[Page], object]
 
 
+def stay(page: Page) -> None:
+    """The steps of a screen that its address alone opens."""
+
+
 @dataclass(frozen=True, slots=True)
 class Scene:
     """How to reach a screen from a new page.
@@ -32,7 +36,7 @@ class Scene:
     who: str
     place: str
     seen: str
-    steps: Steps = lambda page: None
+    steps: Steps = stay
     down: bool = False
     costly: bool = False
 

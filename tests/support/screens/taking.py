@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 
 from playwright.sync_api import Browser, BrowserContext, Page
 
 from tests.support.browser import PATIENCE_S, PLAIN_CHOOSER, until
 from tests.support.screens.content import PASSWORD, Content
-from tests.support.screens.scenes import Scene
+from tests.support.screens.scenes import Scene, stay
 from tests.support.waiting import wait_until
 
 
@@ -61,14 +61,32 @@ class Stage:
         if script:
             page.add_init_script(script)
         try:
-            place = scene.place.format(**self._content.drives)
-            page.goto(self._url + (place if place.startswith("/") else f"/#/{place}"))
-            until(page, scene.seen)
-            scene.steps(page)
-            _settle(page)
+            self._go(page, scene)
             yield page
         finally:
             page.close()
+
+    def tour(self, scenes: Iterable[Scene], *, fresh: bool) -> Iterator[tuple[Scene, Page]]:
+        """Go to one screen after the other. Unless `fresh`, a page also serves for the next screen, if nothing was done
+        on it and it does not show that screen's words already."""
+        with ExitStack() as stack:
+            page, who = None, ""
+            for scene in scenes:
+                if page and who == scene.who and scene.seen not in page.inner_text("body"):
+                    self._go(page, scene)
+                else:
+                    stack.close()
+                    page, who = stack.enter_context(self.opened(scene)), scene.who
+                yield scene, page
+                if fresh or scene.steps is not stay:
+                    page = None
+
+    def _go(self, page: Page, scene: Scene) -> None:
+        place = scene.place.format(**self._content.drives)
+        page.goto(self._url + (place if place.startswith("/") else f"/#/{place}"))
+        until(page, scene.seen)
+        scene.steps(page)
+        _settle(page)
 
 
 def _settle(page: Page) -> None:
