@@ -161,6 +161,25 @@ def test_nothing_outside_the_project_is_named(path: Path) -> None:
         assert first in PATHS, f"{path.name}: /{first}"
 
 
+def long_cells(text: str) -> list[str]:
+    """The cells of tables that have three sentences or more. Full stops in code end none."""
+    rows = re.findall(r"^ *\|.*", SPAN.sub("`code`", text), re.MULTILINE)
+    cells = [cell.strip() for row in rows for cell in re.split(r"(?<!\\)\|", row)]
+    return [cell for cell in cells if len(re.findall(r"(?<!\.\.)[.?!][\"*)]* ", cell)) >= 2]
+
+
+@documents
+def test_no_cell_has_three_sentences(path: Path) -> None:
+    """Goal: what needs three sentences is a paragraph, not a cell of a table."""
+    assert long_cells(prose(path)) == []
+
+
+def test_long_cells_are_noticed() -> None:
+    """Goal: the check of cells counts sentences, and not code, numbers, ellipses or other cells."""
+    assert long_cells("| a | One. **Two?** `three` follows |") == ["One. **Two?** `code` follows"]
+    assert long_cells("| One. Two. | `a. b. c` takes 0.5 s ... or 1.5 s. Two |\nOne. Two. Three.") == []
+
+
 def test_python_blocks_parse_and_import_names_that_exist() -> None:
     """Goal: Python blocks can be parsed, and the names that they import exist."""
     for path in DOCUMENTS:
