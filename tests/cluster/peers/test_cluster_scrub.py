@@ -12,7 +12,7 @@ from pathlib import Path
 
 from peer.errors import Corrupt
 from peer.replication.chunks.rows import decode_chunk_row
-from tests.support.cluster_steps import live, passes, references, segments, told
+from tests.support.cluster_steps import command, live, passes, references, segments, told
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.kill_loads import Reader
@@ -40,15 +40,23 @@ def flip(path: Path, offset: int) -> None:
         os.fsync(file.fileno())
 
 
-def flip_within(world: ClusterWorld, index: int, body: bytes) -> None:
-    """Flip a bit in each of the peer's copies of this body. There may be two, as a slow transfer is repeated."""
-    flipped = False
+def copies_of(world: ClusterWorld, index: int, body: bytes) -> list[tuple[Path, int]]:
+    """The file and middle of each of the peer's copies of this body. There may be two, as a slow transfer is repeated."""
+    found = []
     for path in sorted((world.place(index).directory / "segments").iterdir()):
         content, where = path.read_bytes(), -1
         while (where := content.find(body, where + 1)) >= 0:
-            flip(path, where + len(body) // 2)
-            flipped = True
-    assert flipped, f"peer {index} holds no copy"
+            found.append((path, where + len(body) // 2))
+    assert found, f"peer {index} holds no copy"
+    return found
+
+
+def flip_everywhere(world: ClusterWorld, body: bytes) -> None:
+    """Flip a bit in every copy of this body. Scrub is paused, or it would mend the first copy from a good one."""
+    command(world, "scrub/pause")  # a step in progress ends during the search
+    for path, offset in [copy for index in range(3) for copy in copies_of(world, index, body)]:
+        flip(path, offset)
+    command(world, "scrub/resume")
 
 
 def test_damaged_chunks_are_found_reported_and_fetched_again(
@@ -72,8 +80,7 @@ def test_damaged_chunks_are_found_reported_and_fetched_again(
             wait_until(
                 lambda: len(set(live(world))) == 1 and live(world) != held, "all copies of it are made, too"
             )
-            for index in range(3):
-                flip_within(world, index, DOOMED)
+            flip_everywhere(world, DOOMED)
             flip(files[0], 70_000)
             os.truncate(files[1], files[1].stat().st_size // 2)
             files[2].unlink()
