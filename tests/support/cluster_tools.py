@@ -7,7 +7,7 @@ import os
 import shutil
 import subprocess
 import sysconfig
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from blake3 import blake3
@@ -22,6 +22,8 @@ from tools.sim.background import Background
 MIB = 1 << 20
 PACE_S = few(50, 20) / 1000
 """The pause between two requests of a background client, so that it does not use up the peers' CPU time."""
+SLOW_PACE_S = few(400, 20) / 1000
+BRISK_STEPS = 15
 
 
 def curl(cluster: ClusterWorld, *arguments: str, cwd: Path | None = None) -> bytes:
@@ -85,7 +87,26 @@ def exists(client: Client, bucket: str, key: str) -> bool:
     return True
 
 
-class Writer(Background):
+class Paced(Background):
+    """A background client. It is brisk at first, while the test waits for it, and for BRISK_STEPS after that, which is when
+    tests kill peers. Otherwise it is slow, so that a long wait for something else takes little CPU time."""
+
+    _brisk = BRISK_STEPS
+
+    def _goes_on(self) -> bool:
+        """Pause before the next step. Return False if the client is to stop."""
+        self._brisk -= 1
+        return not self._stop.wait(PACE_S if self._brisk >= 0 else SLOW_PACE_S)
+
+    def _hurry_until(self, holds: Callable[[], bool], what: str) -> None:
+        def look() -> bool:
+            self._brisk = BRISK_STEPS
+            return holds()
+
+        wait_until(look, what, 2 * DEADLINE_S)
+
+
+class Writer(Paced):
     """Stores objects in a thread until it is stopped, and remembers what was acknowledged.
 
     Contents are generated from numbers, so `check` can verify every byte. Every third object is written twice, and every
@@ -100,9 +121,7 @@ class Writer(Background):
         *,
         size: int = 3000,
         most: int = 400,
-        pace_s: float = PACE_S,
     ) -> None:
-        self._pace_s = pace_s  # the pause between two objects
         self._client = client
         self._bucket = bucket
         self._prefix = prefix
@@ -116,7 +135,7 @@ class Writer(Background):
     def _run(self) -> None:
         number = 0
         try:
-            while not self._stop.wait(self._pace_s) and number < self._most:
+            while self._goes_on() and number < self._most:
                 self._step(number)
                 number += 1
         except Exception as failure:  # noqa: BLE001 - reported by `check` in the test's thread
@@ -136,10 +155,8 @@ class Writer(Background):
     def wait_for(self, acknowledged: int) -> None:
         """Wait until this many more keys are written, or all that the writer may write."""
         goal = min(len(self.state) + acknowledged, self._most)
-        wait_until(
-            lambda: self.failure is not None or len(self.state) >= goal,
-            f"{acknowledged} further writes",
-            2 * DEADLINE_S,
+        self._hurry_until(
+            lambda: self.failure is not None or len(self.state) >= goal, f"{acknowledged} further writes"
         )
 
     def check(self, client: Client) -> int:

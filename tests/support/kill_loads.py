@@ -8,22 +8,18 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from peer.client import Client
-from tests.support.cluster_tools import MIB, PACE_S, content
+from tests.support.cluster_tools import MIB, Paced, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.waiting import wait_until
-from tools.sim.background import Background
 
 SIZES = (1, 900, 24 * 1024, 24 * 1024 + 1, 300_000, 3 * MIB + 7)
 """Objects stored inline, in one chunk, and in several."""
 
 
-class Reader(Background):
+class Reader(Paced):
     """Reads unchanging objects over and over in a thread, and compares every byte."""
 
-    def __init__(
-        self, client: Client, bucket: str, sizes: list[int], seed: int, *, pace_s: float = PACE_S
-    ) -> None:
-        self._pace_s = pace_s  # between two reads
+    def __init__(self, client: Client, bucket: str, sizes: list[int], seed: int) -> None:
         self._client = client
         self._bucket = bucket
         self._sizes = sizes
@@ -34,7 +30,7 @@ class Reader(Background):
 
     def _run(self) -> None:
         try:
-            while not self._stop.wait(self._pace_s):
+            while self._goes_on():
                 number = self._rng.randrange(len(self._sizes))
                 body = self._client.get(self._bucket, f"steady/{number}").read()
                 assert body == content(number, self._sizes[number]), f"steady/{number} reads wrong"
@@ -45,7 +41,7 @@ class Reader(Background):
     def wait_for(self, reads: int) -> None:
         """Wait until the reader has succeeded so many more times, or has failed."""
         goal = self.reads + reads
-        wait_until(lambda: self.failure is not None or self.reads >= goal, f"{reads} reads", 120.0)
+        self._hurry_until(lambda: self.failure is not None or self.reads >= goal, f"{reads} reads")
 
 
 def rows_and_chunks(world: ClusterWorld, peer: int) -> tuple[dict[bytes, bytes], list[bytes]]:

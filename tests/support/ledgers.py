@@ -7,14 +7,12 @@ from contextlib import contextmanager
 
 from peer.client import Client
 from peer.errors import Conflict, UnknownOutcome
-from tests.support.cluster_tools import PACE_S, listing
-from tests.support.waiting import DEADLINE_S, wait_until
-from tools.sim.background import Background
+from tests.support.cluster_tools import Paced, listing
 
 NUMBER, CLAIMS = "number", "claim/"
 
 
-class Ledger(Background):
+class Ledger(Paced):
     """Adds one to a shared number with If-Match, over and over, and creates keys that other clients try to create as well.
     The number must already exist as `0`."""
 
@@ -31,7 +29,7 @@ class Ledger(Background):
 
     def _run(self) -> None:
         try:
-            while not self._stop.wait(PACE_S):
+            while self._goes_on():
                 self._add()
                 self._claim(f"{CLAIMS}{self._turn:06d}")
                 self._turn += 1
@@ -65,10 +63,8 @@ class Ledger(Background):
     def wait_for(self, turns: int) -> None:
         """Wait until this many more additions and new keys were tried."""
         goal = self._turn + turns
-        wait_until(
-            lambda: self.failure is not None or self._turn >= goal,
-            f"{turns} more conditional writes",
-            2 * DEADLINE_S,
+        self._hurry_until(
+            lambda: self.failure is not None or self._turn >= goal, f"{turns} more conditional writes"
         )
 
 
