@@ -144,7 +144,9 @@ class ClusterWorld:
         command += [*self._under(index), *self.command(index), *more]
         if fresh and index == 0:
             command += [*(FEW if "--found" in command and not self._executed else []), *self._options]
-        environment = self._environment | ({"PYTHONPATH": str(self.code)} if self.code else {})
+        # Without its bytecode, the other tree would be compiled anew at every start.
+        other = {"PYTHONPATH": str(self.code), "PYTHONDONTWRITEBYTECODE": ""}
+        environment = self._environment | (other if self.code else {})
         with place.log.open("ab") as log:
             self._processes[index] = self._processes_of.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,

@@ -38,7 +38,8 @@ class MovingWorld(ClusterWorld):
         self._names = directory / "hosts.json"
         self._names.write_text("{}")
         path = os.pathsep.join((peer_environment()["PYTHONPATH"], str(directory)))
-        super().__init__(directory, environment={"TEST_HOSTS": str(self._names), "PYTHONPATH": path}, **more)
+        self._hooked = {"TEST_HOSTS": str(self._names), "PYTHONPATH": path}
+        super().__init__(directory, **more)
         self.hosts = [f"127.0.0.{11 + peer}" for peer in range(self.layout.peers)]
 
     def place(self, index: int) -> Place:
@@ -70,7 +71,9 @@ class MovingWorld(ClusterWorld):
         self.forget_connections()
 
     def name(self, hosts: dict[str, str]) -> None:
-        """Set the addresses of these host names. All others are unknown."""
+        """Set the addresses of these host names. All others are unknown. Only peers that start after the first call know
+        names: they have to be executed, which takes longer."""
+        self._environment |= self._hooked
         fresh = self._names.with_suffix(".new")
         fresh.write_text(json.dumps(hosts))
         fresh.replace(self._names)

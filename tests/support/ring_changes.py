@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 
 BUCKET = "filled"
 SMALL, LARGE = 900, 120_000
-OBJECTS = few(100, 300)
+OBJECTS = few(40, 300)
 CHANGE_S = 120.0
 
 

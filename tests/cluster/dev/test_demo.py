@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.ports import free_base
 from tests.support.waiting import wait_until
 
@@ -36,6 +38,7 @@ def processes_in(folder: Path) -> list[str]:
     return found
 
 
+@pytest.mark.full
 def test_the_whole_tour_succeeds_and_leaves_no_files_or_processes(tmp_path: Path) -> None:
     """Goal: the whole tour succeeds and cleans up after itself."""
     with start(tmp_path, "--fast") as tour:

@@ -123,7 +123,7 @@ def spoil_rows(path: Path) -> None:
             file.write(os.urandom(4096))
 
 
-@pytest.mark.parametrize("lose", only([delete, spoil_rows], [empty, truncate, garbage]))
+@pytest.mark.parametrize("lose", only([delete], [spoil_rows, empty, truncate, garbage]))
 def test_a_peer_that_lost_its_database_rejoins_under_a_new_id_with_its_chunks(
     world: ClusterWorld, lose: Callable[[Path], None], record_property: Callable[[str, object], None]
 ) -> None:

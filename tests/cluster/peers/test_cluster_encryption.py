@@ -64,6 +64,9 @@ def written(path: Path) -> bytes:
     """Return the bytes written to a file, without holes and reserved space."""
     found, at = b"", 0
     with path.open("rb", buffering=0) as file:
+        os.posix_fadvise(
+            file.fileno(), 0, 0, os.POSIX_FADV_RANDOM
+        )  # reserved space that is read ahead counts as data
         while True:
             try:
                 at = os.lseek(file.fileno(), at, os.SEEK_DATA)

@@ -14,6 +14,7 @@ from blake3 import blake3
 from tests.support.cluster_steps import command
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.kill_loads import SIZES, rows_and_chunks
 from tests.support.waiting import wait_until
 
@@ -133,7 +134,7 @@ def test_acknowledged_puts_survive_an_immediate_kill_of_all_peers(world: Cluster
     the restart. (test_cluster_syncs shows that it was synced before, and the simulator covers the loss of unsynced
     pages.)"""
     assert world.call("PUT", "/v1/buckets/cut").status == 201
-    for turn in range(3):
+    for turn in range(few(1, 3)):
         acknowledged: list[int] = []
 
         def put(number: int, turn: int = turn, done: list[int] = acknowledged) -> None:

@@ -95,6 +95,7 @@ def starts_with(directory: Path, objects: int, figure: Figure) -> float:
         return min(took)
 
 
+@pytest.mark.full
 def test_a_restarted_peer_serves_rows_written_directly_into_its_database(
     tmp_path: Path, record_property: Figure
 ) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import forked
 from tests.support.moving_world import MovingWorld
 from tests.support.waiting import wait_until
 from tools.dev.layout import peer_environment
@@ -67,7 +68,7 @@ def refused(world: MovingWorld, copy: Path) -> None:
     change the copy."""
     command = [*world.command(1)[:-4], "--data", str(copy), "--host", "127.0.0.51"]
     kept = (copy / "cluster.json").read_bytes()
-    ran = subprocess.run(
+    ran = forked.run(
         command,
         env=peer_environment(),
         stdin=subprocess.DEVNULL,

@@ -76,7 +76,7 @@ def test_a_peer_that_dies_while_it_leaves_is_still_removed(tmp_path: Path, worke
         audit(world, [0, 1, 2, 3])
 
 
-@pytest.mark.parametrize("instead", [False, True])
+@pytest.mark.parametrize("instead", only([False], [True]))
 def test_a_join_is_undone_if_the_joining_peer_dies(tmp_path: Path, instead: bool) -> None:
     """Goal: if a peer dies while it joins or replaces a dead one, its join is undone automatically. The peer that then
     returns becomes a member."""

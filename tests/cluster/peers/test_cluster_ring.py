@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from peer.replication.healing.transition import IDLE_S
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
@@ -116,6 +118,7 @@ def uptime_s(world: ClusterWorld, peer: int) -> float:
     return float(world.json_of("/v1/cluster", peer=peer)["peer"]["uptime_s"])
 
 
+@pytest.mark.full
 def test_a_dead_peer_removed_by_an_operator_rejoins_under_a_new_id(tmp_path: Path) -> None:
     """Goal: a dead peer is removed, and its data are copied to the others. When it returns, it joins under a new id."""
     with filled(tmp_path, 4, first=4) as world:
@@ -136,6 +139,7 @@ def test_a_dead_peer_removed_by_an_operator_rejoins_under_a_new_id(tmp_path: Pat
         audit(world, [0, 1, 2, 3])
 
 
+@pytest.mark.full
 def test_a_join_completes_once_an_operator_removes_a_dead_peer(tmp_path: Path) -> None:
     """Goal: the join of a new peer waits for a dead one until an operator removes that one. Then all data are on their
     owners."""

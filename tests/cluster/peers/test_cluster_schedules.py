@@ -10,10 +10,11 @@ import pytest
 
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import Answer, ClusterWorld
+from tests.support.effort import few, only
 
 CLIENTS = 12
 CREATE = {"If-None-Match": "*"}
-SIZES = (10, 30_000, 200_000)
+SIZES = only([10, 200_000], [30_000])
 """Inline, and in chunks small enough for a message."""
 
 
@@ -41,10 +42,10 @@ def race(world: ClusterWorld, key: str, gateways: tuple[int, ...], size: int) ->
 def test_at_most_one_of_racing_creations_through_several_peers_succeeds(
     world: ClusterWorld, size: int
 ) -> None:
-    """Schedule 6: twelve clients create one key at once through three gateways, twenty times. At most one gets 200, the
+    """Schedule 6: twelve clients create one key at once through three gateways, many times. At most one gets 200, the
     others 412 or 409, and every gateway returns the winner's bytes. The same holds through two gateways while the third is
     dead."""
-    assert sum(decided(world, f"{size}-{number}", (0, 1, 2), size) for number in range(20)) > 0
+    assert sum(decided(world, f"{size}-{number}", (0, 1, 2), size) for number in range(few(8, 20))) > 0
     world.kill(2)
     try:
         assert sum(decided(world, f"{size}-two-{number}", (0, 1), size) for number in range(5)) > 0

@@ -20,6 +20,7 @@ from aiohttp import web
 from peer.http.protocol import Handler, HttpServer
 from tests.support.cluster_tools import MIB, Writer, content
 from tests.support.cluster_world import ClusterWorld
+from tests.support.effort import few
 from tests.support.kill_loads import Reader
 from tests.support.ledgers import NUMBER, Ledger, check_ledgers
 from tests.support.waiting import wait_until
@@ -249,7 +250,7 @@ def test_a_rolling_restart_under_load_fails_no_request(
         ledgers = [stack.enter_context(Ledger(client, "stop", who)) for who in range(3)]
         for peer in (0, 1, 2):
             for one in (reader, writer, *ledgers):
-                one.wait_for(20)
+                one.wait_for(few(5, 20))
             assert world.stop(peer) == 0
             for one in (reader, writer, *ledgers):
                 one.wait_for(5)

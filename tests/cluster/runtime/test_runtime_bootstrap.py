@@ -15,7 +15,8 @@ from peer.runtime import bootstrap
 from peer.runtime.bootstrap import found_once
 from peer.runtime.settings import PeerConfig
 from tests.support import forked
-from tests.support.cluster_world import ClusterWorld
+from tests.support.cluster_world import FEW, ClusterWorld
+from tests.support.effort import FULL
 from tests.support.waiting import wait_until
 from tools.dev.layout import Place, peer_environment
 
@@ -186,7 +187,7 @@ class Alike(ClusterWorld):
         """Run `atoll init`, and return what it prints. It must not print a secret."""
         first, *others = self.layout.places
         words = [word for place in others for word in ("--other", place.directory)]
-        done = atoll("init", "--secrets", self.secrets, *words, *self.options(first))
+        done = atoll("init", "--secrets", self.secrets, *words, *self.options(first), *(() if FULL else FEW))
         assert done.returncode == 0 and "secret" not in done.stdout.replace(str(self.secrets), ""), done
         assert "Traceback" not in done.stderr, done.stderr
         return done.stdout

@@ -34,7 +34,7 @@ LARGE_BYTES = (17 << 20) + 1  # more than one part
 PART_BYTES = 5 << 20
 
 
-@pytest.mark.parametrize("world", only(["http"], ["https"]), indirect=True)
+@pytest.mark.full
 def test_the_aws_cli_syncs_lists_and_removes_a_tree(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     """Goal: `aws s3` makes a bucket, copies, synchronises both ways, lists and removes, each through another peer."""
     first, second, third = (aws(world, tmp_path, peer) for peer in range(3))
@@ -65,7 +65,7 @@ def test_rclone_syncs_a_tree_with_its_times_and_copies_it_back(
     first.run("purge", "atoll:with-rclone")
 
 
-@pytest.mark.parametrize("world", only(["http"], ["https"]), indirect=True)
+@pytest.mark.full
 def test_restic_backs_up_checks_and_restores_a_tree(world: ClusterWorld, tree: Path, tmp_path: Path) -> None:
     """Goal: restic makes a repository, backs up, checks it, and restores through another peer."""
     first, second = (restic(world, tmp_path, peer) for peer in range(2))
@@ -76,7 +76,7 @@ def test_restic_backs_up_checks_and_restores_a_tree(world: ClusterWorld, tree: P
     assert same(tree, tmp_path / "back" / tree.relative_to("/"))
 
 
-@pytest.mark.parametrize("world", ["http", pytest.param("https", marks=pytest.mark.full)], indirect=True)
+@pytest.mark.full
 def test_s3cmd_syncs_changes_headers_and_signs_a_link(
     world: ClusterWorld, tree: Path, tmp_path: Path
 ) -> None:
@@ -285,6 +285,7 @@ def test_each_client_copies_a_tree_and_back_while_other_peers_are_killed(
         assert same(tree, while_peers_die(world, lambda: trip(world, tree, tmp_path)))
 
 
+@pytest.mark.parametrize("world", only(["https"], ["http"]), indirect=True)
 def test_atoll_env_is_all_that_clients_need(world: ClusterWorld, tmp_path: Path) -> None:
     """Goal: the variables that `atoll env` prints are enough for an S3 client: endpoint and credentials."""
     told = json.loads(world.atoll("env", "-o", "json", peer=1).stdout)

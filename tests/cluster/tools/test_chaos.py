@@ -286,6 +286,7 @@ def chaos(directory: Path, plan: Plan) -> None:
     assert {struck.fault for struck in outcome.struck} | set(outcome.skipped) == set(plan.faults)
 
 
+@pytest.mark.full
 def test_a_short_run_with_a_killed_peer_and_damaged_bytes_loses_no_data(tmp_path: Path) -> None:
     """Goal: no data is lost when one peer is killed and one has damaged bytes under load."""
     chaos(
