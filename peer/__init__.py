@@ -33,3 +33,4 @@ moved.keep(
     "peer", "base", "accepting addresses buffers caches durations etag failures logs remedies requestid"
 )
 moved.keep("peer", "base", "system textfile times")
+moved.MOVED["peer.s3.policy"] = "peer.access.policy"

@@ -40,11 +40,13 @@ class Forbidden(Denied):
     """The rules of a bucket refuse a request, or it needs credentials and has none."""
 
 
-def forbidden(action: Action, bucket: str, key: bytes = b"") -> Forbidden:
-    """The error for an action that a bucket's policy denies."""
+def forbidden(action: Action, bucket: str, key: bytes, version: str | None, does: Does = PLAIN) -> Forbidden:
+    """The error for a request that a bucket's policy denies. It names each action that the request takes."""
+    tags = [Action.PutObjectTagging] if action is Action.PutObject and does.tags else []
+    names = dict.fromkeys(one.in_policies(version) for one in (action, *does.also, *tags))
     what = f"{key[:80].decode('utf-8', 'replace')!r} in it" if key else "it"
     return Forbidden(
-        f"the policy of bucket {bucket!r} denies {action.in_policies(None)} for {what};"
+        f"the policy of bucket {bucket!r} denies {' or '.join(names)} for {what};"
         f" see `atoll bucket policy {bucket}`"
     )
 
@@ -74,7 +76,7 @@ class Gate:
         # The owners of an object notice an outdated record. A change of the bucket itself never reaches them.
         permit = None if action.changes_bucket else self._of_owner(ask) or await self._judged(ask)
         if (permit := permit or await self._judged(ask, fresh=True)) is None:  # GATE-2
-            raise forbidden(action, bucket, key)
+            raise forbidden(action, bucket, key, version, does)
         return permit
 
     async def offer(

@@ -96,7 +96,7 @@ async def delete_objects(call: Call, bucket: str, body: UnwantedObjects) -> Dele
         )
     names, results = member_names(call.context.replica), []
     for at, one in enumerate(unwanted):
-        result = done[at] if at in done else forbidden(action, bucket, one.key)
+        result = done[at] if at in done else forbidden(action, bucket, one.key, one.version)
         if isinstance(result, AtollError):
             results.append(
                 DeletionResult(one.key.decode(), error=DeletionError(**error_fields(result, names)))

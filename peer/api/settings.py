@@ -12,8 +12,8 @@ from peer.api.context import Call
 from peer.api.declare import JSON, Answer, Raw, route
 from peer.api.encryption import need_masters
 from peer.bucketsettings.setting import Setting
-from peer.bucketsettings.table import ENCRYPTION, LOCK, SETTINGS, VERSIONING, Encrypted
-from peer.errors import AtollError, NotFound
+from peer.bucketsettings.table import BLOCK, ENCRYPTION, LOCK, SETTINGS, VERSIONING, Encrypted
+from peer.errors import AtollError, Invalid, NotFound
 from peer.objects.upkeep import Upkeep
 
 OF_ENTRY: Final = (VERSIONING, LOCK, ENCRYPTION)
@@ -31,6 +31,8 @@ def _declare(setting: Setting[Any]) -> None:
         return own.show(value) if own else value
 
     async def put(call: Call, bucket: str, body: Any = None) -> Any:
+        if setting is BLOCK and not call.request.body_exists:  # it would turn every switch off
+            raise Invalid("send the switches as JSON, or DELETE the block", code="InvalidArgument")
         value = own.parse(await read_json(call)) if own else body
         if setting is ENCRYPTION and value.encrypted:
             await _encrypt(call, bucket)

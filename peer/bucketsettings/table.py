@@ -170,7 +170,10 @@ CORS: Final = Setting[cors.Cors](
 
 
 class PublicAccessBlock(Struct):
-    """The switches that keep the bucket from being public. One that a request leaves out is turned off."""
+    """The switches that keep the bucket from being public. One that the body leaves out is turned off.
+
+    A request without a body is refused.
+    """
 
     block_public_acls: bool = False
     """Refuse new public ACLs."""

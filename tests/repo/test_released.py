@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from importlib import import_module
 from pathlib import Path
 
 import click
 import pytest
 
+from peer.base.moved import MOVED
 from tests.support import kept_data, surface
 from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import earlier_code, replace_code, runs
@@ -88,3 +92,16 @@ def test_the_released_version_reads_data_that_this_version_has_written(
             assert client.get(kept_data.EMPTY, key).read() == body
             client.delete(kept_data.EMPTY, key)
         kept_data.check(client)
+
+
+@pytest.mark.parametrize("old", sorted(MOVED))
+def test_a_moved_module_is_imported_by_its_released_name(old: str) -> None:
+    """Goal: the released name gives the very module, not a second copy of it."""
+    assert import_module(old) is import_module(MOVED[old])
+
+
+def test_a_moved_module_is_run_by_its_released_name() -> None:
+    """Goal: `python -m` runs a module that has moved, and `tools.dev` still has the names of its commands."""
+    ran = subprocess.run([sys.executable, "-m", "tools.ring_table", "--help"], capture_output=True, text=True)
+    assert ran.returncode == 0 and "--zones" in ran.stdout
+    assert import_module("tools.dev").dev.name == "dev"

@@ -172,7 +172,7 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
 @click.argument("name", metavar="BUCKET", type=BucketName(), shell_complete=buckets)
 @click.option(
     "--set", "source", type=click.Path(allow_dash=True), metavar="FILE",
-    help="Replace the rules by those in this JSON file, as `aws s3api` takes them; - for stdin.",
+    help="Replace the rules by those in this JSON file, in Atoll's form or that of `aws s3api`; - for stdin.",
 )  # fmt: skip
 @click.option("--remove", is_flag=True, help="Remove all rules.")
 @connects
@@ -183,12 +183,9 @@ def cors(name: str, source: str | None, remove: bool) -> None:
         write(json.dumps(cors_to_aws(_shown(profile, name, "cors")), indent=2))
         return
     rules = None if source is None else _read(source, '{"CORSRules": [...]}')
-    _change(
-        profile,
-        name,
-        "cors",
-        None if rules is None else _converted(cors_from_aws, rules, f"CORS rules of {name}"),
-    )
+    if rules is not None and "rules" not in rules:
+        rules = _converted(cors_from_aws, rules, f"CORS rules of {name}")
+    _change(profile, name, "cors", rules)
     note(f"the CORS rules of {name} were {'removed' if remove else 'set'}")
 
 
@@ -209,6 +206,9 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
       echo '{"tags": {"team": "web"}}' | atoll bucket setting demo tagging --set -
       echo '{"block_public_policy": true}' | atoll bucket setting demo public-access-block --set -
     """
+    unknown = f"no setting {called!r}; some are tagging, public-access-block, cors and lifecycle"
+    if called in ("objects", "uploads", "versions"):  # their routes list things
+        raise Invalid(f"a bucket has {unknown}")
     value = None if source is None else _read(source, '{"tags": {...}}')
     try:
         with connect() as client:
@@ -218,9 +218,10 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
             client.set_bucket_setting(name, called, value)
     except Invalid as error:
         if error.code == "NoSuchPath":
-            raise NotFound(f"this peer knows no setting {called!r}; check the name, or upgrade it") from None
-        if error.status == 405:
-            raise Invalid(f"this peer cannot do that with {called!r}: {error}") from None
+            raise NotFound(f"this peer knows {unknown}. Peers before 0.8.0 lack most") from None
+        if error.status == 405 and value is None:
+            why = "it can only be replaced" if remove else "peers before 0.8.0 cannot, so upgrade this one"
+            raise Invalid(f"{called} of {name} was not {'removed' if remove else 'read'}: {why}") from None
         raise
     note(f"the setting {called} of {name} was {'removed' if remove else 'set'}")
 

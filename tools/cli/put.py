@@ -26,6 +26,7 @@ from tools.cli.localtree import LINKS, LocalFile, Unmappable, walk
 from tools.cli.output import Records
 from tools.cli.parallel import Tally, run_parallel, terminable
 from tools.cli.progress import Transfers
+from tools.cli.rules import needs
 from tools.cli.session import connect, note, split_target
 
 MANY_PARTS, SOME_PARTS = 4, 2
@@ -62,6 +63,7 @@ class Manner:
 
 
 @click.command()
+@needs("--links", "--recursive")
 @click.argument(
     "names", metavar="PATH... BUCKET[/KEY]", nargs=-1, required=True, shell_complete=files_then_objects
 )

@@ -280,6 +280,7 @@ def test_the_public_access_block_refuses_a_public_policy_on_the_api(peer: Cluste
     assert atoll("mb", "blocked", "--shards", "1").code == 0
     block = b'{"block_public_policy": true}'
     assert atoll("bucket", "setting", "blocked", "public-access-block", "--set", "-", stdin=block).code == 0
+    assert peer.call("PUT", "/v1/buckets/blocked/public-access-block").code == "InvalidArgument"
     refused = atoll("bucket", "policy", "blocked", "--public", "")
     assert refused.code == 4 and "BlockPublicPolicy" in refused.err
     assert atoll("bucket", "policy", "blocked").code == 3
@@ -291,6 +292,7 @@ def test_removing_what_is_no_setting_removes_nothing(
 ) -> None:
     atoll("mb", "kept", "--shards", "1")
     assert atoll("bucket", "setting", "kept", name, "--remove").code == code
+    assert atoll("bucket", "setting", "kept", name).code == code
     assert peer.call("GET", "/v1/buckets/kept").status == 200
 
 
@@ -325,6 +327,13 @@ def use_policy_cors_and_lifecycle(world: ClusterWorld, atoll: Atoll, name: str) 
 
 def test_the_commands_work_with_a_session_and_without_s3(peer: ClusterWorld, atoll: Atoll) -> None:
     sign_in(peer, atoll)
+    assert atoll("mb", "own-form", "--shards", "1").code == 0
+    assert (
+        atoll(
+            "bucket", "cors", "own-form", "--set", "-", stdin=json.dumps(EXAMPLES["cors"].good).encode()
+        ).code
+        == 0
+    )
     use_policy_cors_and_lifecycle(peer, atoll, "anns")
     path, denied = "/v1/buckets/anns/policy", policy("s3:*", "Deny")
     assert (
