@@ -165,6 +165,8 @@ class Server(ABC, Generic[ContextT]):
                 requests.clients_gone += 1
                 code = GONE
         finally:
+            if hasattr(call, "permit"):
+                del call.permit  # it refers to the call, and cycles cost small requests 2 % for the collector
             took_s = perf_counter() - began_s
             requests.end(call.operation, code, took_s)
             if PEER.debugs:
