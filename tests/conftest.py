@@ -82,11 +82,11 @@ def nothing_has_failed() -> None:
 SHARED = ("ring_churn", "sim_objects", "sim_world")
 """Files whose tests may run on different workers. All tests of another file run on one worker, as they share fixtures."""
 LONG = (
-    "ring_churn", "sim_objects", "sim_world", "cluster_amnesia", "cluster_upgrade", "replication_purge",
-    "cluster_ring", "cluster_removal", "tui_pictures", "cluster_eviction", "cluster_late_disk", "s3_clients",
-    "cluster_stop", "cluster_tls", "cluster_recover", "console", "console_hosts", "console_people",
-    "cluster_refusals", "cluster_long_away", "cluster_scrub", "cluster_kills", "cluster_ailing",
-    "cluster_handoff",
+    "sim_objects", "sim_world", "cluster_amnesia", "cluster_removal", "console", "screens", "cluster_ring",
+    "cluster_eviction", "cluster_ailing", "cluster_upgrade", "tui_ring", "ring_churn", "cluster_tls", "cluster_stop",
+    "cluster_scrub", "tui_objects", "cluster_kills", "cluster_refusals", "cluster_encryption", "console_lab",
+    "api_events", "console_rooms", "cluster_stalls", "bench", "import_faults", "import", "tui_app", "console_uploads",
+    "cluster_memory", "cluster_full", "tui_repair", "tui_actions", "cluster_long_away", "tui_dialog", "ring_placement",
 )  # fmt: skip
 """The files that take longest, the worst first. They begin first, so that no worker still has one when the others are
 done."""

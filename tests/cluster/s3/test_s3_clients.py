@@ -101,6 +101,7 @@ def minio(world: ClusterWorld, peer: int = 0) -> Minio:
     return Minio(host, access_key=access, secret_key=secret, secure=scheme == "https", http_client=pool)
 
 
+@pytest.mark.parametrize("world", only(["http"], ["https"]), indirect=True)
 def test_minio_py_streams_composes_lists_and_removes_objects(world: ClusterWorld) -> None:
     """Goal: minio-py asks whether a bucket is there, streams an object of unknown length, composes, lists and removes."""
     first, second = (minio(world, peer) for peer in range(2))
@@ -134,6 +135,7 @@ def object_store(world: ClusterWorld, box: str, peer: int = 0) -> S3Store:
     )  # fmt: skip
 
 
+@pytest.mark.parametrize("world", only(["https"], ["http"]), indirect=True)
 def test_obstore_writes_conditionally_and_in_parts_and_reads_ranges(world: ClusterWorld) -> None:
     """Goal: obstore writes in parts, reads ranges, renames and removes; of two programs that take a lock file at different
     peers, one gets it, and only its holder can change it."""

@@ -6,6 +6,7 @@ from peer.errors import Unavailable
 from peer.objects.buckets import BucketChanged, rights_id
 from peer.objects.callers import JUDGED, Judged
 from peer.objects.store import Objects
+from tests.support.effort import few
 from tests.support.objects_world import objects_of
 from tests.support.replication_chunks import Store, simulate_stores
 from tests.support.replication_world import World, error_of
@@ -74,13 +75,14 @@ def test_requests_go_on_while_rights_keep_changing() -> None:
                     pass
             return found
 
+        changes = few(15, 40)
         looks = [
             world.peers[0].replica.env.spawn(look(gateway), "look") for gateway in gateways for _ in range(4)
         ]
-        for number in range(40):
+        for number in range(changes):
             await gateways[number % 2].rights.change("photos", {"acl": str(number)})
         ended = True
         assert min([await one for one in looks]) > 10
-        assert (await gateways[2].rights.judging("photos", fresh=True))[1] == {"acl": "39"}
+        assert (await gateways[2].rights.judging("photos", fresh=True))[1] == {"acl": str(changes - 1)}
 
     simulate_stores(scenario)

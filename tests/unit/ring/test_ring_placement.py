@@ -14,7 +14,7 @@ from ring.circle import Circle
 from ring.members import Member
 from ring.placement import place
 from ring.table import Table, moved, moves
-from tests.support.effort import examples
+from tests.support.effort import examples, only
 from tests.support.ring_samples import POWER, WEIGHTS, clusters, loads_off, member, members, zones_off
 
 STEPS_TO_BALANCE = 12
@@ -212,7 +212,7 @@ def test_all_members_can_be_replaced_at_once() -> None:
     check_balanced(table, [member(at) for at in range(10, 16)])
 
 
-@pytest.mark.parametrize("zones", [1, 3, 5, None])
+@pytest.mark.parametrize("zones", only([3], [1, 5, None]))
 def test_three_hundred_members_and_one_more_are_each_balanced_in_one_step(zones: int | None) -> None:
     """Goal: 4,096 partitions over 300 members are balanced in one step. One more member is balanced in one step, too, and
     gets no more than its fair share."""
