@@ -81,14 +81,16 @@ class Client:
             self._waiting.close("deadline")
 
     def _send(self) -> None:
-        """Send the next request, and connect first if needed. Ends the client if its source is empty or the time is up."""
+        """Send the next request, and connect first if needed. Ends the client if its source is empty or the time is up.
+        The first request is sent in any case: on a busy machine, connecting can take the whole round."""
         if self.done:
             return
         connection = self._connections[self._turn]
         if connection is None:
             self._run.spawn(self._dial())
             return
-        parts = self._source.next(self._endpoints[self._turn]) if self._run.open else None
+        goes_on = self._run.open or not self._asked_at
+        parts = self._source.next(self._endpoints[self._turn]) if goes_on else None
         if parts is None:
             self._finish()
             return

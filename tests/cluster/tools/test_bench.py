@@ -326,11 +326,12 @@ def test_ratios_are_computed_within_each_turn() -> None:
 
 
 def test_the_bare_server_answers_every_small_operation_that_is_compared() -> None:
-    """Goal: the bare server answers every small operation that `--beside` compares."""
+    """Goal: the bare server answers every small operation that `--beside` compares, even in a round that is over
+    before its clients have connected."""
 
     async def story() -> list[float]:
         async with bare_server() as bare:
-            runner = Runner(bare, Bodies("floor"), Plan(clients=2, seconds=0.05, keys=10), lambda _: None)
+            runner = Runner(bare, Bodies("floor"), Plan(clients=2, seconds=1e-6, keys=10), lambda _: None)
             small = [BY_NAME[name] for name in COMPARED if not name.endswith("64m")]
             return [beside.work_of(one, await runner.turn(one)) for one in small]
 
