@@ -206,9 +206,9 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
       echo '{"tags": {"team": "web"}}' | atoll bucket setting demo tagging --set -
       echo '{"block_public_policy": true}' | atoll bucket setting demo public-access-block --set -
     """
-    unknown = f"no setting {called!r}; some are tagging, public-access-block, cors and lifecycle"
+    advice = "check the name (tagging, public-access-block, cors and so on)"
     if called in ("objects", "uploads", "versions"):  # their routes list things
-        raise Invalid(f"a bucket has {unknown}")
+        raise Invalid(f"a bucket has no setting {called!r}; {advice}")
     value = None if source is None else _read(source, '{"tags": {...}}')
     try:
         with connect() as client:
@@ -218,7 +218,7 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
             client.set_bucket_setting(name, called, value)
     except Invalid as error:
         if error.code == "NoSuchPath":
-            raise NotFound(f"this peer knows {unknown}. Peers before 0.8.0 lack most") from None
+            raise NotFound(f"this peer knows no setting {called!r}; {advice}, or upgrade it") from None
         if error.status == 405 and value is None:
             why = "it can only be replaced" if remove else "peers before 0.8.0 cannot, so upgrade this one"
             raise Invalid(f"{called} of {name} was not {'removed' if remove else 'read'}: {why}") from None
