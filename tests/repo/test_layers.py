@@ -109,6 +109,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     "peer.metrics": ("peer", "ring"),
     "peer.runtime": ("peer", "ring", "gossip"),
+    "peer.machine": ("peer", "ring", "gossip"),
     "atoll": ("peer.client",),
     "atoll.__main__": ("tools.cli",),
     "tui": ("tui", "peer.client", "peer.errors", "peer.base.remedies", "peer.base.system", *FOR_CLIENTS),

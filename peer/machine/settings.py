@@ -1,0 +1,26 @@
+"""The options of one machine: `atoll serve` (tools/cli/serve_command.py) makes them, `supervisor` runs them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MachineConfig:
+    """The disks of a machine, and what its peers have in common."""
+
+    paths: tuple[Path, ...]
+    """Absolute, but otherwise as they were given."""
+    given: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    """The fields of PeerConfig that were given for this start, without `data`, `found` and `join`."""
+    join: tuple[tuple[str, int], ...] = ()
+    """The machines of the cluster, each with its first peer port. They may include this one."""
+    rows: Path | None = None
+    """A directory on a fast disk, for the databases of new peers."""
+    trial: bool = False
+    """Allow two copies on one disk."""
+    state: Path | None = None
+    """A directory of the machine that lies on none of its disks."""
