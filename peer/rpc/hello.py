@@ -32,9 +32,9 @@ KINDS: Final = ("calls", "bulk", "gossip")
 MEMBER_ID_DIGITS: Final = 16
 RING_NUMBER_BYTES: Final = 8
 RING_BYTES: Final = 12
-WIRE_LEVEL: Final = 4
+WIRE_LEVEL: Final = 5
 """The highest level of the peer port's protocol that this version reads. From level REQUEST_IDS on, requests may carry
-the id of a client's request. A peer of level 3 or 4 can be in a ring of format level 2 or 3, and reads all messages of
+the id of a client's request. From 3 on, a peer can be in a ring of the format level one lower, and reads all messages of
 that level. A peer sends only what the receiver's level includes, and refuses peers below `Hello.least_level`."""
 REQUEST_IDS: Final = 2
 OUTDATED: Final = "OldVersion"

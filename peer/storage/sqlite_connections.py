@@ -17,11 +17,11 @@ from peer.errors import Corrupt, StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.rows import BYTES_TABLES, INT_TABLES, TABLES, Key, Write
 
-FORMATS = (3, 4, 5)
+FORMATS = (3, 4, 5, 6)
 """The database formats that this version opens. A new database has the first; `Writer.write` may raise it.
 
-Format 1 had no checksums in `meta` and `commits`, format 2 none in `refs`. Format 4 is as 3, but holds rows that
-software which knows only format 3 would delete as garbage.
+Format 1 had no checksums in `meta` and `commits`, format 2 none in `refs`. Later formats are as 3, but hold rows
+that earlier software would misread, or delete as garbage.
 """
 APPLICATION_ID = 0x41544F4C  # "ATOL", in the file's header
 PAGE_BYTES = 4096

@@ -146,6 +146,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             *FOR_CLIENTS,
         ),
     ),
+    "tools.cli.apply": ("tools", "peer"),  # checks a file by the peers' own rules, before one of them runs
     "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",

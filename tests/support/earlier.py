@@ -18,6 +18,8 @@ RELEASED = "ba79f915a158aa2bd631b2bea297b60338ce4983"
 """The first released version, 0.2.0. This and every later one are compatible with today's peers, clients and data."""
 WITH_ACCOUNTS = "aed6d1a407fb9b2929046bc2a9ea858d01c8281c"
 """Version 0.7.0, which has accounts, versions and encryption."""
+BEFORE_SERVE = "c7f98ed72b8a34bef96c85701b91dc52b371c351"
+"""Version 0.8.0, the last one of format level 3."""
 BEFORE_RELEASE = "ccb484d3d04211d1cbdab27499bd5e0459b2eca8"
 """A version before the first release. It heals data, but has no TLS, journals or views."""
 VERSION = re.compile(r'^__version__ = "([^"]+)"$', re.MULTILINE)

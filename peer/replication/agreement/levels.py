@@ -8,6 +8,8 @@ stored or sent that needs a higher level than the epoch's.
 | 2 | old versions, uploads in parts, tags, settings of buckets; listings that pass tombstones (`Scan.walk`) |
 | 3 | accounts, tenants, quotas, encrypted and locked objects: earlier software knows only the root key, stores plain
       text, and removes locked objects |
+| 4 | access keys that are given, notes of what `serve --apply` has applied: earlier software refuses such keys, and
+      does not keep them revoked |
 """
 
 from __future__ import annotations
@@ -28,6 +30,7 @@ NEEDS: Final = {
     1: Needs(database=3, wire=0),
     2: Needs(database=4, wire=3),
     3: Needs(database=5, wire=4),
+    4: Needs(database=6, wire=5),
 }
 READS: Final = max(NEEDS)
 """The highest level that this software reads. New clusters have it."""

@@ -52,7 +52,7 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: P
         assert [database_format(world, peer) for peer in range(3)] == [3, 3, 3]
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0
         for peer in range(3):
-            wait_until(lambda peer=peer: database_format(world, peer) == 5, "its database is upgraded")  # type: ignore[misc]
+            wait_until(lambda peer=peer: database_format(world, peer) == 6, "its database is upgraded")  # type: ignore[misc]
             assert world.json_of("/v1/cluster/ring", peer=peer)["format_level"] == READS
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0, "said twice is once"
 
@@ -60,7 +60,7 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: P
             world, 3, earlier, "runs an old version of Atoll, which cannot read what this cluster stores"
         )
         world.stop(2)
-        is_refused(world, 2, earlier, "format 5, this one reads 3")
+        is_refused(world, 2, earlier, "format 6, this one reads 3")
         world.code = None
         for peer in (2, 3):
             world.start(peer)

@@ -125,7 +125,7 @@ def test_a_rolling_upgrade_under_load_loses_no_acknowledged_write(
             check_watch(watch, tmp_path / "watch")
         assert reader.failure is None, f"a read failed: {reader.failure!r}"
         assert world.stop(0) == 0
-        is_refused(world, 0, earlier, "format 5, this one reads 3")
+        is_refused(world, 0, earlier, "format 6, this one reads 3")
         world.code = None
         world.restart(0)
         for peer in (0, 1):
