@@ -5,6 +5,7 @@ failures, logs       unexpected errors; the format of the log
 requestid            the client's request that a task works for
 system               the names of `os` and `socket` that differ between builds of Python
 accepting, addresses     listening sockets; hosts and networks
+machine              the sockets and the memory that the peers of one machine share
 caches, durations    dicts with a limit; histograms
 etag, times, textfile    formats: ETags, times, the files that people write
 shapes               types that the API's requests and answers share

@@ -1,13 +1,16 @@
-"""Accepts the connections of a listening socket, on the event loop."""
+"""Listening sockets: accepts their connections on the event loop, and explains why one cannot be opened."""
 
 from __future__ import annotations
 
 import asyncio
 import errno
 import logging
+import os
 import socket
 from collections.abc import Callable
 from typing import Any, NoReturn
+
+from peer.errors import StartupError
 
 log = logging.getLogger(__name__)
 
@@ -30,3 +33,27 @@ async def accept(
                 await asyncio.sleep(EXHAUSTED_PAUSE_S)
             continue
         accepted(sock, address)
+
+
+def unusable_port(error: OSError, host: str, port: int, use: str, option: str) -> StartupError:
+    """The error for a port that cannot be bound. `option` is the command-line option that sets the port."""
+    why = os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or error
+    remedy = _remedy(error, host, port, option)
+    return StartupError(f"port {port} on {host} cannot be used for {use} ({why}): {remedy}")
+
+
+def _remedy(error: OSError, host: str, port: int, option: str) -> str:
+    if error.errno == errno.EADDRNOTAVAIL:
+        return f"{host} is not an address of this machine; give one of its addresses with --host"
+    if error.errno == errno.EACCES:
+        return f"ports below 1024 need privileges; choose another with {option}"
+    return f"stop the program or peer that has it (`ss -lntup 'sport = :{port}'` names it), or choose another with {option}"
+
+
+def resolve(host: str) -> None:
+    """Raise StartupError if `host` is no address or name that this machine can resolve."""
+    try:
+        socket.getaddrinfo(host, None)
+    except (OSError, UnicodeError) as error:
+        why = getattr(error, "strerror", None) or error
+        raise StartupError(f"--host {host}: {why}; give an address of this machine") from None

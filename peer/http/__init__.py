@@ -3,6 +3,7 @@
 Start at `server`; a surface (`peer.api`, `peer.s3`) derives from its `Server`.
 
 server        one port: listening, request ids, errors, stopping
+sharing       a port that all peers of a machine accept from
 protocol      aiohttp's protocol, changed where its defaults would mislead a client
 context       what handlers get: the parts of a peer, and one request (`Call`)
 proxies       the client of a request that has passed reverse proxies

@@ -53,8 +53,10 @@ class HttpServer(web.Server):
         """`options` go to aiohttp. This module's limits for a request's head override them, and decompression is off."""
         super().__init__(handler, request_factory=self._request, **options)
         self.refuse = refuse
+        self.open = 0
+        """The number of connections."""
+        self.on_closed: Callable[[], None] = lambda: None
         self._leaving = False
-        self._open = 0
         self._all_closed = asyncio.Event()
         self._options = options | {
             "auto_decompress": False,
@@ -83,14 +85,15 @@ class HttpServer(web.Server):
         address = transport.get_extra_info("peername")
         ADDRESS.set(str(address[0]) if address else "")  # for the task of this connection, which is made next
         super().connection_made(handler, transport)
-        self._open += 1
+        self.open += 1
         self._all_closed.clear()
 
     def connection_lost(self, handler: RequestHandler, exc: BaseException | None = None) -> None:
         """Count a connection as closed, and set `_all_closed` if it was the last one."""
         super().connection_lost(handler, exc)
-        self._open -= 1
-        if not self._open:
+        self.open -= 1
+        self.on_closed()
+        if not self.open:
             self._all_closed.set()
 
     async def farewell(self, within_s: float) -> None:
@@ -102,7 +105,7 @@ class HttpServer(web.Server):
         """
         self._leaving = True
         with suppress(TimeoutError):
-            async with asyncio.timeout(within_s if self._open else 0):
+            async with asyncio.timeout(within_s if self.open else 0):
                 await self._all_closed.wait()
 
 

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
 from abc import ABC, abstractmethod
+from functools import partial
 from time import perf_counter
 from typing import Any, ClassVar, Generic, TypeVar
 
@@ -23,6 +25,7 @@ from peer.errors import AtollError, Invalid, StartupError
 from peer.http.accounting import GONE, OTHER
 from peer.http.context import Call, Context
 from peer.http.protocol import HttpServer, encoded
+from peer.http.sharing import SharedPort
 from peer.http.urls import without_secrets
 from peer.objects.callers import ADDRESS
 from peer.tls.certificates import Certificates
@@ -73,9 +76,11 @@ class Server(ABC, Generic[ContextT]):
 
     # --- listening
 
-    async def start(self, host: str, port: int, certificates: Certificates | None = None) -> int:
-        """Listen, with TLS if `certificates` is given, and begin to watch for clients that stall. Return the port in
-        use. Raises StartupError if it cannot be used."""
+    async def start(
+        self, host: str, port: int, certificates: Certificates | None = None, shared: SharedPort | None = None
+    ) -> int:
+        """Listen, or accept from `shared`, with TLS if `certificates` is given, and begin to watch for clients that
+        stall. Return the port in use. Raises StartupError if it cannot be used."""
         self.context.certificates = certificates
         limits = self.context.limits
         self._server = HttpServer(
@@ -88,11 +93,13 @@ class Server(ABC, Generic[ContextT]):
         self._runner = web.ServerRunner(self._server, shutdown_timeout=limits.drain_s)
         await self._runner.setup()
         site: web.BaseSite
-        if certificates is None:
+        tls = None if certificates is None else TlsListener(self._server, certificates, self._refuse_plain)
+        if shared is not None:
+            site = SharedSite(self._runner, self._server, shared, tls)
+        elif tls is None:
             site = web.TCPSite(self._runner, host, port, backlog=BACKLOG)
         else:
-            server: Any = self._server
-            site = TlsSite(self._runner, host, port, TlsListener(server, certificates, self._refuse_plain))
+            site = TlsSite(self._runner, host, port, tls)
         try:
             await site.start()
         except OSError as error:
@@ -102,7 +109,7 @@ class Server(ABC, Generic[ContextT]):
                 f" running? choose {self.port_option}"
             ) from error
         self._sweeper = asyncio.create_task(self._sweep())
-        return int(self._runner.addresses[0][1])
+        return int((self._runner.addresses[0] if shared is None else shared.socket.getsockname())[1])
 
     async def stop(self) -> None:
         """Stop listening, but answer requests that still come on open connections for up to FAREWELL_S. Then wait up to
@@ -264,3 +271,50 @@ class TlsSite(web.BaseSite):
         await super().start()
         await self._listener.open(*self._where, self._backlog)
         self._server = self._listener  # type: ignore[assignment]  # aiohttp closes it, and looks at its sockets
+
+
+class SharedSite(web.BaseSite):
+    """A site of aiohttp that takes its connections from a port that the peers of a machine share."""
+
+    def __init__(
+        self, runner: web.ServerRunner, server: HttpServer, port: SharedPort, tls: TlsListener | None
+    ) -> None:
+        super().__init__(runner)
+        self._http = server
+        self._port = port
+        self._tls = tls
+        self._connecting: set[asyncio.Task[Any]] = set()
+
+    @property
+    def name(self) -> str:
+        """The listening address, as a URL."""
+        scheme = "http" if self._tls is None else "https"
+        return f"{scheme}://{address_text(*self._port.socket.getsockname()[:2])}"
+
+    async def start(self) -> None:
+        """Register the site with its runner, and begin to accept."""
+        await super().start()
+        self._http.on_closed = self._port.recount
+        self._port.open(self._accepted if self._tls is None else self._tls.accepted, self._connections)
+
+    async def stop(self) -> None:
+        """Leave new connections to the siblings."""
+        self._port.close()
+        if self._tls is not None:
+            self._tls.close()
+        await super().stop()
+        await asyncio.gather(*self._connecting, return_exceptions=True)
+
+    def _connections(self) -> int:
+        return self._http.open + (len(self._connecting) if self._tls is None else self._tls.half_open)
+
+    def _accepted(self, sock: socket.socket, _: object) -> None:
+        task = asyncio.create_task(asyncio.get_running_loop().connect_accepted_socket(self._http, sock))
+        self._connecting.add(task)
+        task.add_done_callback(partial(self._connected, sock))
+
+    def _connected(self, sock: socket.socket, task: asyncio.Task[Any]) -> None:
+        self._connecting.discard(task)
+        if task.cancelled() or task.exception() is not None:
+            sock.close()
+        self._port.recount()

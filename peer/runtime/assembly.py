@@ -19,10 +19,12 @@ from peer.api.ringadmin import RingAdmin
 from peer.api.server import ApiServer
 from peer.base import logs
 from peer.base.buffers import BufferPool
+from peer.base.machine import API, S3, Fitness, Shared
 from peer.console.lab import Lab
 from peer.errors import AtollError
 from peer.http.accounting import AllPorts, Requests
 from peer.http.proxies import Proxies
+from peer.http.sharing import Seat, SharedPort
 from peer.metrics.page import Metrics
 from peer.notifications.sender import Sender
 from peer.notifications.targets import Targets
@@ -69,7 +71,7 @@ from peer.status.journal import WARNING, ClusterJournal, Journal
 from peer.status.lookup import Lookup
 from peer.status.reporter import Reporter
 from peer.status.sources import Running, Sources
-from peer.status.vitals import Vitals
+from peer.status.vitals import SLOW, Vitals
 from peer.status.workers import WorkersView
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.datadir import DataDir
@@ -94,6 +96,7 @@ class Assembly:
         loop: asyncio.AbstractEventLoop,
         end: Callable[[AtollError], None],
         damaged: Callable[[str], None],
+        shared: Shared | None = None,
     ) -> None:
         """`end(why)` is called on the loop when the peer has to end by itself. `damaged(why)` is called when the
         metadata database turns out to be damaged, in any thread and perhaps repeatedly.
@@ -105,6 +108,7 @@ class Assembly:
         self._directory = directory
         self._loop = loop
         self._end = end
+        self._shared = shared
         self.running = Running()
         self.key = cluster_key(config, directory)
         self._unsafe = preflight.unsafe_switches()
@@ -220,6 +224,7 @@ class Assembly:
             pools=(self.client_pool, self.replica_pool, self.serve_pool), replica=self.replica, chunks=self.chunks,
             healing=self.healing, address_of=self.network.address_of, journal=self.journal,
             requests=AllPorts((self.requests, self.s3_requests)), running=self.running,
+            board=None if self._shared is None else self._shared.board,
         )  # fmt: skip
         self.about = partial(about, self.sources)
         self.cluster = ClusterView(self.replica, lambda: self.running.membership, self.about, __version__)
@@ -229,6 +234,13 @@ class Assembly:
         self.events = Events(self.cluster, self.workers, self.cluster_journal, self.history)
         self.health_journal = HealthJournal(self.replica, self.cluster, self.journal)
         self.changes.connect(self.sources, self.book, self.peers, self.events, self.reporter)
+
+    def _fitness(self) -> Fitness:
+        if self.cluster.waits_for():
+            return Fitness.WAITING
+        if SLOW in self.vitals.flags:
+            return Fitness.SLOW_DISK
+        return Fitness.READY if self.cluster.ready()[0] else Fitness.NOT_READY
 
     def _surfaces(self) -> None:
         """Build the S3 and API servers, the objects and accounts behind them, and the workers for expiry and
@@ -268,6 +280,9 @@ class Assembly:
         self.running.notifications = self.sender.info
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
+        seat = None if self._shared is None else Seat(self._shared, self._fitness)
+        self.api_port = None if seat is None else SharedPort(seat, API)
+        self.s3_port = None if seat is None else SharedPort(seat, S3)
         context = ApiContext(
             objects=objects,
             accounts=self.accounts,

@@ -13,6 +13,7 @@ from functools import partial
 from peer import __version__
 from peer.accounts.first import make_first
 from peer.base.addresses import address_text
+from peer.base.machine import Shared
 from peer.errors import AtollError, StartupError
 from peer.membership.service import Membership, Transport
 from peer.objects.callers import as_system
@@ -44,7 +45,13 @@ SAFE_EVERY_S = 1.0
 class Peer:
     """One peer, from its open directory to its end. Call `stop` once, even if `start` has failed."""
 
-    def __init__(self, config: PeerConfig, directory: DataDir, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self,
+        config: PeerConfig,
+        directory: DataDir,
+        loop: asyncio.AbstractEventLoop,
+        shared: Shared | None = None,
+    ) -> None:
         """Open the database and build the peer's parts (`Assembly`). Raises Corrupt, Forgot, Full or StartupError if
         the directory or an option cannot be used; then nothing is left open."""
         self.fatal: AtollError | None = None
@@ -56,7 +63,7 @@ class Peer:
         self._loop = loop
         self._adopting = False
         self._built = False  # until then the constructor itself reports a damaged database
-        self._parts = Assembly(config, directory, loop, self._end, self._damaged)
+        self._parts = Assembly(config, directory, loop, self._end, self._damaged, shared)
         self._built = True
         self._running = self._parts.running
         self._replica = self._parts.replica
@@ -100,8 +107,8 @@ class Peer:
         write_files(self._directory, config, self.me, self._replica.epoch)
         self._secure()
         await self._start_gossip()
-        await parts.api.start(config.host, config.api_port, self._running.certificates)
-        await parts.s3.start(config.host, config.s3_port, self._running.certificates)
+        await parts.api.start(config.host, config.api_port, self._running.certificates, parts.api_port)
+        await parts.s3.start(config.host, config.s3_port, self._running.certificates, parts.s3_port)
         self._run_tasks()
         parts.reporter.process("started", f"{self._name} has started, version {__version__}")
         log.info(

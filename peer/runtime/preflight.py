@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import errno
 import logging
 import os
 import socket
 from urllib.parse import urlsplit
 
+from peer.base.accepting import resolve, unusable_port
 from peer.base.addresses import is_loopback
 from peer.errors import StartupError
 from peer.runtime.settings import PeerConfig, remembered
@@ -43,7 +43,7 @@ def refuse_options(config: PeerConfig) -> None:
     if (problem := _path_problem(config)) and remembered(config.data).get("public_url") != config.public_url:
         raise StartupError(problem)
     if not (config.insecure or config.serves_tls or is_loopback(config.host)):
-        _resolve(config.host)  # report a mistyped address first
+        resolve(config.host)  # report a mistyped address first
         raise StartupError(
             f"the API would listen on {config.host} without TLS, where others can read its credentials;"
             " serve TLS (--tls auto, or --tls-cert and --tls-key), bind to 127.0.0.1, or accept it with --insecure"
@@ -71,9 +71,10 @@ def warn_of_options(config: PeerConfig) -> None:
         )
 
 
-def try_ports(config: PeerConfig) -> None:
-    """Bind each port and release it, so that a port in use is reported before anything is written. Raises StartupError."""
-    _resolve(config.host)
+def try_ports(config: PeerConfig, *, for_clients: bool = True) -> None:
+    """Bind each port and release it, so that a port in use is reported before anything is written. Without
+    `for_clients` only the peer port is tried. Raises StartupError."""
+    resolve(config.host)
     uses = [
         (config.s3_port, "S3", socket.SOCK_STREAM, "--s3-port"),
         (config.api_port, "API", socket.SOCK_STREAM, "--api-port"),
@@ -82,7 +83,7 @@ def try_ports(config: PeerConfig) -> None:
     ]
     first = config.s3_port
     derived = config.ports == (first, first + 1, first + 2)
-    for port, use, kind, option in uses:
+    for port, use, kind, option in uses if for_clients else uses[2:]:
         try:
             family, _, _, _, address = socket.getaddrinfo(config.host, port, type=kind)[0]
             with socket.socket(family, kind) as probe:
@@ -92,25 +93,4 @@ def try_ports(config: PeerConfig) -> None:
         except OSError as error:
             with contextlib.suppress(OSError):  # if this peer runs already, report that instead
                 DataDir.refuse_used(config.data)
-            remedy = _remedy(error, config.host, port, "--port" if derived else option)
-            raise StartupError(
-                f"port {port} on {config.host} cannot be used for {use} ({error.strerror or error}): {remedy}"
-            ) from error
-
-
-def _remedy(error: OSError, host: str, port: int, option: str) -> str:
-    """What to do about a port that cannot be bound. `option` is the command-line option that sets the port."""
-    if error.errno == errno.EADDRNOTAVAIL:
-        return f"{host} is not an address of this machine; give one of its addresses with --host"
-    if error.errno == errno.EACCES:
-        return f"ports below 1024 need privileges; choose another with {option}"
-    return f"stop the program or peer that has it (`ss -lntup 'sport = :{port}'` names it), or choose another with {option}"
-
-
-def _resolve(host: str) -> None:
-    """Raise StartupError if `host` is no address or name that this machine can resolve."""
-    try:
-        socket.getaddrinfo(host, None)
-    except (OSError, UnicodeError) as error:
-        why = getattr(error, "strerror", None) or error
-        raise StartupError(f"--host {host}: {why}; give an address of this machine") from None
+            raise unusable_port(error, config.host, port, use, "--port" if derived else option) from error

@@ -14,11 +14,13 @@ import logging
 import os
 import signal
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
 from peer.base import logs
 from peer.base.addresses import address_text
 from peer.base.failures import FAILURES
+from peer.base.machine import Shared
 from peer.errors import AtollError, Corrupt, Full, StartupError
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.healing.departure import Evicted, Overruled, Removed
@@ -56,11 +58,14 @@ GARBAGE_AFTER = 20_000
 default of 700, each burst of requests starts a search."""
 
 
-def run_peer(config: PeerConfig) -> None:
+def run_peer(config: PeerConfig, shared: Shared | None = None, supervisor: Supervisor | None = None) -> None:
     """Run one peer in the foreground until SIGTERM, SIGINT or, without TLS, SIGHUP, or until it has left the ring at an
     operator's request. After any other removal it joins again under a new id, unless it was still joining. Raises
-    StartupError and other AtollErrors."""
-    _run(config, _run_until_signal)
+    StartupError and other AtollErrors.
+
+    With `shared` the peer is one of a machine: it accepts clients from these sockets, and SIGHUP never stops it.
+    """
+    _run(config, partial(_run_until_signal, shared=shared), shared is not None, supervisor)
 
 
 def found(config: PeerConfig) -> None:
@@ -70,7 +75,7 @@ def found(config: PeerConfig) -> None:
     _run(config, _found_and_stop)
 
 
-def _run(config: PeerConfig, life: Life) -> None:
+def _run(config: PeerConfig, life: Life, shares: bool = False, supervisor: Supervisor | None = None) -> None:
     """Set up the process for a peer (log, umask 077, garbage collector), then run `_serve` with `life` in a new event
     loop until it ends."""
     logs.PEER.name = config.name
@@ -82,12 +87,14 @@ def _run(config: PeerConfig, life: Life) -> None:
     gc.freeze()
     gc.set_threshold(GARBAGE_AFTER, 10, 10)
     try:
-        uvloop.run(_serve(config, life))
+        uvloop.run(_serve(config, life, shares, supervisor))
     finally:
         logs.flush()  # before the command prints the reason for the end
 
 
-async def _serve(config: PeerConfig, life: Life) -> None:
+async def _serve(
+    config: PeerConfig, life: Life, shares: bool = False, supervisor: Supervisor | None = None
+) -> None:
     """Check packages, options, certificates, master keys and ports, open the directory, and run `life` in it. Meanwhile
     report to the supervisor, and simulate the faults that `atoll dev` asks for.
 
@@ -99,15 +106,15 @@ async def _serve(config: PeerConfig, life: Life) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     # With TLS, SIGHUP means that the certificates should be read again. Without, it means that the terminal was closed.
-    loop.add_signal_handler(signal.SIGHUP, ignore_hangup if config.serves_tls else stop.set)
+    loop.add_signal_handler(signal.SIGHUP, ignore_hangup if config.serves_tls or shares else stop.set)
     await try_packages()
     preflight.refuse_options(config)
     preflight.warn_of_options(config)
     tls_options.check(config)
     masterkeys.check(config)
-    preflight.try_ports(config)
+    preflight.try_ports(config, for_clients=not shares)
     directory = DataDir.open(config.data)
-    supervisor = Supervisor()
+    supervisor = supervisor or Supervisor()
     beside = [asyncio.ensure_future(work) for work in (supervisor.follow(), faults.simulate(config.data))]
     try:
         for warning in directory.warnings:
@@ -141,7 +148,11 @@ async def _found_and_stop(config: PeerConfig, directory: DataDir, stop: asyncio.
 
 
 async def _run_until_signal(
-    config: PeerConfig, directory: DataDir, stop: asyncio.Event, supervisor: Supervisor
+    config: PeerConfig,
+    directory: DataDir,
+    stop: asyncio.Event,
+    supervisor: Supervisor,
+    shared: Shared | None = None,
 ) -> None:
     """Run a peer until a signal. If it has to end before, start it again: under a new id if it lost its database or its
     place in the ring, or with another address if that of the machine has changed. It takes a new id at most once in
@@ -156,7 +167,7 @@ async def _run_until_signal(
         others = cluster_file.known_peers(directory.path)
         present = await advertise.with_present_address(config, directory.read_json(PEER_FILE), others)
         try:
-            return await _run_once(present, directory, stop, supervisor)
+            return await _run_once(present, directory, stop, supervisor, shared)
         except advertise.Moved:
             continue
         except _COMES_BACK as error:
@@ -177,7 +188,7 @@ async def _pause(delay_s: float, stop: asyncio.Event) -> None:
 
 
 async def _run_once(
-    config: PeerConfig, directory: DataDir, stop: asyncio.Event, supervisor: Supervisor
+    config: PeerConfig, directory: DataDir, stop: asyncio.Event, supervisor: Supervisor, shared: Shared | None
 ) -> None:
     """Run one peer until `stop` is set. If it ends for another reason, raise that: one of _COMES_BACK, Moved, Removed,
     StartupError or another AtollError. A damaged database is raised as Forgot; a read error of the disk, or a full
@@ -185,7 +196,7 @@ async def _run_once(
     peer = None
     try:
         rejoin.check_database(directory)
-        peer = Peer(config, directory, asyncio.get_running_loop())
+        peer = Peer(config, directory, asyncio.get_running_loop(), shared)
         if await _unless(stop, peer.start()):
             supervisor.set_peer(
                 peer.waits_for, f"serving at {address_text(config.advertised_host, config.api_port)}"

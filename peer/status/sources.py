@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from peer.base.buffers import BufferPool
+from peer.base.machine import Board
 from peer.membership.service import Membership
 from peer.objects.bucketkeys import BucketKeys
 from peer.replication.chunks.coordinator import Chunks
@@ -82,3 +83,5 @@ class Sources:
     journal: Journal
     requests: ClientCounts
     running: Running
+    board: Board | None = None
+    """The board of this peer's machine; None unless it runs under `atoll serve`."""

@@ -64,9 +64,14 @@ class TlsListener:
             self.close()
             raise
         self._accepting = [
-            asyncio.create_task(accept(sock, sock.getsockname(), self._accepted), name="tls port")
+            asyncio.create_task(accept(sock, sock.getsockname(), self.accepted), name="tls port")
             for sock in self.sockets
         ]
+
+    @property
+    def half_open(self) -> int:
+        """How many handshakes are under way."""
+        return len(self._half_open)
 
     def close(self) -> None:
         """Stop listening, and drop handshakes that are not done. Established connections stay open. Idempotent."""
@@ -76,7 +81,7 @@ class TlsListener:
             sock.close()
         self.sockets, self._accepting = [], []
 
-    def _accepted(self, sock: socket.socket, _: object) -> None:
+    def accepted(self, sock: socket.socket, _: object) -> None:
         """Do the handshake of a new connection in a task of its own. If MOST_HALF_OPEN are under way, end the oldest
         one."""
         if len(self._half_open) >= MOST_HALF_OPEN:

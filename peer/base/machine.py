@@ -1,0 +1,120 @@
+"""What the peers of one machine share: the listening sockets for clients, and a board in shared memory.
+
+The supervisor makes both before it forks. Each part of the board has one writer and no lock, so a process that is
+frozen or killed while it writes holds up nobody.
+"""
+
+from __future__ import annotations
+
+import json
+import mmap
+import socket
+import struct
+import zlib
+from enum import IntEnum
+from typing import Final, Literal, NamedTuple
+
+from peer.base.accepting import resolve, unusable_port
+
+SLOTS: Final = 64
+BACKLOG: Final = 4096
+NOTICE_BYTES: Final = 1 << 20
+TEXT_LETTERS: Final = 600
+"""Longer texts of a notice are cut."""
+
+Port = Literal[0, 1]
+S3: Final = 0
+API: Final = 1
+
+_FITNESS, _CONNECTIONS, _LOOKS, _COLUMNS = 0, 1, 3, 5
+_NOTICE_AT: Final = _COLUMNS * SLOTS * 8
+_HEAD: Final = struct.Struct("II")
+
+
+class Fitness(IntEnum):
+    """How well a peer can serve clients. Connections go to the fittest peers of a machine."""
+
+    ABSENT = 0
+    WAITING = 1
+    """It takes no part in the ring yet."""
+    SLOW_DISK = 2
+    NOT_READY = 3
+    READY = 4
+
+
+class DiskNotice(NamedTuple):
+    """One disk as the supervisor sees it. `member`: the id of the member that is or was there, or "". `problem` and
+    `remedy` are "" if all is well."""
+
+    path: str
+    state: str
+    member: str
+    problem: str
+    remedy: str
+
+
+class Notice(NamedTuple):
+    """What the supervisor tells its peers. The machine is not ready while there are `waits`."""
+
+    waits: tuple[str, ...] = ()
+    disks: tuple[DiskNotice, ...] = ()
+
+
+class Board:
+    """Anonymous shared memory: the supervisor's notice, and a slot for each peer."""
+
+    def __init__(self) -> None:
+        self._memory = mmap.mmap(-1, _NOTICE_AT + _HEAD.size + NOTICE_BYTES)
+        numbers = memoryview(self._memory)[:_NOTICE_AT].cast("q")
+        self._columns = [numbers[column * SLOTS : (column + 1) * SLOTS] for column in range(_COLUMNS)]
+        self._read = (0, 0), Notice()
+        self.fitness = self._columns[_FITNESS]
+        """By slot."""
+        self.connections = self._columns[_CONNECTIONS : _CONNECTIONS + 2]
+        """By port and slot: how many are open."""
+        self.looks = self._columns[_LOOKS : _LOOKS + 2]
+        """By port and slot: a count that rises while the peer attends to new connections."""
+
+    def clear(self, slot: int) -> None:
+        """The peer in this slot has ended."""
+        for column in (self.fitness, *self.connections):
+            column[slot] = 0
+
+    def post(self, notice: Notice) -> None:
+        """Replace the notice. Only the supervisor calls this."""
+        waits = [text[:TEXT_LETTERS] for text in notice.waits[:SLOTS]]
+        disks = [[text[:TEXT_LETTERS] for text in disk] for disk in notice.disks[:SLOTS]]
+        body = json.dumps([waits, disks], ensure_ascii=False).encode(errors="backslashreplace")
+        whole = _HEAD.pack(len(body), zlib.crc32(body)) + body
+        self._memory[_NOTICE_AT : _NOTICE_AT + len(whole)] = whole
+
+    def notice(self) -> Notice:
+        """The newest notice. While one is half written, the one that this process read before."""
+        head = _HEAD.unpack_from(self._memory, _NOTICE_AT)
+        if head != self._read[0]:
+            body = self._memory[_NOTICE_AT + _HEAD.size : _NOTICE_AT + _HEAD.size + head[0]]
+            if body and zlib.crc32(body) == head[1]:
+                waits, disks = json.loads(body)
+                self._read = head, Notice(tuple(waits), tuple(DiskNotice(*disk) for disk in disks))
+        return self._read[1]
+
+
+class Shared(NamedTuple):
+    """What a peer inherits from the supervisor. It never closes the sockets."""
+
+    s3: socket.socket
+    api: socket.socket
+    board: Board
+    slot: int
+
+
+def listen(host: str, port: int) -> socket.socket:
+    """A listening socket that does not block. Raises StartupError, with a remedy, if the address cannot be used."""
+    resolve(host)
+    try:
+        family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        sock = socket.create_server(address, family=family, backlog=BACKLOG)
+    except OSError as error:
+        raise unusable_port(error, host, port, "clients", "--port") from error
+    sock.setblocking(False)
+    return sock
