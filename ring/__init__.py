@@ -11,6 +11,7 @@ Start at `placement`, whose docstring states the rules. It rests on `shares` (wh
 - `draft`      a table being changed: which single replica may still move, and the search that balances it
 - `placement`  `place(previous, members, replicas, partition_power) -> Table`
 - `epoch`      the record a ring change decides: members, table, voters; its versioned encoding
+- `room`       whether members have the room for their shares
 - `changes`    each change that an operator or a joining peer can ask for, as a function from one epoch to the next
 - `eviction`   which dead member is removed automatically, and when
 

@@ -7,16 +7,21 @@ and `completed` or `aborted` makes the final epoch that follows it.
 
 A joint epoch carries both the old and the new members and table, so that `aborted` restores exactly the ring before the
 change.
+
+A change may concern any number of members, such as all disks of a machine. The table is placed once, for all of them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from ring.epoch import Epoch
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 from ring.placement import place
+from ring.room import overfull
 from ring.table import MAX_REPLICAS, Table
 
 
@@ -28,119 +33,108 @@ class ChangeRefused(ValueError):
         self.code = code
 
 
+class Arrival(NamedTuple):
+    """A member that joins, in the place of the member with the id `instead` if that is given. With `same` it is that
+    peer itself, back under a new id, and keeps its weight, zone and state."""
+
+    member: Member
+    instead: str = ""
+    same: bool = False
+
+
 # --- what operators and peers want
 
 
-def joined(base: Epoch, member: Member) -> Epoch:
-    """Add a member, which gets its share of the partitions if it is active.
+def admitted(base: Epoch, arrivals: Sequence[Arrival], copy_bytes: int = 0) -> Epoch:
+    """Add members, and remove those that they replace. What is done already is skipped, so a request may be repeated.
 
-    Return `base` if it is in the ring already with this name and address, whatever its zone, weight and state are
-    there. Otherwise raises ChangeRefused if its id is known with another name or address, if another member has its
-    name, or if `base` is joint."""
-    known = base.member(member.id)
-    if known is not None:
-        if replace(known, state=ACTIVE, zone=member.zone, weight=member.weight) == member:
-            return base
-        raise ChangeRefused(
-            "InvalidRequest", f"member {member.id} is already in the ring under another address"
-        )
+    The replicas rise towards `Epoch.wanted_replicas` as far as there are members, and room for copies of `copy_bytes`
+    each. Refused if an id is known with another name or address, or if two members would have one name."""
+    _refuse_twice(arrivals)
+    for member in (one.member for one in arrivals):
+        known = base.member(member.id)
+        if known is not None and _as(member, known) != member:
+            raise ChangeRefused(
+                "InvalidRequest", f"member {member.id} is already in the ring under another address"
+            )
+    if all(base.member(one.member.id) for one in arrivals):
+        return removed(base, "", *(one.instead for one in arrivals))
     _final(base)
-    _refuse_name(base, member)
-    return _next(base, (*base.members, member))
+    members = _arrived(base, arrivals)
+    return _next(base, members, _risen(base, members, copy_bytes))
+
+
+def joined(base: Epoch, member: Member) -> Epoch:
+    """`admitted` for one member."""
+    return admitted(base, [Arrival(member)])
 
 
 def replaced(base: Epoch, old_id: str, member: Member) -> Epoch:
-    """Add `member` and remove `old_id` in one change, so that the new member gets most of the partitions of the old
-    one. If `old_id` is no member, this is the same as `joined`; if both are members, the same as `removed` for
-    `old_id`. Otherwise refused if `base` is joint, or if a third member has the name of `member`."""
-    if base.member(old_id) is None:
-        return joined(base, member)
-    if base.member(member.id) is not None:
-        return removed(base, old_id)
-    _final(base)
-    others = tuple(one for one in base.members if one.id != old_id)
-    _refuse_name(base, member, but=old_id)
-    return _next(base, (*others, member))
+    """`admitted` for one member in the place of another. It gets most of the partitions of the old one."""
+    return admitted(base, [Arrival(member, old_id)])
 
 
 def returned(base: Epoch, old_id: str, member: Member) -> Epoch:
-    """Put `member` in the place of `old_id`, with the weight, zone and state of `old_id`. For a peer that lost its
-    database and comes back under a new id. If `old_id` is no member, or `member` is one already, this is the same as
-    `replaced`. Refused as `replaced`."""
-    old = base.member(old_id)
-    if old is None or base.member(member.id) is not None:
-        return replaced(base, old_id, member)
-    return replaced(base, old_id, _as(old, member))
+    """`admitted` for one peer that lost its database, and comes back under a new id."""
+    return admitted(base, [Arrival(member, old_id, same=True)])
+
+
+def drained(base: Epoch, member_id: str, *more: str, leave: bool = False) -> Epoch:
+    """Take all partitions from members, which serve them until they have moved. Their state becomes DRAINING, or with
+    `leave` LEAVING, which marks them for a later `removed`. Refused if one is no member, or if fewer active members
+    than replicas would be left."""
+    return _in_state(base, (member_id, *more), LEAVING if leave else DRAINING)
+
+
+def undrained(base: Epoch, member_id: str, *more: str) -> Epoch:
+    """Give draining or leaving members their shares of the partitions again. Refused if one is no member."""
+    return _in_state(base, (member_id, *more), ACTIVE)
+
+
+def removed(base: Epoch, member_id: str, *more: str) -> Epoch:
+    """Remove those of these members that are in the ring. The caller checks that they are dead or hold no partition any
+    more. Refused if one is active and fewer active members than replicas would be left."""
+    gone = [one for one in base.members if one.id in (member_id, *more)]
+    if not gone:
+        return base
+    _final(base)
+    members = tuple(one for one in base.members if one not in gone)
+    _refuse_too_few(base, members, gone)
+    return _next(base, members)
+
+
+def redone(
+    base: Epoch, joint: Epoch, gone: Collection[str] = (), arrivals: Sequence[Arrival] = (), copy_bytes: int = 0
+) -> Epoch:  # fmt: skip
+    """Repeat an aborted change without members that died during it: those in `gone`, and those that `arrivals` replace.
+
+    `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. Return `base` if the dead
+    were only joining, and nobody else was. If the change would leave too few active members for its replicas, the dead
+    are only removed, which `removed` may refuse. `copy_bytes` is as for `admitted`."""
+    _refuse_twice(arrivals)
+    dead = {*gone, *(one.instead for one in arrivals)}
+    joining = any(one.id not in dead and base.member(one.id) is None for one in joint.members)
+    if not joining and not any(map(base.member, dead)):
+        return base
+    _final(base)
+    members = [one for one in _arrived(joint, arrivals) if one.id not in gone]
+    replicas = _risen(base, members, copy_bytes) if joining else joint.replicas
+    if _active(members) >= min(replicas, _active(joint.members)):
+        return _next(base, members, replicas)
+    return removed(base, "", *gone)
 
 
 def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same: bool) -> Epoch:
-    """Repeat an aborted change, with `member` in the place of `old_id`, which died during it.
-
-    `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. With `same`, `member` is
-    the peer that was `old_id`, back under a new id, and keeps the weight, zone and state of `old_id`.
-
-    Return `base` if `old_id` is not a member of both epochs, or if `member` is in `base` already. Otherwise refused if
-    `base` is joint, or if a third member of either epoch has the name of `member`.
-    """
-    old = joint.member(old_id)
-    if old is None or base.member(old_id) is None or base.member(member.id) is not None:
+    """`redone` with `member` in the place of `old_id`. Return `base` if `old_id` is not a member of `joint`, or if
+    `member` is in `base` already."""
+    if joint.member(old_id) is None or base.member(member.id) is not None:
         return base
-    _final(base)
-    _refuse_name(joint, member, but=old_id)
-    others = tuple(one for one in joint.members if one.id not in (old_id, member.id))
-    return _next(base, (*others, _as(old, member) if same else member), joint.replicas)
-
-
-def drained(base: Epoch, member_id: str, *, leave: bool = False) -> Epoch:
-    """Take all partitions from a member, which serves them until they have moved. Its state becomes DRAINING, or with
-    `leave` LEAVING, which marks it for a later `removed`. Return `base` if it has that state already. Otherwise refused
-    if it is no member, if `base` is joint, or if it is active and fewer active members than replicas would be left."""
-    member, state = _member(base, member_id), LEAVING if leave else DRAINING
-    if member.state == state:
-        return base
-    _final(base)
-    members = _with(base, replace(member, state=state))
-    if member.state == ACTIVE:
-        _refuse_too_few(base, members, f"without {member.name}")
-    return _next(base, members)
-
-
-def undrained(base: Epoch, member_id: str) -> Epoch:
-    """Give a draining or leaving member its share of the partitions again; return `base` if it is active. Refused if it
-    is no member, or if `base` is joint."""
-    member = _member(base, member_id)
-    if member.state == ACTIVE:
-        return base
-    _final(base)
-    return _next(base, _with(base, replace(member, state=ACTIVE)))
-
-
-def removed(base: Epoch, member_id: str) -> Epoch:
-    """Remove a member; return `base` if it is not in the ring. The caller checks that it is dead or holds no partition any
-    more. Refused if `base` is joint, or if the member is active and fewer active members than replicas would be left."""
-    if base.member(member_id) is None:
-        return base
-    member = _member(base, member_id)
-    _final(base)
-    members = tuple(one for one in base.members if one.id != member_id)
-    if member.state == ACTIVE:
-        _refuse_too_few(base, members, f"without {member.name}")
-    return _next(base, members)
+    return redone(base, joint, arrivals=[Arrival(member, old_id, same)])
 
 
 def redone_without(base: Epoch, joint: Epoch, member_id: str) -> Epoch:
-    """Repeat an aborted change without a member that died during it.
-
-    `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. If the change would leave
-    too few active members for its replicas, the member is only removed, which `removed` may refuse. Return `base` if
-    the member is not in it, as when it was only joining. Otherwise refused if `base` is joint."""
-    if base.member(member_id) is None:
-        return base
-    _final(base)
-    rest = tuple(member for member in joint.members if member.id != member_id)
-    if sum(member.state == ACTIVE for member in rest) >= joint.replicas:
-        return _next(base, rest, joint.replicas)
-    return removed(base, member_id)
+    """`redone` without one member."""
+    return redone(base, joint, [member_id])
 
 
 def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: str | None = None) -> Epoch:
@@ -160,22 +154,24 @@ def revised(base: Epoch, member_id: str, *, capacity: int | None = None, zone: s
 
 
 def with_replicas(base: Epoch, replicas: int) -> Epoch:
-    """Set the number of replicas for all partitions; return `base` if it has that number. Raises ChangeRefused if it is
-    not from 1 to MAX_REPLICAS, if it is raised above the number of active members, or if `base` is joint."""
+    """Set the number of replicas for all partitions. From then on it no longer rises by itself. Refused if it is not
+    from 1 to MAX_REPLICAS, or if it is raised above the number of active members."""
     if type(replicas) is not int or not 1 <= replicas <= MAX_REPLICAS:
         raise ChangeRefused(
             "InvalidArgument", f"replicas are from 1 to {MAX_REPLICAS}, not {str(replicas)[:20]}"
         )
-    if replicas == base.replicas:
+    if replicas == base.replicas and not base.wanted_replicas:
         return base
     _final(base)
-    active = sum(member.state == ACTIVE for member in base.members)
+    if replicas == base.replicas:
+        return replace(base, number=base.number + 1, wanted_replicas=0)
+    active = _active(base.members)
     if replicas > max(active, base.replicas):
         raise ChangeRefused(
             "TooFewPeers",
             f"{replicas} replicas need {replicas} peers, and there are {active}; add peers first",
         )
-    return _next(base, base.members, replicas)
+    return replace(_next(base, base.members, replicas), wanted_replicas=0)
 
 
 def upgraded(base: Epoch, level: int) -> Epoch:
@@ -234,7 +230,7 @@ def differing(one: Table, other: Table) -> Sequence[int]:
 def too_few_for(members: Iterable[Member], replicas: int) -> str:
     """Return "" if `members` has at least `replicas` active ones. Otherwise return a phrase for an error, such as "2
     peers would be left for 3 replicas"."""
-    left = sum(member.state == ACTIVE for member in members)
+    left = _active(members)
     return f"{left} peer{'s' * (left != 1)} would be left for {replicas} replicas" if left < replicas else ""
 
 
@@ -248,6 +244,38 @@ def _final(base: Epoch) -> None:
             "ChangeUnderWay",
             "another change of the ring is under way; wait until it has ended (`atoll status` shows it)",
         )
+
+
+def _active(members: Iterable[Member]) -> int:
+    return sum(member.state == ACTIVE for member in members)
+
+
+def _arrived(ring: Epoch, arrivals: Sequence[Arrival]) -> list[Member]:
+    """The members of `ring` after these arrivals. Refused if a name is taken, in a joint epoch also by a previous member."""
+    gone = {one.instead for one in arrivals}
+    members = [one for one in ring.members if one.id not in gone]
+    for member, instead, same in arrivals:
+        if ring.member(member.id) is None:
+            _refuse_name(ring, member, but=gone)
+            old = ring.member(instead)
+            members.append(_as(old, member) if same and old is not None else member)
+    return members
+
+
+def _risen(base: Epoch, members: Sequence[Member], copy_bytes: int) -> int:
+    """The most replicas, up to the wanted ones, for which these members suffice and have room; at least those of `base`."""
+    more = range(min(base.wanted_replicas, _active(members)), base.replicas, -1)
+    return next((n for n in more if not overfull(members, n, copy_bytes, base.table)), base.replicas)
+
+
+def _in_state(base: Epoch, ids: Collection[str], state: str) -> Epoch:
+    changing = [one for member_id in ids if (one := _member(base, member_id)).state != state]
+    if not changing:
+        return base
+    _final(base)
+    members = [replace(one, state=state) if one in changing else one for one in base.members]
+    _refuse_too_few(base, members, changing)
+    return _next(base, members)
 
 
 def _member(base: Epoch, member_id: str) -> Member:
@@ -268,10 +296,21 @@ def _with(base: Epoch, member: Member) -> tuple[Member, ...]:
     return tuple(member if one.id == member.id else one for one in base.members)
 
 
-def _refuse_name(epoch: Epoch, member: Member, but: str = "") -> None:
-    """Raise ChangeRefused if another member, except `but`, has the name of `member`. In a joint epoch the previous
-    members count too."""
-    if any(one.name == member.name for one in epoch.everybody if one.id not in (but, member.id)):
+def _refuse_twice(arrivals: Sequence[Arrival]) -> None:
+    """Raise ChangeRefused if the arrivals have an id or a name twice, counting the ids that they replace."""
+    ids = [one.member.id for one in arrivals] + [one.instead for one in arrivals if one.instead]
+    for what, values in (("id", ids), ("name", [one.member.name for one in arrivals])):
+        if twice := [value for value, count in Counter(values).items() if count > 1]:
+            raise ChangeRefused(
+                "InvalidRequest",
+                f"the {what} {twice[0]!r} is given twice among the peers that join or are replaced",
+            )
+
+
+def _refuse_name(epoch: Epoch, member: Member, but: Collection[str]) -> None:
+    """Raise ChangeRefused if another member, except those in `but`, has the name of `member`. In a joint epoch the
+    previous members count too."""
+    if any(one.name == member.name for one in epoch.everybody if one.id not in (*but, member.id)):
         raise ChangeRefused(
             "InvalidRequest",
             f"the cluster has a peer named {member.name!r} already; choose another --name, or if that peer is lost for good,"
@@ -279,12 +318,13 @@ def _refuse_name(epoch: Epoch, member: Member, but: str = "") -> None:
         )
 
 
-def _refuse_too_few(base: Epoch, members: Sequence[Member], what: str) -> None:
-    """Raise ChangeRefused if `members` has fewer active members than `base` has replicas. `what` begins the message."""
-    if too_few := too_few_for(members, base.replicas):
+def _refuse_too_few(base: Epoch, members: Sequence[Member], going: Sequence[Member]) -> None:
+    """Raise ChangeRefused if one of `going` is active, and `members` has fewer active ones than `base` has replicas."""
+    names = sorted(one.name for one in going if one.state == ACTIVE)
+    if names and (too_few := too_few_for(members, base.replicas)):
         raise ChangeRefused(
             "TooFewPeers",
-            f"{what}, {too_few}; add a peer first, or lower the replicas (`atoll ring set-replicas`)",
+            f"without {', '.join(names)}, {too_few}; add a peer first, or lower the replicas (`atoll ring set-replicas`)",
         )
 
 

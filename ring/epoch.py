@@ -7,7 +7,7 @@ previous table and members, the final one only the new.
 Encoding: a msgpack array that starts with its version. Version 1:
 
     [1, generation, number, joint?, cluster id (16 bytes), [member, ...] by id, replicas, partition power,
-     format level, chunk bytes, table, previous or nil, root access key, root secret key]
+     format level, chunk bytes, table, previous or nil, root access key, root secret key]  and the wanted replicas, unless 0
     previous = [table, [member, ...] by id], or only the table where its members are not known
     member = [id (8 bytes), name, host, peer port, s3 port, api port, zone, weight]  and its state, unless "active"
 """
@@ -29,6 +29,9 @@ from ring.table import Table, check_replicas
 
 VOTERS = 5
 """A majority of this many members of epoch e decides epoch e+1; with fewer members, a majority of all."""
+
+MACHINES_LEVEL = 4
+"""From this format level on an epoch may have `wanted_replicas`, and members that are still joining do not vote."""
 
 MAX_EPOCH_BYTES = 64 << 20
 """The largest encoded epoch. The largest tables, of power 16 with 16 replicas, have 2 MiB each; members take the rest."""
@@ -66,6 +69,8 @@ class Epoch:
     root_access_key: str
     root_secret_key: str = field(repr=False)
     previous_members: tuple[Member, ...] = ()
+    wanted_replicas: int = 0
+    """`replicas` rises to this number as members join (`changes.admitted`); 0: it stays."""
     _encoded: list[bytes] = field(init=False, repr=False, compare=False, default_factory=list)
     """The result of `encode`, kept because it is sent to every member that asks for the epoch."""
 
@@ -82,6 +87,10 @@ class Epoch:
         for key in (self.root_access_key, self.root_secret_key):
             if not isinstance(key, str) or len(key.encode()) > MAX_KEY_BYTES:
                 raise ValueError(f"epoch: a root key is text of up to {MAX_KEY_BYTES} bytes")
+        if type(self.wanted_replicas) is not int or self.wanted_replicas:
+            check_replicas(self.wanted_replicas)
+            if self.format_level < MACHINES_LEVEL:
+                raise ValueError(f"epoch: wanted replicas need format level {MACHINES_LEVEL}")
         self._check_tables()
 
     def _check_tables(self) -> None:
@@ -124,9 +133,18 @@ class Epoch:
         known = {member.id: member for member in (*self.previous_members, *self.members)}
         return by_id(known.values())
 
+    @property
+    def joining(self) -> frozenset[str]:
+        """The ids of the members that an abort of this epoch would leave out."""
+        if not self.previous_members:
+            return frozenset()
+        return frozenset(one.id for one in self.members).difference(one.id for one in self.previous_members)
+
     def voters(self) -> tuple[str, ...]:
-        """The ids of the members that decide the next epoch, sorted: see `choose_voters`."""
-        return choose_voters(self.members)
+        """The ids of the members that decide the next epoch, sorted: see `choose_voters`. Those that are joining are left
+        out (MACHINES_LEVEL): they may be the majority, and their change must be aborted if their machine dies."""
+        joining = self.joining if self.format_level >= MACHINES_LEVEL else ()
+        return choose_voters([one for one in self.members if one.id not in joining] or self.members)
 
     def encode(self) -> bytes:
         """The epoch as bytes, including the root credentials in plain text. Equal epochs give equal bytes."""
@@ -152,6 +170,7 @@ class Epoch:
                 self._pack_previous(),
                 self.root_access_key,
                 self.root_secret_key,
+                *((self.wanted_replicas,) if self.wanted_replicas else ()),
             )
         )
         return packed
@@ -175,7 +194,7 @@ def _decode(data: bytes) -> Epoch:
     """Decode an epoch, caching the last four. Raises ValueError if it is malformed."""
     fields = _unpack(data)
     (_, generation, number, joint, cluster_id, members, replicas, power, level, chunk_bytes) = fields[:10]
-    table, previous, access_key, secret_key = fields[10:]
+    table, previous, access_key, secret_key, *wanted = fields[10:]
     if type(joint) is not bool:
         raise ValueError("malformed epoch: a field has the wrong type")
     if type(previous) is not list:
@@ -197,6 +216,7 @@ def _decode(data: bytes) -> Epoch:
         previous_members=_unpack_members(previous[1]),
         root_access_key=access_key,
         root_secret_key=secret_key,
+        wanted_replicas=wanted[0] if wanted else 0,
     )
 
 
@@ -274,7 +294,7 @@ def _unpack(data: bytes) -> list[Any]:
         raise ValueError("malformed epoch: not an array that starts with its version")
     if fields[0] != _ENCODING:
         raise ValueError(f"unknown epoch encoding {fields[0]}; this version of Atoll reads {_ENCODING}")
-    if len(fields) != _FIELDS:
+    if len(fields) != _FIELDS and not (len(fields) == _FIELDS + 1 and fields[-1]):
         raise ValueError(f"malformed epoch: {len(fields)} fields instead of {_FIELDS}")
     return fields
 

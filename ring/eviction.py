@@ -140,10 +140,10 @@ def turn_s(epoch: Epoch, me: str, dead: Collection[str]) -> float | None:
     return living.index(me) * TURN_S if me in living else None
 
 
-def waits_for(joint: Epoch, member_id: str) -> bool:
-    """Whether a change cannot complete without this member: in the new table it owns a partition whose owners change.
-    False for a final epoch."""
-    return member_id in _awaited(joint)
+def waits_for(joint: Epoch, member_id: str, *more: str) -> bool:
+    """Whether a change cannot complete without these members: in the new table one of them owns a partition whose owners
+    change. False for a final epoch."""
+    return not _awaited(joint).isdisjoint((member_id, *more))
 
 
 def lost_majorities(epoch: Epoch, dead: Collection[str], of: str = "") -> str:

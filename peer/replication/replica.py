@@ -29,6 +29,7 @@ from peer.replication.agreement.epochs import Epochs
 from peer.replication.agreement.identity import Amnesia, Identity
 from peer.replication.agreement.progress import CLEAN, Progress
 from peer.replication.agreement.proposals import Proposals, RingRefused
+from peer.replication.agreement.sizes import copy_size
 from peer.replication.copying.registersync import RegisterDataset
 from peer.replication.copying.sync import Copies
 from peer.replication.env import Done, Env, Network, Reply, RowStore, answer_later, durable, once
@@ -301,6 +302,12 @@ class Replica:
             return await self.proposals.propose(transform)
         except ChangeRefused as error:
             raise RingRefused(str(error), code=error.code) from error
+
+    async def copy_bytes(self) -> int:
+        """The size of one copy of everything, as far as living owners tell."""
+        return await copy_size(
+            self.env, self.send, self.epoch, lambda one: one == self.me or self.may_be_alive(one)
+        )
 
     # --- messages
 

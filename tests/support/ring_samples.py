@@ -8,9 +8,9 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from ring.epoch import Epoch
+from ring.epoch import MACHINES_LEVEL, Epoch
 from ring.members import Member
-from ring.placement import tolerated
+from ring.placement import place, tolerated
 from ring.shares import fair_shares, zone_bounds
 from ring.table import Table
 
@@ -38,6 +38,24 @@ def members(count: int, *, zones: int | None = None, weight: int = 10**12) -> li
         member(at, zone=None if zones is None else f"zone-{at % zones}", weight=weight)
         for at in range(1, count + 1)
     ]
+
+
+TB = 10**12
+
+
+def disks(machine: int, count: int) -> list[Member]:
+    """The members m1-1, m1-2, ... of the machine m1, of 1 TB each."""
+    zone = f"m{machine}"
+    return [member(100 * machine + at, zone=zone, name=f"{zone}-{at}") for at in range(1, count + 1)]
+
+
+def machines(*counts: int) -> list[Member]:
+    """The members of the machines m1, m2, ..., which have so many disks."""
+    return [one for machine, count in enumerate(counts, 1) for one in disks(machine, count)]
+
+
+def ids(some: Sequence[Member]) -> list[str]:
+    return [one.id for one in some]
 
 
 WEIGHTS = {
@@ -110,3 +128,9 @@ def epoch(**changes: Any) -> Epoch:
         "root_secret_key": "secret",
     }
     return Epoch(**(fields | changes))
+
+
+def ring_of(cluster: Sequence[Member], replicas: int = 3, **changes: Any) -> Epoch:
+    """A final epoch with these members, balanced."""
+    fields = {"members": tuple(cluster), "table": place(None, cluster, replicas, POWER), "replicas": replicas}
+    return epoch(**(fields | {"format_level": MACHINES_LEVEL} | changes))

@@ -4,7 +4,8 @@ epochs          one peer's epoch, and its vote on the next; start here
 proposals       has the next epoch decided; says why a change of owners is safe while rows are written
 levels          what all members can read, and what a peer needs for it
 earlier         the tables of earlier epochs, which show where chunks may still be
-removal         has a dead member removed or replaced, also during a change that waits for it
+removal         has members admitted, and dead ones removed or replaced, also during a change that waits for them
+sizes           asks how much the ring holds, for changes that need room
 progress        how far this peer has come as a new owner in a joint epoch
 identity        keeps a peer that was started from an old copy of its data from voting
 

@@ -1,64 +1,70 @@
-"""Removal and replacement of a dead member, also during a change of the ring that waits for it."""
+"""Admission of members and removal of dead ones, also during a change of the ring that waits for the dead."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
-from ring.changes import aborted, redone_with, redone_without, removed, replaced, returned
+from ring.changes import Arrival, aborted, admitted, redone, removed
 from ring.epoch import Epoch
 from ring.eviction import waits_for
 from ring.members import Member
 
 Change = Callable[[Epoch], Epoch]
 Decide = Callable[[Change], Awaitable[Epoch]]
+"""Has a change decided, as `Replica.change_ring` does."""
 
 
-def without_dead(base: Epoch, member_id: str) -> Epoch:
+def without_dead(base: Epoch, member_id: str, *more: str, copy_bytes: int = 0) -> Epoch:
     """The final ring that `remove_dead` leads to from `base`, if no other change intervenes. Nothing is decided.
-    Returns `base`, even a joint one, if it lacks the member. Otherwise raises ChangeRefused if too few members would be
-    left, or if `base` is joint and that change can complete without the member."""
-    if base.kind == "final" or not waits_for(base, member_id):
-        return removed(base, member_id)
-    return redone_without(aborted(base), base, member_id)
+    Returns `base`, even a joint one, if it lacks the members. Otherwise raises ChangeRefused if too few members would be
+    left, or if `base` is joint and that change can complete without them."""
+    dead = (member_id, *more)
+    if not waits_for(base, *dead):
+        return removed(base, *dead)
+    return redone(aborted(base), base, dead, copy_bytes=copy_bytes)
 
 
-async def remove_dead(decide: Decide, base: Epoch, member_id: str) -> Epoch:
-    """Have a member removed that will not come back. Return the epoch that is then in force, which may still include it.
+async def remove_dead(decide: Decide, base: Epoch, member_id: str, *more: str, copy_bytes: int = 0) -> Epoch:
+    """Have members removed that will not come back, in one change. Return the epoch that is then in force, which may
+    still include them. `base` is the ring for which the removal was judged.
 
-    `decide` has a change decided (`Replica.change_ring`), and its errors are raised: RingRefused, Unavailable. `base`
-    is the ring for which the removal was judged.
+    If `base` is final, they are removed. If it is a change that waits for one of them, that change is aborted and made
+    anew without them (`redone`); an interruption or a refusal in between leaves the ring as it was before the change.
+    In both cases nothing happens if another ring is in force by now.
 
-    If `base` is final, the member is removed. If `base` is a change that waits for the member, that change is aborted
-    and made anew without the member (`redone_without`); an interruption or a refusal in between leaves the ring as it
-    was before the change. In both cases nothing happens if another ring is in force by now.
-
-    If `base` is a change that does not wait for the member, the removal is tried on whatever ring is in force, and is
-    refused while that is joint and has the member.
+    If `base` is a change that waits for none of them, the removal is tried on whatever ring is in force, and is refused
+    while that is joint and has one of them.
     """
+    dead = (member_id, *more)
     if base.kind == "final":
-        return await decide(lambda ring: removed(ring, member_id) if ring == base else ring)
-    if not waits_for(base, member_id):
-        return await decide(lambda ring: removed(ring, member_id))  # refused, as the ring is being changed
-    back = aborted(base)
-    decided = await decide(lambda ring: back if ring == base else ring)
-    if decided != back:
-        return decided
-    return await decide(lambda ring: redone_without(ring, base, member_id) if ring == back else ring)
+        return await decide(lambda ring: removed(ring, *dead) if ring == base else ring)
+    if not waits_for(base, *dead):
+        return await decide(lambda ring: removed(ring, *dead))  # refused, as the ring is being changed
+    return await _redo(decide, base, partial(redone, joint=base, gone=dead, copy_bytes=copy_bytes))
+
+
+async def admit_all(decide: Decide, base: Epoch, arrivals: Sequence[Arrival], copy_bytes: int = 0) -> Epoch:
+    """Have members join in one change (`admitted`), some perhaps in the places of dead ones. Return the epoch that is
+    then in force.
+
+    `base` is the ring that the caller saw. If it is a change that waits for one of the dead, that change is aborted and
+    made anew with the arrivals. The abort stays even if an error follows.
+    """
+    if any(one.instead and waits_for(base, one.instead) for one in arrivals):
+        await _redo(decide, base, partial(redone, joint=base, arrivals=arrivals, copy_bytes=copy_bytes))
+    return await decide(lambda ring: admitted(ring, arrivals, copy_bytes))
 
 
 async def take_place(decide: Decide, base: Epoch, old_id: str, member: Member, *, same: bool) -> Epoch:
-    """Have `member` join in the place of the dead member `old_id`, in one change. Return the epoch that is then in force.
+    """`admit_all` for one member in the place of `old_id`."""
+    return await admit_all(decide, base, [Arrival(member, old_id, same)])
 
-    `same` says that `member` is the dead member itself, which has lost its data. It then gets the weight, zone and
-    state that it had. `base` is the ring that the caller saw; if it is a change that waits for the dead member, that
-    change is aborted and made anew with the new member. If `old_id` is no member by now, `member` joins as it is.
-    Raises what `decide` raises; an abort that was decided before stays.
-    """
-    if base.kind == "joint" and waits_for(base, old_id):
-        back = aborted(base)
-        if await decide(lambda ring: back if ring == base else ring) == back:
-            anew = partial(redone_with, joint=base, old_id=old_id, member=member, same=same)
-            await decide(lambda ring: anew(ring) if ring == back else ring)
-    change = returned if same else replaced
-    return await decide(lambda ring: change(ring, old_id, member))
+
+async def _redo(decide: Decide, joint: Epoch, anew: Change) -> Epoch:
+    """Abort `joint` and decide `anew`, each only if no other epoch came first."""
+    back = aborted(joint)
+    decided = await decide(lambda ring: back if ring == joint else ring)
+    if decided != back:
+        return decided
+    return await decide(lambda ring: anew(ring) if ring == back else ring)

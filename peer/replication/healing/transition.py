@@ -7,8 +7,8 @@ one TURN_S later, so that usually only one does. Two such proposals do no harm, 
 In a final epoch this worker:
 
 - deletes the registers of partitions that this peer no longer owns, in small steps;
-- removes a leaving member once all other members have fetched the chunks that it had. If that member has died, it is
-  removed once the others have everything that living members hold;
+- removes the leaving members, together, once all others have fetched the chunks that they had. If one has died, the
+  others need only have everything that living members hold;
 - proposes the next step of a change that needs several.
 """
 
@@ -327,7 +327,7 @@ class Transition(Worker):
         return self.env.now() - self._since_s >= TURN_S * living.index(me)
 
     async def _continue_change(self, epoch: Epoch) -> None:
-        """In a final epoch, propose to remove a leaving member that is no longer needed. If none is leaving and this
+        """In a final epoch, propose to remove the leaving members once they are not needed. If none is leaving and this
         worker has seen a joint epoch, propose the next step of that change. A failed proposal sets `last_error`.
 
         This peer proposes only in its turn, and when no member has anything left to fetch. Dead leaving members are not
@@ -345,11 +345,9 @@ class Transition(Worker):
         tag = tag_of(epoch)
 
         def change(base: Epoch) -> Epoch:
-            """The ring without one leaving member, a dead one first, or else rebalanced; `base` if the epoch has
-            changed."""
             if tag_of(base) != tag:
                 return base
-            return removed(base, (gone or leaving)[0]) if leaving else rebalanced(base)
+            return removed(base, *leaving) if leaving else rebalanced(base)
 
         try:
             decided = await self._replica.proposals.propose(change)
