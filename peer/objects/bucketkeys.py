@@ -129,6 +129,8 @@ class BucketKeys:
         self.masters = masters
         self.lacking = b""
         """The fingerprint of a master that this peer needs but does not have; b"" if it has all."""
+        self.founding = False
+        """Whether the cluster was founded with master keys, so that its first policy encrypts new buckets."""
         self._replica = replica
         self._registers = replica.registers
         self._chunks = chunks
@@ -239,7 +241,11 @@ class BucketKeys:
         def judge(current: Current) -> Assign | type[Keep]:
             """Store the changed policy, unless it is stored already. Note its payload in `wanted`."""
             nonlocal wanted
-            old = Policy(False, prints[0]) if current.payload is None else Policy.decode(current.payload)
+            old = (
+                Policy(self.founding, prints[0])
+                if current.payload is None
+                else Policy.decode(current.payload)
+            )
             wanted = change(old).encode()
             return Keep if wanted == current.payload else Assign(wanted)
 
@@ -254,6 +260,8 @@ class BucketKeys:
         if self._replica.epoch.format_level < LEVEL:
             return 0
         policy = await self.policy()
+        if policy is None and self.founding:
+            policy = await self._change_policy(lambda old: old)
         if policy is None or not policy.new_buckets:
             return 0
         await self.make(KeyId(bucket, 1))

@@ -102,6 +102,11 @@ def epoch(value: Any) -> Any:
     return value
 
 
+def epoch_or_none(value: Any) -> Any:
+    """As `epoch`, or None."""
+    return None if value is None else epoch(value)
+
+
 def member(value: Any) -> Member:
     """Make a `Member` from the list of its fields. Raises Wrong."""
     if not isinstance(value, list | tuple):

@@ -20,7 +20,7 @@ from ring.members import Member
 
 PREPARE, ACCEPT, READ, BALLOT, SCAN = 1, 2, 3, 4, 5
 EPOCH_PREPARE, EPOCH_ACCEPT, EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, JOIN = 10, 11, 12, 13, 14, 15
-MERGED = 16
+MERGED, FOUNDING = 16, 17
 BOOTS = 20
 ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
 INFO, WORKERS, LOG, HOLDS, HISTORY = 40, 41, 42, 43, 44
@@ -178,13 +178,23 @@ class EpochGet(NamedTuple):
 
 class Join(NamedTuple):
     """Reply: OK, epoch; `replaces`: the member that the new one replaces, or ""; `again`: the new one was that member
-    itself"""
+    itself; `more`: [member, the one it replaces] of further disks that join in the same change, unknown to 0.8.0"""
 
     tag: f.Tag
     level: f.Count
     member: Annotated[Member, f.member]
     replaces: Annotated[str, f.text]
     again: f.Flag
+    more: Annotated[tuple[tuple[Member, str], ...], f.many(f.row(f.member, f.text))] = ()
+
+
+class Founding(NamedTuple):
+    """Reply: OK, epoch; from a machine without a cluster: OK, None, its offer (`peer.machine.founding`); with `epoch`:
+    accept it, if `ticket` is the last one given; without: a `ticket` other than 0 asks for a new one"""
+
+    tag: f.Tag
+    ticket: f.Count
+    epoch: Annotated[bytes | None, f.epoch_or_none]
 
 
 class Merged(NamedTuple):
@@ -441,12 +451,13 @@ RECORDS: Mapping[int, type[Message]] = {
     COPY_LEAVES: CopyLeaves, COPY_LIST: CopyList, COPY_FETCH: CopyFetch, HINTS: Hints, HINTED: Hinted,
     HINT_KEEP: HintKeep, REPAIR: Repair, PURGE_PROMISE: PurgePromise, PURGE: Purge, FLOORS: Floors,
     NAMED: Named, ATTEMPTS: Attempts, DROP: Drop, REFERENCES: References, HELD: Held, USAGE: Usage, HISTORY: History,
+    FOUNDING: Founding,
 }  # fmt: skip
 """Operation -> the type of its record."""
 
 GROW = {
     EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, MERGED, INFO, HOLDS, COPY_FETCH, HINT_KEEP, PURGE, FLOORS, NAMED, ATTEMPTS,
-    DROP, REFERENCES, HELD, USAGE, HISTORY,
+    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING,
 }  # fmt: skip
 """Operations to which a later version may add fields: unknown ones at the end are ignored. Other operations are refused
 if they have unknown fields."""

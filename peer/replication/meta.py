@@ -27,6 +27,8 @@ _WHAT = {
     b"amnesiac": "whether it may vote",
     b"bound": "the bound of its promises",
     b"epoch": "the ring",
+    b"accepted": "the founding to which it has agreed",
+    b"founder": "whether encryption has yet to be turned on",
     b"paxos": "its votes on the next ring",
     b"merged": "the generation whose rows it has merged",
     b"workers/paused": "the paused workers",

@@ -137,6 +137,7 @@ class Replica:
         self.serve(messages.EpochRelease, self.epochs.on_release)
         self.serve(messages.EpochDecided, self.epochs.on_decided, votes=False)
         self.serve(messages.EpochGet, self._on_get, votes=False)
+        self.serve(messages.Founding, self._on_get, votes=False)
         self.serve(messages.Boots, self.identity.on_boots, votes=False)
         self.serve(messages.CopyDigests, self.copies.on_digests)
         self.serve(messages.CopyLeaves, self.copies.on_leaves)
@@ -382,11 +383,11 @@ class Replica:
         answer_scan(self._rows, self.acceptor.gates, self.acceptor.waits_for, message, reply)
         return None
 
-    def _on_get(self, message: messages.EpochGet, reply: Reply) -> None:
+    def _on_get(self, message: Message, reply: Reply) -> None:
         """Answer with the current epoch; FAILED before this peer has joined."""
         if self.epochs.current is None:
             return reply((FAILED, "ServiceUnavailable", "this peer has not joined a cluster yet"))
-        return self.epochs.on_get(message, reply)
+        return self.epochs.on_get(messages.EpochGet(message.tag), reply)
 
     def _other_epoch(self, sender: str, message: Message, reply: Reply) -> None:
         """Handle a message with another epoch's tag (MSG-1): refuse an older one, and fetch the newer epoch before

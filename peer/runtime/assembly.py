@@ -21,7 +21,7 @@ from peer.base import logs
 from peer.base.buffers import BufferPool
 from peer.base.machine import API, S3, Fitness, Shared
 from peer.console.lab import Lab
-from peer.errors import AtollError
+from peer.errors import AtollError, Unavailable
 from peer.http.accounting import AllPorts, Requests
 from peer.http.proxies import Proxies
 from peer.http.sharing import Seat, SharedPort
@@ -192,6 +192,8 @@ class Assembly:
     def _on_join(self, message: messages.Join, reply: Reply) -> None:
         """Answer a JOIN message in a task, because an admission takes several calls to other peers. Raises Unavailable
         if this peer is in no ring yet."""
+        if self.keys.founding:  # a peer that joins now could create a bucket without encryption
+            raise Unavailable("this cluster is being founded; try again")
         running = self.running
         admission = partial(
             join.admit, self.replica, self.replica.epoch, self.peers, running.membership, message,
@@ -256,6 +258,7 @@ class Assembly:
             work=self.disk.work,
         )
         self.keys = self.running.keys = objects.keys
+        self.keys.founding = meta.load(self.rows, join.FOUNDER_KEY) is not None
         self.upkeep = Upkeep(
             self.replica, self.rows, objects, pass_every_s=config.upkeep_every_s, day_s=config.lifecycle_day_s
         )  # fmt: skip

@@ -9,7 +9,7 @@ from peer.base import logs
 from peer.base.failures import FAILURES
 from peer.errors import ProtocolError
 from peer.replication.env import Reply
-from peer.replication.messages import FAILED, JOIN, NAMES, decode
+from peer.replication.messages import FAILED, FOUNDING, JOIN, NAMES, decode
 from peer.replication.replica import Replica
 
 log = logging.getLogger("atoll.peer")
@@ -18,7 +18,7 @@ log = logging.getLogger("atoll.peer")
 def answer(replica: Replica, sender: str, message: list[Any], reply: Reply) -> None:
     """Have the replica answer a message. `sender` is "" for a peer without a member id, which may only ask to join. A
     forbidden or malformed message is answered with FAILED."""
-    if not sender and message and message[0] != JOIN:
+    if not sender and message and message[0] not in (JOIN, FOUNDING):
         return reply((FAILED, "AccessDenied", "a peer that is not a member may only ask to join"))
     try:
         record = decode(message)

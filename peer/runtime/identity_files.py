@@ -1,5 +1,5 @@
-"""The files that show which peer a data directory belongs to: DIR/cluster.key, DIR/peer.json and, at the founder,
-DIR/root.json."""
+"""The files that show which peer a data directory belongs to: DIR/cluster.key, DIR/peer.json and, at the founder
+and on the disks of a machine, DIR/root.json."""
 
 from __future__ import annotations
 
@@ -56,13 +56,23 @@ def write_files(directory: DataDir, config: PeerConfig, me: str, epoch: Epoch) -
     """Write the member id `me` and the options for a restart to DIR/peer.json. With `--found`, if DIR/root.json is
     missing, also write the root key there, and print it with its secret to standard output."""
     if directory.read_json(ROOT_FILE) is None and config.found:
-        keys = {"access_key": epoch.root_access_key, "secret_key": epoch.root_secret_key}
-        directory.write_json(ROOT_FILE, keys)
+        write_root_key(directory, epoch)
         print(
             f"founded cluster {epoch.cluster_id}\n  access key  {epoch.root_access_key}\n"
             f"  secret key  {epoch.root_secret_key}\n  kept in     {directory.path / ROOT_FILE}",
             flush=True,
         )
-    # Last, because peer.json shows that a founding is complete.
+    write_options(directory, config, me)
+
+
+def write_root_key(directory: DataDir, epoch: Epoch) -> None:
+    """Write DIR/root.json."""
+    directory.write_json(
+        ROOT_FILE, {"access_key": epoch.root_access_key, "secret_key": epoch.root_secret_key}
+    )
+
+
+def write_options(directory: DataDir, config: PeerConfig, me: str) -> None:
+    """Write DIR/peer.json. It comes last, because it shows that the peer has entered a ring."""
     own = advertise.own_address_entry(config, directory.read_json(PEER_FILE))
     directory.write_json(PEER_FILE, config.to_json() | {"id": me} | own)

@@ -1,6 +1,7 @@
 """How a peer enters a ring: it founds a new one, or a member admits it.
 
-A founder makes the first epoch, with itself as the only member. A joining peer asks any seed. The seed proposes an epoch
+A founder makes the first epoch, with itself as the only member (for machines see `peer.machine.entering`). A
+joining peer asks any seed. The seed proposes an epoch
 with the new member, and answers with the decided one. That is a joint epoch if partitions have to move: the new peer is
 a member already, and copies its share from the others.
 """
@@ -22,13 +23,13 @@ from peer.base.addresses import address_text
 from peer.errors import AtollError, Conflict, Full, Invalid, NotFound, Refused, StartupError, Unavailable
 from peer.membership.service import Membership
 from peer.replication.agreement.levels import READS
-from peer.replication.agreement.removal import take_place
+from peer.replication.agreement.removal import admit_all
 from peer.replication.env import Reply
 from peer.replication.messages import EPOCH_GET, FAILED, JOIN, OK, Join
 from peer.replication.replica import Replica
 from peer.rpc.peers import Peers
 from peer.runtime.settings import PeerConfig
-from ring.changes import joined
+from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.members import LEAVING, Member
 from ring.placement import place
@@ -44,8 +45,12 @@ JOIN_CALL_S = 15.0
 SEED_CALL_S = 2.0
 ASKED_MOST = 64
 CHANCE = random.Random()
-_LATER = ("ServiceUnavailable", "OutcomeUnknown", "ChangeUnderWay")
+UNDER_WAY = "ChangeUnderWay"
+_LATER = ("ServiceUnavailable", "OutcomeUnknown", UNDER_WAY)
 """Errors after which a joining peer asks again. It may have been admitted already, and another seed may know it by then."""
+
+FOUNDER_KEY = b"founder"
+"""A row of `meta` that is there until a peer of the first epoch has seen encryption for new buckets turned on."""
 
 NAMED_MOST = 20
 _OTHER_RING = ("WrongRing", "WrongPartitionPower")
@@ -72,13 +77,15 @@ def record_of(
     )  # fmt: skip
 
 
-def founding_epoch(config: PeerConfig, member: Member) -> Epoch:
-    """The first epoch of a new cluster, with a random cluster id and the founder as the only member. The root access
-    key is that of the options, or else a random one."""
+def founding_epoch(config: PeerConfig, member: Member, *more: Member, grows: bool = False) -> Epoch:
+    """The first epoch of a new cluster, with a random cluster id. The root access key is that of the options, or else a
+    random one. With `grows`, it has no more replicas than members, and gets the others as members join."""
+    members = (member, *more)
+    replicas = min(config.replicas, len(members)) if grows else config.replicas
     return Epoch(
-        generation=0, number=1, kind="final", cluster_id=secrets.token_hex(16), members=(member,),
-        replicas=config.replicas, partition_power=config.partition_power, format_level=READS,
-        chunk_bytes=config.chunk_bytes, table=place(None, [member], config.replicas, config.partition_power),
+        generation=0, number=1, kind="final", cluster_id=secrets.token_hex(16), members=members,
+        replicas=replicas, wanted_replicas=config.replicas if grows else 0, partition_power=config.partition_power,
+        format_level=READS, chunk_bytes=config.chunk_bytes, table=place(None, members, replicas, config.partition_power),
         previous=None, root_access_key=config.root_access_key or "AK" + secrets.token_hex(9).upper(),
         root_secret_key=config.root_secret_key or secrets.token_hex(20),
     )  # fmt: skip
@@ -107,7 +114,8 @@ async def enter(config: PeerConfig, member: Member, replica: Replica, peers: Pee
 async def join(
     config: PeerConfig, member: Member, peers: Peers, former: str = "", chance: random.Random = CHANCE
 ) -> Epoch:
-    """Ask the seeds in turn until one admits this peer, for half a minute at most. Return the epoch with the new member.
+    """Ask the seeds in turn until one admits this peer, for half a minute at most; while a change of the ring is under
+    way, without a limit. Return the epoch with the new member.
 
     If `former` is given, this peer was that member, and takes its place. Otherwise it takes the place of the dead member
     in `config.replace`, if there is one. Raises Invalid if the only seed is this peer, StartupError if a seed refuses
@@ -122,15 +130,21 @@ async def join(
     loop = asyncio.get_running_loop()
     until_s = loop.time() + JOIN_FOR_S
     reasons: dict[str, str] = {}
-    instead = (former or config.replace, bool(former))
+    message = request([Arrival(member, former or config.replace, bool(former))])
     while True:
         for host, port in seeds:
             left_s = until_s - loop.time()
             if left_s <= JOIN_PAUSE_S:  # too short for an answer: keep the seed's last error
                 break
-            epoch = await _ask(peers, host, port, member, instead, min(left_s, JOIN_CALL_S), reasons)
-            if epoch is not None:
-                return epoch
+            answer = await ask(peers, host, port, message, min(left_s, JOIN_CALL_S))
+            if isinstance(answer, Epoch):
+                return answer
+            seed = address_text(host, port)
+            if reasons.get(seed) != str(answer):  # log each error once, not with every attempt
+                log.warning("cannot join through %s yet: %s", seed, answer)
+            reasons[seed] = str(answer)
+            if answer.code == UNDER_WAY:
+                until_s = loop.time() + JOIN_FOR_S
         chance.shuffle(seeds)  # otherwise a seed behind silent ones might never be asked
         if loop.time() >= until_s:
             summary = "; ".join(f"{seed}: {why}" for seed, why in reasons.items())
@@ -140,33 +154,40 @@ async def join(
         await asyncio.sleep(JOIN_PAUSE_S)
 
 
-async def _ask(
-    peers: Peers, host: str, port: int, member: Member, instead: tuple[str, bool], within_s: float, reasons: dict[str, str]
-) -> Epoch | None:  # fmt: skip
-    """Ask one seed. Return the epoch in which it admits this peer; None if it does not yet, and store the reason in
-    `reasons` under the seed's address.
+def request(arrivals: Sequence[Arrival]) -> tuple[Any, ...]:
+    """The JOIN message for these members; `Arrival.instead` may be a name. Version 0.8.0 reads only that for one."""
+    first, *others = arrivals
+    more = [[_pack_member(one.member), one.instead] for one in others]
+    return (
+        JOIN,
+        0,
+        JOIN_LEVEL,
+        _pack_member(first.member),
+        first.instead,
+        first.same,
+        *([more] if more else []),
+    )
 
-    `instead` is the member to replace ("" for none), and whether this peer was that member. Raises StartupError if the
-    seed refuses this peer, unless it is only busy or answers with one of _LATER.
-    """
+
+async def ask(
+    peers: Peers, host: str, port: int, message: tuple[Any, ...], within_s: float
+) -> Epoch | AtollError:
+    """Send one seed a `request`. Return the epoch in which it admits the members, or why it does not yet. Raises
+    StartupError if it refuses them, unless it is only busy or answers with one of _LATER."""
     seed = address_text(host, port)
     try:
-        message = (JOIN, 0, JOIN_LEVEL, _pack_member(member), *instead)
         reply = await peers.call_address(host, port, message, within_s)
     except (AtollError, OSError) as error:
         if isinstance(error, Refused) and error.code != "Busy":
             raise StartupError(f"{seed} refused this peer: {error}") from error
-        if reasons.get(seed) != str(error):  # log each error once, not with every attempt
-            log.warning("cannot join through %s: %s", seed, error)
-        reasons[seed] = str(error)
-        return None
+        return Unavailable(str(error))
     if reply[0] == OK:
         return Epoch.decode(reply[1])
-    if reply[0] == FAILED and reply[1] not in _LATER:
+    if reply[0] != FAILED:
+        return Unavailable(f"status {reply[0]}")
+    if reply[1] not in _LATER:
         raise StartupError(f"{seed} refused this peer: {reply[2]}")
-    reasons[seed] = str(reply[2]) if reply[0] == FAILED else f"status {reply[0]}"
-    log.warning("not admitted by %s yet: %s", seed, reasons[seed])
-    return None
+    return Unavailable(str(reply[2]), code=reply[1])
 
 
 async def check_seeds(config: PeerConfig, cluster_id: str, peers: Peers) -> None:
@@ -250,14 +271,14 @@ async def admit(
     replica: Replica, ring: Epoch, peers: Peers, gossip: Membership | None, message: Join, reply: Reply,
     forgot: Callable[[str], None] = lambda member: None,
 ) -> None:  # fmt: skip
-    """Change the ring to admit a peer that knows the cluster key, in the place of a dead member if the message names
-    one. `reply` gets (OK, the encoded epoch) or (FAILED, code, text).
+    """Change the ring to admit peers that know the cluster key, in the places of the dead members that the message
+    names. `reply` gets (OK, the encoded epoch) or (FAILED, code, text).
 
     `ring` is the epoch that was in force when the message arrived, because the peer's hello was checked against its
     format level. If the peer says that it was a member of `ring` and comes back under a new id, `forgot` is called with
     its former id, even if it is then refused.
     """
-    member, replaces, again = message.member, message.replaces, message.again
+    replaces, again = message.replaces, message.again
 
     async def decide(change: Callable[[Epoch], Epoch]) -> Epoch:
         """Change the ring by `change`, and return the decided epoch. Raises Unavailable if the format level is no
@@ -271,13 +292,13 @@ async def admit(
             )
         if again and ring.member(replaces) is not None:
             forgot(replaces)
-        if not replaces or (ring.member(member.id) is not None and not again):
-            epoch = await decide(lambda base: joined(base, member))
-        else:
-            if not again:
-                replaces = _find(ring, replaces).id
-            await _refuse_living(replaces, again, replica, peers, gossip)
-            epoch = await take_place(decide, ring, replaces, member, same=again)
+        asked = [Arrival(message.member, replaces, again), *(Arrival(*one) for one in message.more)]
+        arrivals = [_resolved(ring, one) for one in asked]
+        for one in arrivals:
+            if one.instead:
+                await _refuse_living(one.instead, one.same, replica, peers, gossip)
+        may_rise = ring.wanted_replicas > ring.replicas
+        epoch = await admit_all(decide, ring, arrivals, await replica.copy_bytes() if may_rise else 0)
         reply((OK, epoch.encode()))
     except (AtollError, ValueError) as error:  # ValueError: no ring can be made with this member
         code = error.code if isinstance(error, AtollError) else "InvalidRequest"
@@ -290,6 +311,13 @@ def _of_level(base: Epoch, level: int) -> Epoch:
     if base.format_level != level:
         raise Unavailable("the ring's format level has risen meanwhile; ask again")
     return base
+
+
+def _resolved(ring: Epoch, asked: Arrival) -> Arrival:
+    """`asked` with the id of the member that it replaces; with none if a former request has been granted."""
+    if asked.same or not asked.instead:
+        return asked
+    return asked._replace(instead="" if ring.member(asked.member.id) else _find(ring, asked.instead).id)
 
 
 def _find(ring: Epoch, name: str) -> Member:

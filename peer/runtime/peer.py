@@ -204,6 +204,8 @@ class Peer:
                     self._parts.healing.workers.add(worker)
             self._parts.env.spawn(self._parts.widened.look(), "widened denies")
             self._parts.healing.workers.add(self._parts.accounts.counting)
+            if self._parts.keys.founding:
+                self._parts.env.spawn(self._turn_on_encryption(), "encryption")
             if name := self._config.first_user:
                 first = make_first(
                     self._parts.env, self._parts.accounts.users, name, self._config.first_user_password
@@ -211,6 +213,19 @@ class Peer:
                 self._parts.env.spawn(first, "first user")
         except Amnesia as error:
             self._end(error)
+
+    async def _turn_on_encryption(self) -> None:
+        """Complete a founding by machines with master keys. Any of their peers may do it; each tries until it is done."""
+        parts = self._parts
+        while parts.keys.founding:
+            try:
+                if await parts.keys.policy() is None:
+                    await parts.keys.set_up()
+                await durable(parts.env, partial(parts.rows.commit, [meta.remove(join.FOUNDER_KEY)]))
+                parts.keys.founding = False
+            except AtollError as error:
+                log.info("encryption for new buckets is not turned on yet, trying again: %s", error)
+                await asyncio.sleep(SAFE_EVERY_S)
 
     async def _watch_address(self) -> None:
         """When another address has to be advertised (`advertise`), end this peer, so that it starts again with that

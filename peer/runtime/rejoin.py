@@ -46,7 +46,7 @@ from ring.epoch import Epoch
 log = logging.getLogger("atoll.peer")
 
 MEMBER_KEY = b"member"
-_MERGED = b"merged"
+MERGED_KEY = b"merged"
 NO_MAJORITY = (
     "this peer goes on asking. Start the peers that are down. If so many have lost their databases or disks that the rest"
     " has no majority, only an operator can decide to go on without them: `atoll recover epoch`"
@@ -208,7 +208,7 @@ async def _exchange(directory: DataDir, back: Return, epoch: Epoch) -> None:
     shutil.rmtree(fresh, ignore_errors=True)
     fresh.mkdir(mode=0o700)
     generation = epoch.generation.to_bytes(8, "big")
-    writes = [meta.write(MEMBER_KEY, back.id.encode()), meta.write(_MERGED, generation)]
+    writes = [meta.write(MEMBER_KEY, back.id.encode()), meta.write(MERGED_KEY, generation)]
     await write_ring(fresh / place.name, epoch, writes)
     _put_aside(place, directory.lost_path)
     for file in sorted(fresh.iterdir(), reverse=True):  # write-ahead logs before their database

@@ -80,6 +80,12 @@ def store(
     rows.commit(writes, done, levels.needs(epoch.format_level).database)
 
 
+def stored_in(rows: RowStore) -> Epoch | None:
+    """The current epoch of a database; None if it has none."""
+    stored = meta.load(rows, _CURRENT)
+    return Epoch.decode(stored) if stored else None
+
+
 def incompatibility(current: Epoch | None, epoch: Epoch) -> Refused | None:
     """The error if `epoch` has another cluster, partition power or chunk size than `current`, or a format level that
     this software cannot read (EPOCH-5); else None. The numbers of the epochs are not compared."""

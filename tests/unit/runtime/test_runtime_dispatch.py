@@ -56,6 +56,7 @@ VALID: dict[int, list[Any]] = {
     m.EPOCH_DECIDED: [0, EPOCH],
     m.EPOCH_GET: [0],
     m.JOIN: [0, 1, FIELDS, "", False],
+    m.FOUNDING: [0, 7, EPOCH],
     m.MERGED: [1, [ID]],
     m.BOOTS: [0, [[ID, 1, 2, 3]], 0, [[1, 3]]],
     m.ADD_REF: [1, NAME, ATTEMPT, KEY],

@@ -1,0 +1,203 @@
+"""Makes members of a machine's new disks, all in one epoch: they found a cluster (`founding`), or join one."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hmac
+import logging
+import os
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from peer.errors import ProtocolError, StartupError
+from peer.machine.founding import Candidate, Entry, Founding
+from peer.machine.newcomer import Newcomer
+from peer.machine.settings import MachineConfig
+from peer.machine.whereabouts import Whereabouts, first_port
+from peer.replication import messages
+from peer.replication.env import Reply
+from peer.rpc.hello import WIRE_LEVEL, Hello
+from peer.rpc.listener import Listener
+from peer.rpc.peers import Peers
+from peer.runtime import join, masterkeys, preflight, tls_options
+from peer.runtime.cluster_file import known_cluster
+from peer.runtime.realenv import LoopEnv
+from peer.runtime.settings import PeerConfig
+from peer.storage.datadir import KEY_FILE, ROOT_FILE, read_cluster_key
+from ring.changes import Arrival
+from ring.epoch import Epoch
+from ring.members import Member
+
+log = logging.getLogger("atoll.machine")
+
+ASK_S = 5.0
+JOIN_PAUSE_S = 0.5
+
+
+async def enter(
+    machine: MachineConfig, where: Whereabouts, new: Sequence[PeerConfig], held: Sequence[PeerConfig],
+    may_found: bool, say: Callable[[str], None],
+) -> None:  # fmt: skip
+    """Found a cluster with the disks `new`, or have them admitted to one. Waits without a limit, and tells `say` for
+    what. `held` are the machine's members, whose peers run. It may be repeated after a crash at any point.
+
+    On return at least one of `new` holds a member, which `run_peer` starts. Others may be left for another call: those
+    that were added after a founding was agreed, and all but one if the cluster runs version 0.8.0 or older.
+    """
+    for config in new:
+        preflight.refuse_options(config)
+        tls_options.check(config)
+        masterkeys.check(config)
+    key = _cluster_key(machine, new, held)
+    env = LoopEnv(asyncio.get_running_loop())
+    async with contextlib.AsyncExitStack() as stack:
+        disks = [stack.enter_context(contextlib.closing(Newcomer(env, config))) for config in new]
+        stack.push_async_callback(env.close)
+        await asyncio.gather(*(disk.keep_id() for disk in disks))
+        masters = masterkeys.masters_of(new[0]).fingerprints
+        accepted = next((disk.accepted for disk in disks if disk.accepted), None)
+        epoch = next((disk.epoch for disk in disks if disk.epoch), None)
+        if epoch is None and (machine.join or held):
+            me = Candidate(
+                members=tuple(disk.member for disk in disks), terms=_terms(new[0], key, masters), accepted=accepted,
+                entries=tuple(dict.fromkeys((*((one.advertised_host, one.peer_port) for one in held), *machine.join))),
+                may_found=may_found and not held, keep=partial(_accept, disks),
+                first_epoch=lambda members: join.founding_epoch(new[0], *members, grows=True),
+            )  # fmt: skip
+            epoch = await _search(env, machine, me, key, disks, held, say)
+        elif epoch is None:
+            epoch = _alone(disks, may_found)
+        await _install(disks, key, epoch, encrypts=bool(masters))
+
+
+def _cluster_key(machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig]) -> bytes:
+    """The key of the members, or of `--cluster-key-file`, or in a new directory; a random one for a machine alone."""
+    file = new[0].cluster_key_file
+    for path in (*(one.data / KEY_FILE for one in held), file, *(one.data / KEY_FILE for one in new)):
+        if path is not None and (key := read_cluster_key(path)) is not None:
+            return key
+        if path is not None and path == file:
+            raise StartupError(
+                f"{file} does not exist; copy DIR/{KEY_FILE} of a running machine there. For a new cluster, make one"
+                " with `openssl rand -hex 32`, and give it to all machines"
+            )
+    if machine.join or held:
+        raise StartupError(
+            f"--join needs the cluster's key: give --cluster-key-file FILE with a copy of DIR/{KEY_FILE} of a running"
+            " machine. For a new cluster, make one with `openssl rand -hex 32`, and give it to all machines"
+        )
+    return os.urandom(32)
+
+
+def _terms(config: PeerConfig, key: bytes, masters: Sequence[bytes]) -> dict[str, str]:
+    """The options that only a founding uses. These values are logged, so secrets are given by a keyed fingerprint."""
+
+    def fingerprint(secret: bytes) -> str:
+        return f"fingerprint {hmac.digest(key, secret, 'sha256')[:4].hex()}" if secret else "not given"
+
+    return {
+        "--replicas": str(config.replicas),
+        "--partition-power": str(config.partition_power),
+        "--chunk-size": str(config.chunk_bytes),
+        "the root access key": config.root_access_key or "not given",
+        "the root secret key": fingerprint(config.root_secret_key.encode()),
+        "the master key": fingerprint(b"".join(masters[:1])),
+    }
+
+
+def _alone(disks: Sequence[Newcomer], may_found: bool) -> Epoch:
+    """The first epoch of a machine without a list."""
+    for disk in disks:
+        if disk.accepted is not None:
+            raise StartupError(
+                f"{disk.config.data} has agreed to found cluster {disk.accepted.cluster_id} with other machines; give"
+                " the same --join as then, or empty the directory"
+            )
+    if not may_found:
+        raise StartupError(
+            "this machine has been a member of a cluster, so it founds no other; mount its disks, or name the other"
+            " machines with --join"
+        )
+    return join.founding_epoch(disks[0].config, *(disk.member for disk in disks), grows=True)
+
+
+async def _accept(disks: Sequence[Newcomer], epoch: Epoch) -> None:
+    await asyncio.gather(*(disk.accept(epoch) for disk in disks))
+
+
+async def _search(
+    env: LoopEnv, machine: MachineConfig, me: Candidate, key: bytes, disks: Sequence[Newcomer],
+    held: Sequence[PeerConfig], say: Callable[[str], None],
+) -> Epoch:  # fmt: skip
+    """An epoch that has some of the disks as members."""
+    hello = Hello(known_cluster(held[0].data).cluster_id if held else "", "", 0, WIRE_LEVEL, 0)
+
+    def answer(sender: str, message: list[Any], reply: Reply) -> None:
+        try:
+            record = messages.decode(message)
+        except ProtocolError as error:
+            return reply((messages.FAILED, error.code, str(error)))
+        if isinstance(record, messages.Founding):
+            return founding.on_message(record, reply)
+        return reply((messages.FAILED, "ServiceUnavailable", "this machine has not entered a cluster yet"))
+
+    peers = Peers(lambda: hello, key, answer, lambda _: None)
+    listener = Listener(lambda: hello, key, {"calls": peers})
+    founding = Founding(env, lambda entry, message: peers.call_address(*entry, message, ASK_S), me, say)
+    try:
+        if not held:
+            await listener.start(disks[0].config.host, first_port(machine))
+        while True:
+            cluster = await founding.cluster()
+            if cluster.epoch is not None and any(cluster.epoch.member(one.id) for one in me.members):
+                return cluster.epoch
+            request = join.request(_arrivals(disks, cluster.epoch, alone=not held))
+            problems: dict[Entry, str] = {}
+            for seed in cluster.seeds:
+                admitted = await join.ask(peers, *seed, request, join.JOIN_CALL_S)
+                if isinstance(admitted, Epoch):
+                    return admitted
+                problems[seed] = f"it does not admit this machine's disks yet ({admitted})"
+                if admitted.code == join.UNDER_WAY:
+                    break
+            founding.wait_for(problems)
+            await env.sleep(JOIN_PAUSE_S)
+    finally:
+        await listener.close()
+        await peers.close()
+
+
+def _arrivals(disks: Sequence[Newcomer], ring: Epoch | None, *, alone: bool) -> list[Arrival]:
+    """What to ask for. `ring` is None if the seeds admit only one at a time. `alone`: the machine has no member left."""
+    if ring is None:
+        return [Arrival(disks[0].member, disks[0].config.replace)]
+    lost = [one for one in ring.members if alone and all(one.id != disk.config.replace for disk in disks)]
+    arrivals = []
+    for disk in disks:
+        before = next((one for one in lost if _succeeds(disk.member, one)), None)
+        lost = [one for one in lost if one is not before]
+        arrivals.append(Arrival(disk.member, disk.config.replace or (before.id if before else "")))
+    return arrivals
+
+
+def _succeeds(new: Member, old: Member) -> bool:
+    """Whether a machine that has lost all its disks, and so all record of them, had `old` where it now has `new`."""
+    there = (new.host, new.peer_port) == (old.host, old.peer_port) or (new.name, new.zone) == (
+        old.name,
+        old.zone,
+    )
+    return there and 10 * new.weight >= 9 * old.weight
+
+
+async def _install(disks: Sequence[Newcomer], key: bytes, epoch: Epoch, *, encrypts: bool) -> None:
+    """Install the epoch on the disks that are its members."""
+    members = [disk for disk in disks if epoch.member(disk.member.id) or disk.epoch is not None]
+    founded = epoch.order == (0, 1)
+    for disk in members:
+        await disk.install(key, disk.epoch or epoch, encrypts=encrypts and founded)
+    log.info(
+        "%s cluster %s with %s; the root key is in %s", "founded" if founded else "joined", epoch.cluster_id,
+        ", ".join(str(disk.config.data) for disk in members), members[0].config.data / ROOT_FILE,
+    )  # fmt: skip
