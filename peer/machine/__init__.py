@@ -2,6 +2,11 @@
 
 settings     the machine's options
 whereabouts  which entry of `--join` this machine is, and its addresses
+mounts       where a path lies: mount point, file system, disk
+roster       what a machine remembers of its disks
+looking      reads what one path holds
+naming       the names, ports and options of the machine's peers
+disks        decides what becomes of each path, and readies it
 entering     makes members of new disks, in one epoch
 founding     the protocol by which machines find their cluster, or agree to found it
 newcomer     the directory of a disk that is not a member yet

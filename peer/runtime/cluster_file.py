@@ -17,6 +17,7 @@ from peer.errors import StartupError
 from peer.membership.addressbook import AddressBook
 from peer.storage.datadir import CLUSTER_FILE, DataDir, read_json
 from ring.epoch import Epoch
+from ring.members import ACTIVE, LEAVING
 
 log = logging.getLogger("atoll.peer")
 
@@ -37,6 +38,12 @@ class Known:
     zone: str = ""
     weight: int = 0
     book: Any = None
+    replicas: int = 0
+    zones: int = 0
+    leaving: bool = False
+    """An operator has asked this peer to leave."""
+    left: bool = False
+    """It has done so, and `atoll serve` does not start it again."""
 
 
 def known_cluster(data: Path) -> Known:
@@ -48,7 +55,9 @@ def known_cluster(data: Path) -> Known:
     try:
         seeds = tuple((str(host), int(port)) for host, port in kept["peers"])
         zone, weight = str(kept.get("zone", "")), int(kept.get("weight", 0))
-        return Known(str(kept["id"]), seeds, zone, weight, kept.get("book"))
+        ring = int(kept.get("replicas", 0)), int(kept.get("zones", 0))
+        leave = bool(kept.get("leaving")), bool(kept.get("left"))
+        return Known(str(kept["id"]), seeds, zone, weight, kept.get("book"), *ring, *leave)
     except (AttributeError, TypeError, KeyError, ValueError):
         raise StartupError(
             f"{data / CLUSTER_FILE} is damaged: remove it, and name a peer with --join"
@@ -96,12 +105,23 @@ def note_cluster(
     book.ring(joined_at(epoch, me))
     own = epoch.member(me)
     if own is not None:
-        zone, weight = own.zone, own.weight
+        zone, weight, leaving = own.zone, own.weight, own.state == LEAVING
     else:
-        zone, weight = "", 0
+        zone, weight, leaving = "", 0, False
         with contextlib.suppress(StartupError):  # a damaged file is replaced
             before = known_cluster(directory.path)
-            zone, weight = before.zone, before.weight
+            zone, weight, leaving = before.zone, before.weight, before.leaving
     peers = list(dict.fromkeys((*book.seeds, *book.places())))[:SEEDS_KEPT]
     content = {"id": epoch.cluster_id, "peers": peers, "zone": zone, "weight": weight, "book": book.kept()}
-    directory.write_json(CLUSTER_FILE, content)
+    zones = {one.zone for one in epoch.members if one.state == ACTIVE}
+    left = leaving and own is None and epoch.kind == "final"
+    more = {"replicas": epoch.replicas, "zones": len(zones), "leaving": leaving, "left": left}
+    directory.write_json(CLUSTER_FILE, content | more)
+
+
+def note_left(directory: DataDir) -> None:
+    """Note in DIR/cluster.json that this peer has left the ring as an operator wished. A failure is only logged."""
+    try:
+        directory.write_json(CLUSTER_FILE, {**(directory.read_json(CLUSTER_FILE) or {}), "left": True})
+    except (OSError, StartupError, TypeError) as error:
+        log.warning("cannot note the removal in %s: %s", directory.path, error)

@@ -12,7 +12,7 @@ import logging
 import os
 import resource
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -34,11 +34,18 @@ ROOT_FILE = "root.json"
 CLUSTER_FILE = "cluster.json"
 RETURN_FILE = "return.json"
 CA_FILE = "ca.pem"
+MACHINE_FILE = "machine.json"
+FAILED_FILE = "failed"
+USE_FILE = "use-this-disk"
 
 _OURS = {
     PID_FILE, PEER_FILE, KEY_FILE, ROOT_FILE, CLUSTER_FILE, RETURN_FILE, CA_FILE, "rows", "segments", "ballast",
+    MACHINE_FILE,
 }  # fmt: skip
-_HARMLESS = {"lost+found"}
+HARMLESS = {"lost+found", USE_FILE}
+"""What an empty directory may hold."""
+DISK_ERRNOS = (errno.EIO, errno.ENXIO, errno.ENODEV, errno.EUCLEAN, errno.EBADMSG, errno.ESTALE)
+"""Errors of a failing disk, or of a damaged file system."""
 _REMEDIES = {
     errno.ENOSPC: "free some space there, or give another --data",
     errno.EDQUOT: "free some of this user's space there, or give another --data",
@@ -103,10 +110,13 @@ class DataDir:
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
             lock = _lock(path)
         except OSError as error:
-            raise _unusable(path, error) from error
+            raise unusable(path, error) from error
         try:
             concerns = _check(path)
-            os.fchmod(lock, 0o700)
+            with suppress(
+                PermissionError
+            ):  # a volume of Kubernetes is root's; what lies in it is private anyway
+                os.fchmod(lock, 0o700)
             for name in ("rows", "segments"):
                 (path / name).mkdir(mode=0o700, exist_ok=True)
             os.fsync(lock)
@@ -117,7 +127,7 @@ class DataDir:
             return directory
         except OSError as error:
             os.close(lock)
-            raise _unusable(path, error) from error
+            raise unusable(path, error) from error
         except BaseException:
             os.close(lock)
             raise
@@ -149,7 +159,7 @@ class DataDir:
             _check_disk(above, True, concerns)
             return concerns
         except OSError as error:
-            raise _unusable(path, error) from error
+            raise unusable(path, error) from error
 
     @staticmethod
     def refuse_used(path: Path) -> None:
@@ -285,7 +295,7 @@ def _check(path: Path) -> list[Concern]:
     concerns: list[Concern] = []
     names = {entry.name for entry in path.iterdir()}
     new = not names & _OURS
-    if new and names - _HARMLESS:
+    if new and names - HARMLESS:
         some = ", ".join(sorted(names)[:3])
         raise StartupError(
             f"{path} holds files that do not belong to a peer ({some}); give an empty directory as --data"
@@ -352,7 +362,7 @@ def _check_open_files() -> None:
         )
 
 
-def _unusable(path: Path, error: OSError) -> StartupError:
+def unusable(path: Path, error: OSError) -> StartupError:
     """The error, with a remedy, for a directory that cannot be used."""
     remedy = _REMEDIES.get(error.errno or 0, "give a directory on a local disk as --data")
     return StartupError(f"{path} cannot be used as a data directory: {error.strerror or error}; {remedy}")

@@ -1,0 +1,161 @@
+"""Reads what one path of a machine holds. A disk may hang, so each look runs in a process of its own."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from peer.base.system import exists, is_dir
+from peer.errors import StartupError
+from peer.machine.mounts import Place, Stamp, is_alone, place_of
+from peer.machine.roster import Record, read_record
+from peer.machine.settings import MachineConfig
+from peer.runtime.cluster_file import Known, known_cluster
+from peer.runtime.settings import damaged_message, remembered
+from peer.storage import datadir
+from peer.storage.datadir import DataDir, read_cluster_key, read_json
+
+_UNKNOWN = Known("", ())
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Seen:
+    """What a look has found at a path."""
+
+    place: Place | None = None
+    """None if even that could not be read."""
+    exists: bool = True
+    refusal: str = ""
+    """Why the operator cannot have meant this directory, with the remedy."""
+    damage: str = ""
+    """Why it cannot be used, if the cause may lie in the disk."""
+    in_use: str = ""
+    record: Record | None = None
+    approved: bool = False
+    """The operator has created DIR/use-this-disk."""
+
+    member: str = ""
+    options: Mapping[str, Any] = field(default_factory=dict)
+    known: Known = _UNKNOWN
+    key_digest: bytes = b""
+    marked: bool = False
+    """DIR/failed says that its peer has met an I/O error since the disk was mounted."""
+    lost_rows: str = ""
+    """The target of the link DIR/rows, if that is missing."""
+
+    alone: bool = False
+    """Its file system holds nothing else. Not looked at for a member."""
+    rows: Place | None = None
+    """Where its rows lie, or would lie, if not in the directory."""
+
+
+def look(path: Path, machine: MachineConfig) -> Seen:
+    """Changes nothing and raises nothing: what goes wrong is in the result."""
+    seen = Seen()
+    try:
+        seen = Seen(place=place_of(path), exists=exists(path))
+        if seen.exists and not is_dir(path):
+            return replace(
+                seen, refusal=f"{path} is a file; give a directory, such as the mount point of a disk"
+            )
+        if seen.exists:
+            os.listdir(path)  # so that a lack of rights is not taken for damage
+            record = read_record(path / datadir.MACHINE_FILE)
+            seen = replace(seen, record=record, approved=exists(path / datadir.USE_FILE), in_use=_user(path))
+        if seen.exists and exists(path / datadir.PEER_FILE):
+            seen = _with_member(seen, path)
+            DataDir.examine(path)
+            return replace(seen, refusal=_other_key(seen, path, machine))
+        return _with_room(seen, path, machine)
+    except PermissionError as error:
+        remedy = f"run as the user it belongs to, or `chown -R {os.getuid()} {path}`"
+        return replace(seen, refusal=f"{error.filename or path} cannot be read: {error.strerror}; {remedy}")
+    except OSError as error:
+        return replace(seen, damage=f"{path} cannot be read: {error.strerror or error}")
+    except StartupError as error:
+        return replace(seen, damage=str(error))
+
+
+def _user(path: Path) -> str:
+    """The message about a peer that runs there; "" if none does."""
+    try:
+        if exists(path / datadir.PID_FILE):  # otherwise the trial of the lock could disturb a start
+            DataDir.refuse_used(path)
+    except StartupError as error:
+        return str(error)
+    return ""
+
+
+def _with_member(seen: Seen, path: Path) -> Seen:
+    (path / datadir.PEER_FILE).open("rb").close()
+    options, member = remembered(path), (read_json(path / datadir.PEER_FILE) or {}).get("id")
+    if not isinstance(member, str) or not member:
+        raise StartupError(damaged_message(path / datadir.PEER_FILE))
+    try:
+        known = known_cluster(path)
+    except StartupError:  # the peer writes it anew
+        known = _UNKNOWN
+    rows = path / "rows"
+    return replace(
+        seen, member=member, options=options, known=replace(known, book=None),
+        key_digest=_digest(path / datadir.KEY_FILE), marked=_is_marked(seen, path),
+        lost_rows=os.readlink(rows) if rows.is_symlink() and not exists(rows) else "",
+        rows=place_of(rows) if rows.is_symlink() else None,
+    )  # fmt: skip
+
+
+def _digest(key_file: Path) -> bytes:
+    key = read_cluster_key(key_file)
+    return hashlib.sha256(key).digest() if key else b""
+
+
+def _other_key(seen: Seen, path: Path, machine: MachineConfig) -> str:
+    file = machine.given.get("cluster_key_file")
+    try:
+        given = _digest(file) if file else b""
+    except StartupError as error:
+        return str(error)
+    if given and seen.key_digest and given != seen.key_digest:
+        return f"{path} belongs to another cluster than the key in {file}; leave it out, or give its cluster's key"
+    return ""
+
+
+def _is_marked(seen: Seen, path: Path) -> bool:
+    assert seen.place is not None
+    try:
+        return not seen.place.stamp.follows(
+            msgspec.json.decode((path / datadir.FAILED_FILE).read_bytes(), type=Stamp)
+        )
+    except FileNotFoundError:
+        return False
+    except (msgspec.DecodeError, UnicodeDecodeError):  # the failing disk took only the name
+        return True
+
+
+def _with_room(seen: Seen, path: Path, machine: MachineConfig) -> Seen:
+    """`seen`, with what matters about a directory that holds no member."""
+    place = seen.place
+    assert place is not None
+    seen = replace(seen, alone=is_alone(place), rows=place_of(machine.rows) if machine.rows else None)
+    if not seen.exists and path.is_symlink():
+        return replace(
+            seen, refusal=f"{path} is a link to {place.real}, which does not exist; mount or create it"
+        )
+    if seen.exists and exists(path / datadir.CLUSTER_FILE) and not (seen.record and seen.record.claim):
+        remedy = f"start it once with `atoll peer --data {path}` and the options of its first start"
+        return replace(seen, damage=f"a peer has run in {path}, but {datadir.PEER_FILE} is missing; {remedy}")
+    try:
+        DataDir.examine(path)
+        if machine.rows is not None and not is_dir(machine.rows) and (machine.join or exists(machine.rows)):
+            raise StartupError(f"--rows {machine.rows} is no directory; mount its disk, or create it")
+    except StartupError as error:
+        if isinstance(error.__cause__, OSError) and error.__cause__.errno in datadir.DISK_ERRNOS:
+            raise
+        return replace(seen, refusal=str(error))
+    return seen

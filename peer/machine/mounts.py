@@ -1,0 +1,149 @@
+"""Where a path lies: its mount point, file system and disk, from /proc/self/mountinfo and sysfs."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import re
+from pathlib import Path
+from typing import NamedTuple
+
+from peer.base.system import exists
+from peer.storage.datadir import HARMLESS
+
+EMPTY_INODES = 64
+EMPTY_BYTES = 64 << 20
+"""The most that a file system without files uses. Bytes count only where inodes are not counted, as on btrfs."""
+_AT_FDCWD, _STATX_MOUNT_IDS, _STX_MNT_ID = -100, 0x1000 | 0x4000, 0x90
+
+
+class Mount(NamedTuple):
+    """A line of mountinfo. `root` is the directory of the file system that appears at `point`."""
+
+    number: int
+    device: str
+    root: Path
+    point: Path
+    kind: str
+    source: str
+
+
+class Stamp(NamedTuple):
+    """Tells one mounting of a file system from the next."""
+
+    boot: str
+    device: str
+    root_mount: int
+    mount: int
+
+    def follows(self, earlier: Stamp) -> bool:
+        """Whether the file system was mounted anew since `earlier`. A restarted container or service gets new numbers
+        for all its mounts, also for `/`, although the kernel has kept the file system and its cache."""
+        if (self.boot, self.device) != (earlier.boot, earlier.device):
+            return True
+        return self.root_mount == earlier.root_mount and self.mount != earlier.mount
+
+
+class Place(NamedTuple):
+    """Where a directory lies, or would lie if it were created."""
+
+    real: Path
+    mount: Path
+    device: str
+    within: Path
+    """The path from the root of its file system, which is the same through every bind mount."""
+    pool: str
+    """Equal for directories that share their free space."""
+    disk: str
+    """Equal for directories that are known to fail together."""
+    total_bytes: int
+    stamp: Stamp
+
+    def holds(self, other: Place) -> bool:
+        """Whether `other` is this directory, or lies in it."""
+        same_system = self.device == other.device
+        return other.real.is_relative_to(self.real) or (
+            same_system and other.within.is_relative_to(self.within)
+        )
+
+
+def place_of(path: Path) -> Place:
+    """Raises OSError."""
+    real = Path(os.path.realpath(path))
+    there = next(one for one in (real, *real.parents) if exists(one))
+    mount = mount_of(real, parse_mounts(Path("/proc/self/mountinfo").read_bytes()))
+    if mount is None:  # in a chroot, the mount of its root is not listed
+        device = there.stat().st_dev
+        mount = Mount(0, f"{os.major(device)}:{os.minor(device)}", Path("/"), Path("/"), "", "")
+    pool = f"zfs {mount.source.partition('/')[0]}" if mount.kind == "zfs" else mount.device
+    space = os.statvfs(there)
+    stamp = Stamp(_boot(), mount.device, mount_id(Path("/")), mount_id(there) or mount.number)
+    within = mount.root / real.relative_to(mount.point)
+    return Place(
+        real, mount.point, mount.device, within, pool, _whole(pool), space.f_blocks * space.f_frsize, stamp
+    )
+
+
+def parse_mounts(text: bytes) -> list[Mount]:
+    """The lines of a mountinfo file, as proc(5) describes them."""
+    mounts = []
+    for line in text.split(b"\n")[:-1]:
+        words = [_unescaped(word) for word in line.split(b" ")]
+        kind, source = words[words.index("-", 6) + 1 :][:2]
+        mounts.append(Mount(int(words[0]), words[2], Path(words[3]), Path(words[4]), kind, source))
+    return mounts
+
+
+def mount_of(real: Path, mounts: list[Mount]) -> Mount | None:
+    """The mount that shows `real`: the deepest, and of several at one point the last."""
+    above = [one for one in reversed(mounts) if real.is_relative_to(one.point)]
+    return max(above, key=lambda one: len(one.point.parts), default=None)
+
+
+def is_alone(place: Place) -> bool:
+    """Whether the file system holds nothing but this directory. Through a bind mount only a part of it can be listed,
+    so its use is looked at, too."""
+    try:
+        inner = place.real
+        while inner != place.mount:
+            if exists(inner.parent) and set(os.listdir(inner.parent)) - HARMLESS - {inner.name}:
+                return False
+            inner = inner.parent
+        space = os.statvfs(place.mount)
+    except PermissionError:
+        return False
+    if space.f_files:
+        return space.f_files - space.f_ffree <= EMPTY_INODES
+    return (space.f_blocks - space.f_bfree) * space.f_frsize <= EMPTY_BYTES
+
+
+def mount_id(path: Path) -> int:
+    """The number of the mount that holds `path`, by statx(2); 0 if it is not told. Before Linux 6.8, a later mount may
+    get the same number."""
+    statx = getattr(ctypes.CDLL(None), "statx", None)
+    answer = ctypes.create_string_buffer(256)
+    if statx is None or statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_MOUNT_IDS, answer) != 0:
+        return 0
+    told = ctypes.c_uint32.from_buffer(answer).value & _STATX_MOUNT_IDS
+    return ctypes.c_uint64.from_buffer(answer, _STX_MNT_ID).value if told else 0
+
+
+def _unescaped(word: bytes) -> str:
+    return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), word))
+
+
+def _whole(device: str) -> str:
+    """The disk of which `device` is a partition; otherwise `device`."""
+    block = Path("/sys/dev/block", device)
+    with contextlib.suppress(OSError):
+        if exists(block / "partition"):
+            return (block.resolve().parent / "dev").read_text().strip()
+    return device
+
+
+def _boot() -> str:
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except OSError:
+        return ""
