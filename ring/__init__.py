@@ -13,7 +13,7 @@ Start at `placement`, whose docstring states the rules. It rests on `shares` (wh
 - `epoch`      the record a ring change decides: members, table, voters; its versioned encoding
 - `room`       whether members have the room for their shares
 - `changes`    each change that an operator or a joining peer can ask for, as a function from one epoch to the next
-- `eviction`   which dead member is removed automatically, and when
+- `eviction`   which dead members are removed automatically, and when
 
 The package imports nothing else of this project, does no I/O, and reads no clock, random number or `hash()`. Tables are
 computed without floats, so two peers that place the same input get the same table. The decided epoch carries the whole

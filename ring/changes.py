@@ -110,18 +110,29 @@ def redone(
 
     `joint` is the joint epoch of that change, and `base` the epoch that followed the abort. Return `base` if the dead
     were only joining, and nobody else was. If the change would leave too few active members for its replicas, the dead
-    are only removed, which `removed` may refuse. `copy_bytes` is as for `admitted`."""
+    are only removed, which `removed` may refuse; so, too, if that keeps replicas in more zones. `copy_bytes` is as for
+    `admitted`."""
     _refuse_twice(arrivals)
     dead = {*gone, *(one.instead for one in arrivals)}
-    joining = any(one.id not in dead and base.member(one.id) is None for one in joint.members)
-    if not joining and not any(map(base.member, dead)):
+    if joint.joining <= dead and not any(map(base.member, dead)):
         return base
     _final(base)
+    anew = repeated(base, joint, gone, arrivals, copy_bytes)
+    return removed(base, "", *gone) if anew is None else _next(base, *anew)
+
+
+def repeated(
+    base: Epoch, joint: Epoch, gone: Collection[str], arrivals: Sequence[Arrival] = (), copy_bytes: int = 0
+) -> tuple[list[Member], int] | None:  # fmt: skip
+    """The members and replicas with which `redone` repeats a change; None if it drops the change."""
     members = [one for one in _arrived(joint, arrivals) if one.id not in gone]
+    joining = any(one.id in joint.joining for one in members)
     replicas = _risen(base, members, copy_bytes) if joining else joint.replicas
-    if _active(members) >= min(replicas, _active(joint.members)):
-        return _next(base, members, replicas)
-    return removed(base, "", *gone)
+    if _active(members) < min(replicas, _active(joint.members)):
+        return None
+    without = [one for one in base.members if one.id not in gone]
+    crowded = zones_of(members) < min(replicas, zones_of(joint.members), zones_of(without))
+    return None if crowded and not arrivals and _active(without) >= base.replicas else (members, replicas)
 
 
 def redone_with(base: Epoch, joint: Epoch, old_id: str, member: Member, *, same: bool) -> Epoch:
@@ -232,6 +243,11 @@ def too_few_for(members: Iterable[Member], replicas: int) -> str:
     peers would be left for 3 replicas"."""
     left = _active(members)
     return f"{left} peer{'s' * (left != 1)} would be left for {replicas} replicas" if left < replicas else ""
+
+
+def zones_of(members: Iterable[Member]) -> int:
+    """How many zones have an active member."""
+    return len({member.zone for member in members if member.state == ACTIVE})
 
 
 # --- inside

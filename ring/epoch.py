@@ -15,6 +15,7 @@ Encoding: a msgpack array that starts with its version. Version 1:
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -31,7 +32,7 @@ VOTERS = 5
 """A majority of this many members of epoch e decides epoch e+1; with fewer members, a majority of all."""
 
 MACHINES_LEVEL = 4
-"""From this format level on an epoch may have `wanted_replicas`, and members that are still joining do not vote."""
+"""From this format level on an epoch may have `wanted_replicas`, and its voters outlast a machine (VOTE-1, VOTE-2)."""
 
 MAX_EPOCH_BYTES = 64 << 20
 """The largest encoded epoch. The largest tables, of power 16 with 16 replicas, have 2 MiB each; members take the rest."""
@@ -141,10 +142,23 @@ class Epoch:
         return frozenset(one.id for one in self.members).difference(one.id for one in self.previous_members)
 
     def voters(self) -> tuple[str, ...]:
-        """The ids of the members that decide the next epoch, sorted: see `choose_voters`. Those that are joining are left
-        out (MACHINES_LEVEL): they may be the majority, and their change must be aborted if their machine dies."""
-        joining = self.joining if self.format_level >= MACHINES_LEVEL else ()
-        return choose_voters([one for one in self.members if one.id not in joining] or self.members)
+        """The ids of the members that decide the next epoch, sorted: see `choose_voters`. From MACHINES_LEVEL on:
+
+        VOTE-1  Members that are joining do not vote. They may be the majority, and their change must be aborted if
+            their machine dies.
+        VOTE-2  With three zones or more, no zone has half of the voters. If one would, each zone gets one voter.
+        """
+        if self.format_level < MACHINES_LEVEL:
+            return choose_voters(self.members)
+        joining = self.joining
+        zone_of = {one.id: one.zone for one in self.members if one.id not in joining}
+        chosen = choose_voters([one for one in self.members if one.id in zone_of]) or choose_voters(
+            self.members
+        )
+        counts = Counter(map(zone_of.get, chosen))
+        if len(counts) < 3 or 2 * max(counts.values()) < len(chosen):
+            return chosen
+        return tuple(sorted({zone_of[voter]: voter for voter in reversed(chosen)}.values()))
 
     def encode(self) -> bytes:
         """The epoch as bytes, including the root credentials in plain text. Equal epochs give equal bytes."""

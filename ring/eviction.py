@@ -1,37 +1,46 @@
-"""Automatic removal: which member that has been dead for long is removed from the ring, and if none, why not.
+"""Automatic removal: which members that have been dead for long are removed from the ring, and if none, why not.
 
 The functions are pure, like all of `ring`. `Sightings` records how long one peer has seen each other member dead, and
 `prospects` decides from that which member is removed. Times are seconds of the caller's monotonic clock.
 
 EVICT-1  A member counts as dead for as long as this peer itself has seen it dead without a break, while it was awake and
-    saw a majority of every live ring's members alive. A peer that has just started, was paused or was cut off counts
-    from zero, and so removes no member. What other peers have seen does not count.
-EVICT-2  No member is removed unless enough are left for all replicas. A drained member owns nothing, so this rule does
-    not apply to it.
+    saw a majority of every live ring alive (`sees_majority`); members that are joining do not count. A peer that has
+    just started, was paused or was cut off counts from zero, and so removes no member. What other peers have seen does
+    not count.
+EVICT-2  No member is removed unless enough are left for all replicas. The last ones of a zone are not removed if fewer
+    zones than replicas would be left, because copies would share a machine. A drained member owns nothing, so this rule
+    does not apply to it.
 EVICT-3  No member is removed while a partition has lost the majority of its owners, because its new owner must copy from
     that majority. No member is removed while more than one zone is completely dead: the cause is probably a network
     partition, which an operator should examine.
 EVICT-4  No member is removed while the ring is being changed, unless the change waits for that member. Then the change
-    is aborted, which restores the old owners, and repeated without the member. If the member was only joining, the
-    change is aborted and not repeated. If too few members would be left for the change (a drain, or more replicas), the
-    member is removed instead.
-EVICT-5  One member is removed at a time: of those that may be removed, the one that has been dead for longest.
+    is aborted, which restores the old owners, and repeated without the member (`changes.redone`). Members that were only
+    joining are given up after STALLED_S already, if requests fail for lack of them.
+EVICT-5  The dead members of one zone are removed in one change, when the last of them has been dead for long enough. In
+    a zone that still lives, one waits for the others at most as long again. The longest dead come first.
 EVICT-6  Each living voter waits for a different time before it proposes a removal, so that usually only one does. A
     voter that is only joining proposes none: after the abort it is no member, and could not repeat the change.
+EVICT-7  No member is removed if those that would take over its share lack the room (`room`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import filterfalse
 
-from ring.changes import differing, too_few_for
+from ring.changes import aborted, differing, repeated, too_few_for, zones_of
 from ring.epoch import Epoch
 from ring.members import ACTIVE, Member
+from ring.room import FULLEST, overfull
+from ring.table import Table
 
 EVICT_AFTER_S = 900.0
 """The default time after which a dead member is removed."""
+
+STALLED_S = 60.0
+"""Dead joiners are given up after this time, if partitions lack a majority of their new owners without them (EVICT-4)."""
 
 PAUSE_S = 5.0
 """If two calls of `Sightings.update` are further apart, the peer was paused, and counts from zero (EVICT-1). Call it at
@@ -50,6 +59,7 @@ class Sightings:
         self._unsafe = unsafe
         self._epoch: Epoch | None = None
         self._others: tuple[str, ...] = ()  # ids of the other members of `_epoch`
+        self._rings: tuple[Sequence[Member], ...] = ()  # of which a majority must be alive
         self._looked_s: float | None = None
         self._dead: dict[str, float] = {}  # member id -> since when, in seconds
         self.restarts = 0  # how often counting began again from zero
@@ -65,11 +75,10 @@ class Sightings:
         if epoch is not self._epoch:
             self._epoch = epoch
             self._others = tuple(one.id for one in epoch.everybody if one.id != self._me)
+            joining = epoch.joining
+            self._rings = ([one for one in epoch.members if one.id not in joining], epoch.previous_members)
         dead = set(filterfalse(alive, self._others))
-        was_apart, self.apart = (
-            self.apart,
-            not all(_majority(ring, dead) for ring in (epoch.members, epoch.previous_members)),
-        )
+        was_apart, self.apart = self.apart, not all(sees_majority(ring, dead) for ring in self._rings)
         asleep = self._looked_s is not None and now_s - self._looked_s > PAUSE_S
         if (was_apart or self.apart or asleep) and not self._unsafe:
             self.restarts += bool(self._dead) and not was_apart
@@ -97,6 +106,7 @@ class Prospect:
     dead_s: float
     left_s: float | None
     why_not: str = ""
+    overdue_s: float = 0.0
 
     @property
     def due(self) -> bool:
@@ -114,22 +124,63 @@ def prospects(
     if known_obstacles is None:
         known_obstacles = obstacles(epoch, dead_s.keys())
     found = []
-    for member in sorted(known_obstacles, key=lambda member: (-dead_s[member], member)):
-        why_not = known_obstacles[member] if evict_after_s > 0 else "automatic removal is off"
-        left_s = None if why_not else max(0.0, evict_after_s - dead_s[member])
-        found.append(Prospect(member, dead_s[member], left_s, why_not))
-    return found
+    living = {one.zone for one in epoch.members if one.id not in dead_s} if dead_s else ()
+    in_living = {one.id for one in epoch.members if one.id in dead_s and one.zone in living}
+    for group in _groups(epoch, known_obstacles):
+        after_s = evict_after_s
+        if group <= epoch.joining and _without_majority(epoch.table, dead_s.keys()):
+            after_s = min(after_s, STALLED_S)
+        last_s = min((dead_s[member] for member in group if not known_obstacles[member]), default=0.0)
+        for member in group:
+            why_not = known_obstacles[member] if evict_after_s > 0 else "automatic removal is off"
+            left_s = after_s - last_s
+            if member in in_living:
+                left_s = min(left_s, 2 * after_s - dead_s[member])
+            found.append(
+                Prospect(member, dead_s[member], None, why_not)
+                if why_not
+                else Prospect(member, dead_s[member], max(0.0, left_s), overdue_s=max(0.0, -left_s))
+            )
+    return sorted(found, key=lambda one: (-one.dead_s, one.member))
 
 
-def obstacles(epoch: Epoch, dead: Collection[str]) -> dict[str, str]:
-    """Dead member -> what prevents its removal, however long it has been dead; "" if nothing does (EVICT-2 to EVICT-4).
-    Ids that the epoch does not know are left out."""
-    known = [member for member in epoch.everybody if member.id in dead]
-    if not known:
+def next_to_go(epoch: Epoch, known: Iterable[Prospect]) -> list[Prospect]:
+    """Those of `prospects` that are to be removed now, in one change (EVICT-5)."""
+    due = {one.member: one for one in known if one.due}
+    first = next(iter(due), None)
+    group = next((group for group in _groups(epoch, due) if first in group), frozenset())
+    return [one for one in due.values() if one.member in group]
+
+
+def obstacles(epoch: Epoch, dead: Collection[str], copy_bytes: int = 0) -> dict[str, str]:
+    """Dead member -> what prevents its removal, however long it has been dead; "" if nothing does (EVICT-2 to EVICT-4,
+    EVICT-7). Ids that the epoch does not know are left out. `copy_bytes` is the size of one copy of everything."""
+    groups = _groups(epoch, dead)
+    if not groups:
         return {}
     for_all = lost_majorities(epoch, dead) or _zones(epoch.members, dead)
     awaited = _awaited(epoch)
-    return {member.id: _obstacle(epoch, member, awaited, for_all) for member in known}
+    found: dict[str, str] = {}
+    for group in groups:
+        why_not = _obstacle(epoch, group, awaited, for_all, copy_bytes)
+        found |= dict.fromkeys(group, why_not)
+        idle = frozenset(one.id for one in epoch.members if one.id in group and one.state != ACTIVE)
+        if why_not and idle:
+            found |= dict.fromkeys(idle, _obstacle(epoch, idle, awaited, for_all, copy_bytes))
+    return found
+
+
+def sees_majority(members: Collection[Member], dead: Collection[str]) -> bool:
+    """Whether a majority of these members is alive; with three zones or more, whether that is so in a majority of the
+    zones, since one machine may have most of the disks. True if there are no members."""
+    if not (members and dead):
+        return True
+    zones: defaultdict[str, list[bool]] = defaultdict(list)
+    for member in members:
+        zones[member.zone].append(member.id not in dead)
+    if len(zones) < 3:
+        return _most([member.id not in dead for member in members])
+    return _most([_most(alive) for alive in zones.values()])
 
 
 def turn_s(epoch: Epoch, me: str, dead: Collection[str]) -> float | None:
@@ -149,12 +200,7 @@ def waits_for(joint: Epoch, member_id: str, *more: str) -> bool:
 def lost_majorities(epoch: Epoch, dead: Collection[str], of: str = "") -> str:
     """How many partitions lack a living majority of owners, as a sentence; "" if none does. In a joint epoch the old
     owners count, because the next change starts from them. With `of`, only the partitions of that member count."""
-    table = epoch.table if epoch.previous is None else epoch.previous
-    gone = frozenset(dead)
-    touched = (
-        owners for owners in table.all_owners if not gone.isdisjoint(owners) and (not of or of in owners)
-    )
-    lost = sum(2 * sum(owner not in gone for owner in owners) <= len(owners) for owners in touched)
+    lost = _without_majority(epoch.previous or epoch.table, dead, of)
     if not lost:
         return ""
     return "1 partition has lost its majority" if lost == 1 else f"{lost} partitions have lost their majority"
@@ -179,26 +225,53 @@ def _awaited(epoch: Epoch) -> frozenset[str]:
     return frozenset(owner for partition in changing for owner in epoch.table.owners(partition))
 
 
-def _obstacle(epoch: Epoch, member: Member, awaited: Collection[str], for_all: str) -> str:
-    """What prevents the removal of one member; "" if nothing does. `awaited` is the result of `_awaited`. `for_all` is
-    the obstacle under EVICT-3, or ""; it does not apply to a member that is only joining."""
+def _without_majority(table: Table, dead: Collection[str], of: str = "") -> int:
+    gone = frozenset(dead)
+    touched = (
+        owners for owners in table.all_owners if not gone.isdisjoint(owners) and (not of or of in owners)
+    )
+    return sum(2 * sum(owner not in gone for owner in owners) <= len(owners) for owners in touched)
+
+
+def _groups(epoch: Epoch, dead: Collection[str]) -> list[frozenset[str]]:
+    """The dead members that go together: those of one zone. In a joint epoch those that are joining, and those that it
+    removes already, are apart from the rest."""
+    joining, staying = epoch.joining, {member.id for member in epoch.members}
+    groups: defaultdict[tuple[str, bool, bool], set[str]] = defaultdict(set)
+    for one in epoch.everybody:
+        if one.id in dead:
+            groups[one.zone, one.id in joining, one.id in staying].add(one.id)
+    return [frozenset(group) for group in groups.values()]
+
+
+def _obstacle(
+    epoch: Epoch, group: frozenset[str], awaited: Collection[str], for_all: str, copy_bytes: int
+) -> str:
+    """What prevents the removal of these members; "" if nothing does. `awaited` is the result of `_awaited`. `for_all`
+    is the obstacle under EVICT-3, or ""."""
+    before, anew = epoch, None
     if epoch.previous is not None:
-        if member.id not in awaited:
+        if group.isdisjoint(awaited):
             return "the ring is being changed; that must end first"
-        if all(one.id != member.id for one in epoch.previous_members):
-            return ""  # it was joining: aborting the change is enough
-        if not _too_few(epoch.members, member.id, epoch.replicas):
-            return for_all
-        return _too_few(epoch.previous_members, member.id, epoch.previous.replicas) or for_all
-    return _too_few(epoch.members, member.id, epoch.replicas) or for_all
+        if group <= epoch.joining:
+            return ""  # the ring before the change was without them
+        before = aborted(epoch)
+        anew = repeated(before, epoch, group, copy_bytes=copy_bytes)
+    had = before.members if anew is None else epoch.members
+    left, replicas = anew or ([one for one in had if one.id not in group], before.replicas)
+    if not any(one.id in group and one.state == ACTIVE for one in had):
+        return for_all
+    if why_not := too_few_for(left, replicas) or for_all:
+        return why_not
+    if (zones := zones_of(left)) < min(replicas, zones_of(before.members)):
+        return f"{zones} machine{'s' * (zones != 1)} would be left for {replicas} replicas"
+    if full := sorted(one.name for one in overfull(left, replicas, copy_bytes, before.table)):
+        return f"{_some(full)} would be more than {int(100 * FULLEST)} % full"
+    return ""
 
 
-def _too_few(members: Collection[Member], gone: str, replicas: int) -> str:
-    """Why too few active members would be left without `gone`; "" if enough are left, or if `gone` is draining or
-    leaving."""
-    if any(one.id == gone and one.state != ACTIVE for one in members):
-        return ""
-    return too_few_for((one for one in members if one.id != gone), replicas)
+def _some(names: Sequence[str]) -> str:
+    return ", ".join(names[:3]) + ", ..." * (len(names) > 3)
 
 
 def _zones(members: Iterable[Member], dead: Collection[str]) -> str:
@@ -207,9 +280,8 @@ def _zones(members: Iterable[Member], dead: Collection[str]) -> str:
     gone = sorted({member.zone for member in members if member.zone not in living})
     if len(gone) < 2:
         return ""
-    return f"{len(gone)} zones are dead ({', '.join(gone[:3])}{', ...' if len(gone) > 3 else ''})"
+    return f"{len(gone)} zones are dead ({_some(gone)})"
 
 
-def _majority(members: Collection[Member], dead: Collection[str]) -> bool:
-    """Whether a majority of these members is alive. True if there are no members, or none is dead."""
-    return not (members and dead) or 2 * sum(member.id not in dead for member in members) > len(members)
+def _most(votes: Sequence[bool]) -> bool:
+    return 2 * sum(votes) > len(votes)

@@ -329,9 +329,12 @@ class World:
 Scenario = Callable[..., Coroutine[Any, Any, None]]
 
 
-def simulate(scenario: Scenario, peers: int = 3, *, founded: bool = True) -> World:
-    """Run `scenario(world, *world.peers)` to its end, and fail if a task has failed."""
+def simulate(scenario: Scenario, peers: int = 3, *, founded: bool = True, disks: int = 1) -> World:
+    """Run `scenario(world, *world.peers)` to its end, and fail if a task has failed. Each `disks` peers in a row share a
+    zone."""
     world = World(peers)
+    for at, peer in enumerate(world.peers):
+        peer.member = replace(peer.member, zone=f"zone-{at // disks + 1}")
 
     async def main() -> None:
         if founded:

@@ -1,7 +1,8 @@
 """Removes members from the ring that have been dead for too long. `ring.eviction` decides which ones, and gives the
 reason if a dead member stays.
 
-REMOVE-1  Before a member is removed, this peer calls it once more. If it answers, it stays, whatever gossip says.
+REMOVE-1  Before a member is removed, this peer calls it once more. If it answers, it stays, whatever gossip says. Nor
+    is it removed while another member of its zone is silent that gossip has not given up yet: the machine may be dead.
 REMOVE-2  A removal is decided on for one epoch, and changes only that epoch. So of two removals proposed at once, one
     takes effect.
 """
@@ -16,7 +17,7 @@ from typing import Any
 from peer.errors import AtollError
 from peer.replication.agreement.removal import remove_dead
 from peer.replication.messages import EPOCH_GET
-from peer.replication.quorum import Round
+from peer.replication.quorum import Poll
 from peer.replication.replica import Replica
 from peer.replication.workers import Worker
 from ring.epoch import Epoch
@@ -26,6 +27,7 @@ from ring.eviction import (
     Prospect,
     Sightings,
     duration_text,
+    next_to_go,
     obstacles,
     prospects,
     turn_s,
@@ -36,6 +38,7 @@ log = logging.getLogger(__name__)
 LOOK_S = 2.0
 CALL_S = 2.0  # how long a member has to answer before its removal (REMOVE-1)
 AGAIN_S = 10.0  # after a removal that failed
+MEASURE_S = 60.0  # how often the size of the data is asked for while a member is dead
 
 
 class Eviction(Worker):
@@ -57,8 +60,10 @@ class Eviction(Worker):
         self._unchecked = "evict_unchecked" in unsafe
         self._sightings = Sightings(replica.me, self._unchecked)
         self._prospects: list[Prospect] = []
-        self._judged: tuple[int, frozenset[str]] = (-1, frozenset())
-        """The epoch's tag and the dead members for which `_obstacles` was computed."""
+        self._copy_bytes = 0
+        self._measure_s = 0.0  # when to ask for `_copy_bytes` next
+        self._judged: tuple[int, frozenset[str], int] = (-1, frozenset(), 0)
+        """The epoch's tag, the dead members and the size of the data for which `_obstacles` was computed."""
         self._obstacles: dict[str, str] = {}
         """Dead member -> why it cannot be removed."""
         self._removing: asyncio.Task[Any] | None = None
@@ -82,11 +87,11 @@ class Eviction(Worker):
     def _words(self, one: Prospect) -> str:
         """How long a dead member has been dead, and whether and when it will be removed. Follows "NAME is dead"."""
         for_s = duration_text(one.dead_s)
-        if one.why_not:
+        if one.left_s is None:
             return f"({for_s}), and not removed automatically: {one.why_not}"
         if one.due:
             return f"({for_s}), and about to be removed"
-        return f"({for_s}); it is removed after {duration_text(self._after_s)}"
+        return f"({for_s}); it is removed after {duration_text(one.dead_s + one.left_s)}"
 
     # --- Worker
 
@@ -110,8 +115,11 @@ class Eviction(Worker):
         self._looked_s = now
         self._sightings.update(epoch, self._seen, now)
         dead_s = self._sightings.dead_s()
-        if (judged := (self._replica.tag, frozenset(dead_s))) != self._judged:
-            self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys())
+        if dead_s and self._after_s and now >= self._measure_s:
+            self._measure_s = now + MEASURE_S
+            self.env.spawn(self._measure(), "eviction")
+        if (judged := (self._replica.tag, frozenset(dead_s), self._copy_bytes)) != self._judged:
+            self._judged, self._obstacles = judged, obstacles(epoch, dead_s.keys(), self._copy_bytes)
         self._prospects = prospects(epoch, dead_s, self._after_s, self._obstacles)
         held_back = [one for one in self._prospects if one.why_not]
         self.detail |= {
@@ -121,9 +129,12 @@ class Eviction(Worker):
         }
         if not self._busy and now >= self._not_before_s:
             self.last_error = self._sentence(epoch, held_back)
-            if one := self._mine(epoch):
-                self._removing = self.env.spawn(self._remove(epoch, one.member), "eviction")
+            if going := self._mine(epoch):
+                self._removing = self.env.spawn(self._remove(epoch, going, set(dead_s)), "eviction")
         return False
+
+    async def _measure(self) -> None:
+        self._copy_bytes = await self._replica.copy_bytes()
 
     @property
     def _busy(self) -> bool:
@@ -139,47 +150,65 @@ class Eviction(Worker):
             return ""
         return f"{_name(epoch, held_back[0].member)} is dead {self._words(held_back[0])}"
 
-    def _mine(self, epoch: Epoch) -> Prospect | None:
-        """The longest dead of the members whose removal is due, if it is this peer's turn to propose that (EVICT-5,
-        EVICT-6); else None."""
-        one = next((one for one in self._prospects if one.due), None)
-        if one is None:
-            return None
+    def _mine(self, epoch: Epoch) -> list[Prospect]:
+        """The members to remove now (EVICT-5), if it is this peer's turn to propose that (EVICT-6)."""
+        going = next_to_go(epoch, self._prospects)
+        if not going:
+            return []
         wait_s = turn_s(epoch, self._replica.me, [one.member for one in self._prospects])
-        return one if wait_s is not None and one.dead_s >= self._after_s + wait_s else None
+        return going if wait_s is not None and going[0].overdue_s >= wait_s else []
 
-    async def _remove(self, epoch: Epoch, member: str) -> None:
-        """Remove a member from the ring, unless it answers a call (REMOVE-1) or `epoch` is no longer in force
-        (REMOVE-2). A change of the ring that waits for the member is aborted first (EVICT-4). If the member answers or
-        the removal fails, set `last_error`, and let `step` start no removal for AGAIN_S."""
-        name = _name(epoch, member)
-        if not self._unchecked and await self._answers(member):
-            self._sightings.answered(member)
-            self.detail["answered"] += 1
-            self._put_off(f"{name} seemed dead, but answers calls; it stays in the ring")
+    async def _remove(self, epoch: Epoch, going: list[Prospect], dead: set[str]) -> None:
+        """Remove members from the ring, unless a last check speaks against it or `epoch` is no longer in force
+        (REMOVE-2). A change of the ring that waits for them is aborted first (EVICT-4). If they stay, set `last_error`,
+        and let `step` start no removal for AGAIN_S."""
+        members = [one.member for one in going]
+        names = ", ".join(_name(epoch, member) for member in members)
+        if not self._unchecked and (doubt := await self._doubt(epoch, members, dead)):
+            self._put_off(doubt)
             return
-        log.info(
-            "removing %s (id %s) from the ring: it has been dead for %s",
-            name, member, duration_text(self._sightings.dead_s().get(member, self._after_s)),
-        )  # fmt: skip
+        await self._measure()
+        if why_not := obstacles(epoch, dead, self._copy_bytes)[members[0]]:
+            self._put_off(f"{names} could not be removed: {why_not}")
+            return
+        for one in going:
+            log.info(
+                "removing %s (id %s) from the ring: it has been dead for %s",
+                _name(epoch, one.member), one.member, duration_text(one.dead_s),
+            )  # fmt: skip
         try:
-            decided = await remove_dead(self._replica.change_ring, epoch, member)
+            decided = await remove_dead(
+                self._replica.change_ring, epoch, *members, copy_bytes=self._copy_bytes
+            )
         except AtollError as error:
-            self._put_off(f"{name} could not be removed: {error}")
+            self._put_off(f"{names} could not be removed: {error}")
             return
-        if decided.member(member) is None:
-            self.detail["removed"] += 1
-            self.did()
+        if gone := sum(decided.member(member) is None for member in members):
+            self.detail["removed"] += gone
+            self.did(gone)
+
+    async def _doubt(self, epoch: Epoch, going: list[str], dead: set[str]) -> str:
+        """Call these members, and those of their zone that are believed alive. Return why none may be removed now, or ""
+        (REMOVE-1)."""
+        zones = {one.zone for one in epoch.members if one.id in going}
+        mates = [one.id for one in epoch.members if one.zone in zones and one.id not in dead]
+        poll = Poll(self.env, self._replica.send, (EPOCH_GET, 0), [*going, *mates], CALL_S)
+        await poll.run()
+        answered = {member for member, _ in poll.oks}
+        if alive := [member for member in going if member in answered]:
+            for member in alive:
+                self._sightings.answered(member)
+            self.detail["answered"] += len(alive)
+            return f"{_name(epoch, alive[0])} seemed dead, but answers calls; it stays in the ring"
+        if silent := [member for member in mates if member not in answered]:
+            return f"{_name(epoch, going[0])} stays until it is known whether {_name(epoch, silent[0])} is dead, too"
+        return ""
 
     def _put_off(self, why: str) -> None:
         """Report why no member was removed, and start no removal for AGAIN_S."""
         log.info("%s", why)
         self.last_error = why
         self._not_before_s = self.env.now() + AGAIN_S
-
-    async def _answers(self, member: str) -> bool:
-        """Whether the member answers a call with OK within CALL_S (REMOVE-1)."""
-        return await Round(self.env, self._replica.send, (EPOCH_GET, 0), 1, CALL_S).start([member])
 
 
 def _name(epoch: Epoch, member_id: str) -> str:

@@ -8,9 +8,9 @@ import pytest
 
 from peer.replication.agreement.removal import remove_dead, take_place
 from peer.replication.healing.eviction import AGAIN_S, LOOK_S
-from peer.replication.messages import EPOCH_ACCEPT, MERGED
-from ring.changes import drained, joined, with_replicas
-from ring.eviction import PAUSE_S, TURN_S
+from peer.replication.messages import EPOCH_ACCEPT, MERGED, OK, Info
+from ring.changes import Arrival, admitted, drained, joined, with_replicas
+from ring.eviction import PAUSE_S, STALLED_S, TURN_S
 from ring.members import ACTIVE
 from tests.support.replication_healed import AFTER_S, Healed
 from tests.support.replication_world import KEY, Peer, World, member, simulate
@@ -333,3 +333,65 @@ def test_a_paused_worker_removes_no_member_and_status_says_so() -> None:
         await until(lambda: healed.removed() == 1, 3 * LOOK_S)
 
     simulate(scenario, 4)
+
+
+# --- machines
+
+
+@pytest.mark.parametrize("late_s", [6.0, 2 * AFTER_S])
+@pytest.mark.parametrize("machines", [3, 4])
+def test_a_dead_machine_leaves_whole_or_not_at_all(machines: int, late_s: float) -> None:
+    """Goal (EVICT-2, EVICT-5, REMOVE-1): also if gossip notices the death of its second disk later, even after the time
+    of the first is up."""
+
+    async def scenario(world: World, one: Peer, two: Peer, *rest: Peer) -> None:
+        await rest[0].put(b"value")
+        healed, number = Healed(world), rest[0].replica.epoch.number
+        healed.dies(one)
+        two.crash()
+        await asyncio.sleep(late_s)
+        healed.dead.add(two.id)
+        await asyncio.sleep(3 * AFTER_S)
+        if machines == 3:
+            assert rest[0].replica.epoch.number == number
+            said = healed.workers[rest[0].id].outlook()
+            assert all(
+                said[peer.id].endswith("2 machines would be left for 3 replicas") for peer in (one, two)
+            )
+        else:
+            assert healed.members(*rest) == [{peer.id for peer in rest}] * 6
+            assert {len(past["members"]) for past in rest[0].replica.epochs.history()} == {8, 6}
+        assert await rest[-1].get() == b"value"
+
+    simulate(scenario, 2 * machines, disks=2)
+
+
+def test_a_dead_disk_stays_until_its_machine_has_the_room() -> None:
+    """Goal (EVICT-7): the worker asks the owners how much they hold, and asks again."""
+
+    async def scenario(world: World, dead: Peer, *rest: Peer) -> None:
+        report = {"used_bytes": 6 * 10**11}
+        for peer in rest:
+            peer.replica.serve(Info, lambda _, reply: reply((OK, report)), votes=False)
+        healed = Healed(world)
+        healed.dies(dead)
+        await asyncio.sleep(3 * AFTER_S)
+        assert healed.workers[rest[0].id].outlook()[dead.id].endswith("p2 would be more than 90 % full")
+        report["used_bytes"] = 4 * 10**11
+        await until(lambda: healed.members(*rest) == [{peer.id for peer in rest}] * 5, 4 * AFTER_S)
+
+    simulate(scenario, 6, disks=2)
+
+
+def test_one_disk_goes_on_alone_if_the_three_that_join_it_never_start() -> None:
+    """Goal (VOTE-1, EVICT-4): long before the set time, as no request is answered meanwhile."""
+
+    async def scenario(world: World, a: Peer) -> None:
+        await a.put(b"value")
+        healed, ghosts = Healed(world, 900), [member(at) for at in (7, 8, 9)]
+        healed.dead |= {ghost.id for ghost in ghosts}
+        await a.replica.change_ring(lambda base: admitted(base, [Arrival(ghost) for ghost in ghosts]))
+        await until(lambda: healed.members(a) == [{a.id}], 3 * STALLED_S + 20)
+        assert await a.get() == b"value"
+
+    simulate(scenario, 1)

@@ -41,6 +41,8 @@ from tests.support.ring_samples import (
     zones_off,
 )
 
+ONE_DISK = ring_of(machines(1), replicas=1, wanted_replicas=3)
+
 
 def arriving(members: Sequence[Member]) -> list[Arrival]:
     return [Arrival(one) for one in members]
@@ -161,8 +163,17 @@ def test_the_former_members_alone_can_abort_a_join(had: tuple[int, ...], joins: 
     )
 
 
+@given(st.lists(st.integers(1, 6), min_size=3, max_size=6))
+def test_of_three_machines_or_more_any_one_leaves_a_majority_of_the_voters(sizes: list[int]) -> None:
+    """VOTE-2."""
+    cluster = tuple(machines(*sizes))
+    voters = replace(ONE_DISK, members=cluster).voters()
+    for zone in {one.zone for one in cluster}:
+        assert 2 * sum(one.id in voters for one in cluster if one.zone != zone) > len(voters)
+
+
 def test_a_join_is_repeated_with_the_joiners_that_live() -> None:
-    base, new = ring_of(machines(1), replicas=1, wanted_replicas=3), disks(2, 3)
+    base, new = ONE_DISK, disks(2, 3)
     joint = joint_of(base, admitted(base, arriving(new)))
     back = aborted(joint)
 
@@ -178,7 +189,7 @@ def test_a_join_is_repeated_with_the_joiners_that_live() -> None:
 
 def test_a_drain_is_repeated_without_a_dead_machine_or_dropped() -> None:
     dead, going = ids(disks(1, 2)), ids(disks(2, 2))
-    for sizes, draining in (((2, 2, 2, 2), going), ((2, 2, 2), [])):
+    for sizes, draining in (((2, 2, 2, 2, 2), going), ((2, 2, 2), [])):
         base = ring_of(machines(*sizes))
         joint = joint_of(base, drained(base, *going))
 
@@ -205,7 +216,7 @@ def test_a_drain_is_repeated_without_a_dead_machine_or_dropped() -> None:
 def test_copies_rise_with_the_disks_that_join_as_far_as_the_data_fits(
     sizes_tb: list[float], data_tb: float, replicas: int
 ) -> None:
-    base = ring_of(machines(1), replicas=1, wanted_replicas=3)
+    base = ONE_DISK
     new = [replace(one, weight=int(size * TB)) for one, size in zip(disks(1, 9)[1:], sizes_tb, strict=False)]
 
     wanted = admitted(base, arriving(new), int(data_tb * TB))

@@ -12,11 +12,14 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from ring.changes import (
+    Arrival,
     ChangeRefused,
     aborted,
+    admitted,
     drained,
     joined,
     joint_of,
+    redone,
     redone_with,
     redone_without,
     removed,
@@ -25,10 +28,13 @@ from ring.changes import (
 from ring.epoch import Epoch
 from ring.eviction import (
     PAUSE_S,
+    STALLED_S,
     TURN_S,
     Prospect,
     Sightings,
     duration_text,
+    next_to_go,
+    obstacles,
     prospects,
     turn_s,
     waits_for,
@@ -36,7 +42,7 @@ from ring.eviction import (
 from ring.members import ACTIVE, Member
 from ring.placement import place
 from tests.support.effort import examples
-from tests.support.ring_samples import POWER, clusters, member, members
+from tests.support.ring_samples import POWER, TB, clusters, disks, ids, machines, member, members, ring_of
 
 AFTER_S = 900.0
 
@@ -143,6 +149,89 @@ def test_the_member_that_was_dead_longest_is_removed_first() -> None:
     assert now is not None and now.member == other.id
     told = [one.member for one in prospects(epoch, {one.id: AFTER_S, other.id: AFTER_S + 1}, AFTER_S)]
     assert told == [other.id, one.id]
+
+
+# --- machines
+
+
+def going(epoch: Epoch, dead_s: dict[str, float]) -> set[str]:
+    return {one.member for one in next_to_go(epoch, prospects(epoch, dead_s, AFTER_S))}
+
+
+def test_a_dead_machine_stays_if_copies_would_share_another_one() -> None:
+    """Goal (EVICT-2): it stays whole, however long ago its first disk died. Only what is drained goes."""
+    three, (one, two) = ring_of(machines(2, 2, 2)), disks(1, 2)
+    dead_s = {one.id: 1e6, two.id: 1.0}
+    assert why_not(three, dead_s) == "2 machines would be left for 3 replicas"
+    assert going(three, {one.id: 1e6}) == {one.id}
+    assert going(drained(three, one.id), dead_s) == {one.id}
+    assert why_not(drained(three, one.id), {two.id: 1e6}) == "2 machines would be left for 3 replicas"
+
+
+@pytest.mark.parametrize("sizes", [(4,), (3, 3)])
+def test_with_fewer_zones_than_replicas_a_dead_member_is_still_removed(sizes: tuple[int, ...]) -> None:
+    (one,) = disks(1, 1)
+    assert going(ring_of(machines(*sizes)), dead_for(AFTER_S, one)) == {one.id}
+
+
+def test_the_members_of_a_dead_machine_go_together_when_the_last_is_due() -> None:
+    """Goal (EVICT-5): none goes early, and one waits for another that keeps dying for no more than the same time again."""
+    four, (one, two, three) = ring_of(machines(3, 3, 3, 3)), ids(disks(1, 3))
+    assert going(four, {one: AFTER_S + 7, two: AFTER_S + 3, three: AFTER_S - 1}) == set()
+    assert going(four, {one: AFTER_S + 8, two: AFTER_S + 4, three: AFTER_S}) == {one, two, three}
+    assert going(four, {one: 2 * AFTER_S, two: 1.0}) == {one}
+    assert going(four, {one: 2 * AFTER_S, two: 1.0, three: 1.0}) == set()
+
+
+@pytest.mark.parametrize(
+    ("sizes", "dead", "data_tb", "why"),
+    [
+        ((2, 2, 2), 1, 0.85, ""),
+        ((2, 2, 2), 1, 0.95, "m1-2 would be more than 90 % full"),  # although the other machines have room
+        ((2, 2, 2, 2), 1, 0.95, ""),
+        ((2, 2, 2, 2), 2, 1.7, ""),
+        ((2, 2, 2, 2), 2, 1.9, "m2-1, m2-2, m3-1, ... would be more than 90 % full"),
+        ((3, 1, 1), 1, 0.95, ""),  # the full ones get nothing
+        ((4,), 1, 0.95, "m1-2, m1-3, m1-4 would be more than 90 % full"),
+    ],
+)
+def test_no_member_is_removed_if_those_that_take_over_lack_the_room(
+    sizes: tuple[int, ...], dead: int, data_tb: float, why: str
+) -> None:
+    """Goal (EVICT-7). Each disk has 1 TB."""
+    found = obstacles(ring_of(machines(*sizes)), ids(disks(1, dead)), int(data_tb * TB))
+    assert list(found.values()) == [why] * dead
+
+
+def test_a_drain_is_dropped_if_with_a_dead_machine_too_few_would_be_left() -> None:
+    base, dead = ring_of(machines(2, 2, 2, 2)), disks(1, 2)
+    joint = joint_of(base, drained(base, *ids(disks(2, 2))))
+    assert going(joint, dead_for(AFTER_S, *dead)) == set(ids(dead))
+    assert set(redone(aborted(joint), joint, ids(dead)).members) == set(base.members) - set(dead)
+
+
+@pytest.mark.parametrize(("sizes", "after_s"), [((1,), STALLED_S), ((1, 1, 1), AFTER_S)])
+def test_a_joining_machine_that_dies_is_given_up_and_soon_if_requests_fail(
+    sizes: tuple[int, ...], after_s: float
+) -> None:
+    """Goal (EVICT-1, EVICT-4): even if it has most of the members."""
+    base, new = ring_of(machines(*sizes), len(sizes)), disks(9, 4)
+    watch = Watch(joint_of(base, admitted(base, [Arrival(one) for one in new])), base.members[0])
+    watch.update(new, after_s - 1)
+    assert watch.due is None
+    watch.update(new, 1)
+    assert watch.due in ids(new)
+
+
+def test_a_machine_with_most_of_the_disks_is_one_machine() -> None:
+    """Goal (EVICT-1): the others count its time, and it does not count theirs."""
+    epoch, large = ring_of(machines(5, 1, 1, 1)), disks(1, 5)
+    watch = Watch(epoch, disks(2, 1)[0])
+    watch.update(large, AFTER_S)
+    assert going(epoch, watch.seen.dead_s()) == set(ids(large))
+    watch = Watch(epoch, large[0])
+    watch.update(machines(0, 1, 1, 1))
+    assert watch.seen.apart
 
 
 # --- while the ring changes (EVICT-4)
