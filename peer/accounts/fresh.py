@@ -6,11 +6,13 @@ FRESH-1  A record is used for TRUSTED_S, counted from the moment its read was se
 FRESH-2  If a record older than RENEWED_S is used, it is read again in the background. So requests do not wait while a
     credential is in steady use.
 FRESH-3  The absence of a record is not cached, so a new record works on every peer at once.
+FRESH-4  A change holds at once at the address at which it was made: on that peer, and on the others of its machine.
 """
 
 from __future__ import annotations
 
 import asyncio
+import zlib
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from typing import Final, Generic, NamedTuple, TypeVar
@@ -29,6 +31,7 @@ R = TypeVar("R")
 class _Known(NamedTuple, Generic[R]):
     record: R
     sent_s: float
+    stamp: int
 
 
 class Fresh(Generic[R]):
@@ -40,6 +43,8 @@ class Fresh(Generic[R]):
         self._read = read
         self._known: OrderedDict[bytes, _Known[R]] = OrderedDict()
         self._reading: dict[bytes, asyncio.Task[R | None]] = {}
+        self.stamps: memoryview | None = None
+        """Counts that the peers of a machine share (`Board.stamps`). A record is outdated once its count has risen."""
 
     def known(self, key: bytes) -> R | None:
         """Return the record if the cache has it and it is younger than TRUSTED_S; None if it has to be read (`get`).
@@ -48,7 +53,7 @@ class Fresh(Generic[R]):
         if known is None:
             return None
         age_s = self._env.now() - known.sent_s
-        if age_s >= TRUSTED_S:
+        if age_s >= TRUSTED_S or (self.stamps is not None and known.stamp != self._stamp(key)):
             return None
         if age_s >= RENEWED_S and key not in self._reading:
             self._begin(key).add_done_callback(_seen)
@@ -60,7 +65,8 @@ class Fresh(Generic[R]):
         if known is not None:
             return known
         under_way = self._reading.get(key)
-        if under_way is not None and (found := await asyncio.shield(under_way)) is not None:
+        found = None if under_way is None else await asyncio.shield(under_way)
+        if found is not None and (self.stamps is None or self.known(key) is not None):
             return found
         return await asyncio.shield(self._begin(key))  # the record may be newer than the other read
 
@@ -68,6 +74,11 @@ class Fresh(Generic[R]):
         """Have the next request read the record again. Called after this peer has changed it."""
         self._known.pop(key, None)
         self._reading.pop(key, None)
+        if self.stamps is not None:
+            self.stamps[zlib.crc32(key) % len(self.stamps)] += 1
+
+    def _stamp(self, key: bytes) -> int:
+        return 0 if self.stamps is None else self.stamps[zlib.crc32(key) % len(self.stamps)]
 
     def _begin(self, key: bytes) -> asyncio.Task[R | None]:
         """Start a read of a record. It supersedes one that is under way, whose result is then not cached."""
@@ -78,7 +89,7 @@ class Fresh(Generic[R]):
         """Read a record, and cache it unless `forget` or `_begin` was called for it meanwhile. Return it; None if there
         is none. Raises Unavailable, also if the answer took TRUSTED_S or longer."""
         mine = asyncio.current_task()
-        sent_s = self._env.now()
+        sent_s, stamp = self._env.now(), self._stamp(key)
         try:
             record = await self._read(key)
             if self._env.now() - sent_s >= TRUSTED_S:
@@ -87,7 +98,7 @@ class Fresh(Generic[R]):
                 return record  # it was changed meanwhile, so this may be the old value
             self._known.pop(key, None)
             if record is not None:
-                remember(self._known, key, _Known(record, sent_s), MOST)
+                remember(self._known, key, _Known(record, sent_s, stamp), MOST)
             return record
         finally:
             if self._reading.get(key) is mine:

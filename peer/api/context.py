@@ -12,6 +12,7 @@ from peer.console.lab import Lab
 from peer.errors import Unavailable
 from peer.http import context
 from peer.http.accounting import OTHER, STREAMS, Requests
+from peer.http.sharing import SharedPort
 from peer.notifications.targets import Targets
 from peer.replication.replica import Replica
 from peer.status.cluster import ClusterView
@@ -100,6 +101,8 @@ class ApiContext(context.Context):
     history: History
     metrics: Callable[[str], Awaitable[tuple[bytes, str]]]
     """Makes the answer to GET /metrics for an Accept header: the page and its Content-Type."""
+    shared: SharedPort | None = None
+    """This port, if the peers of a machine share it."""
     metrics_public: bool = False
     """Whether GET /metrics needs no credentials."""
     has_public_url: bool = False

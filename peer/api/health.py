@@ -25,6 +25,8 @@ class Ready(Struct):
     reasons: list[str]
     disk_full: bool
     """Whether the disk has no room for new data. If that is the only reason, the peer serves reads and deletions."""
+    starting: bool = False
+    """Whether `atoll serve` has yet to finish its start, such as `--apply`."""
 
 
 class Majority(Struct):
@@ -58,10 +60,17 @@ async def health(call: Call) -> Alive:
 @route("HEAD /ready", "health", Action.Anybody, id="readyHead", answers=_READY, any_query=True)
 @route("GET /ready", "health", Action.Anybody, answers=_READY, any_query=True)
 async def ready(call: Call) -> Reply[Ready]:
-    """Whether this peer is a confirmed member that takes writes."""
-    cluster = call.context.cluster
-    is_ready, reasons = cluster.ready()
-    return Reply(Ready(is_ready, reasons, cluster.disk_full), 200 if is_ready else 503)
+    """Whether this peer is a confirmed member that takes writes.
+
+    Under `atoll serve`: whether the machine has finished its start, and one of its peers is ready.
+    """
+    cluster, shared = call.context.cluster, call.context.shared
+    reasons, full = cluster.ready()[1], cluster.disk_full
+    if reasons and shared is not None and shared.sibling_is_ready():
+        reasons, full = [], False
+    waits = () if shared is None else shared.waits()
+    reasons = [*waits, *reasons]
+    return Reply(Ready(not reasons, reasons, full, bool(waits)), 503 if reasons else 200)
 
 
 @route(
@@ -105,6 +114,7 @@ async def metrics(call: Call) -> web.StreamResponse:
     """What this peer has counted, in Prometheus' text format 0.0.4, or in OpenMetrics for who accepts that.
 
     Needs no credentials if the peer runs with --metrics-public. It answers in about a second, even if others do not.
+    Under `atoll serve` it has the series of all peers of the machine, with the label peer_name, and may take two seconds.
     """
     body, content_type = await call.context.metrics(call.request.headers.get("Accept", ""))
     return web.Response(body=body, headers={"Content-Type": content_type, "Cache-Control": "no-store"})

@@ -1,13 +1,14 @@
 """What the peers of one machine share: the listening sockets for clients, and a board in shared memory.
 
-The supervisor makes both before it forks. Each part of the board has one writer and no lock, so a process that is
-frozen or killed while it writes holds up nobody.
+The supervisor makes both before it forks. The board has no lock, so a process that is frozen or killed while it
+writes holds up nobody.
 """
 
 from __future__ import annotations
 
 import json
 import mmap
+import secrets
 import socket
 import struct
 import zlib
@@ -18,7 +19,7 @@ from peer.base.accepting import resolve, unusable_port
 
 SLOTS: Final = 64
 BACKLOG: Final = 4096
-NOTICE_BYTES: Final = 1 << 20
+NOTICE_BYTES: Final = 2 << 20
 TEXT_LETTERS: Final = 600
 """Longer texts of a notice are cut."""
 
@@ -26,8 +27,9 @@ Port = Literal[0, 1]
 S3: Final = 0
 API: Final = 1
 
-_FITNESS, _CONNECTIONS, _LOOKS, _COLUMNS = 0, 1, 3, 5
-_NOTICE_AT: Final = _COLUMNS * SLOTS * 8
+_FITNESS, _CONNECTIONS, _LOOKS, _MEMBER, _COLUMNS = 0, 1, 3, 5, 6
+_STAMPS: Final = 1024
+_NOTICE_AT: Final = (_COLUMNS * SLOTS + _STAMPS) * 8
 _HEAD: Final = struct.Struct("II")
 
 
@@ -65,7 +67,7 @@ class Board:
 
     def __init__(self) -> None:
         self._memory = mmap.mmap(-1, _NOTICE_AT + _HEAD.size + NOTICE_BYTES)
-        numbers = memoryview(self._memory)[:_NOTICE_AT].cast("q")
+        numbers = memoryview(self._memory)[:_NOTICE_AT].cast("Q")
         self._columns = [numbers[column * SLOTS : (column + 1) * SLOTS] for column in range(_COLUMNS)]
         self._read = (0, 0), Notice()
         self.fitness = self._columns[_FITNESS]
@@ -74,10 +76,22 @@ class Board:
         """By port and slot: how many are open."""
         self.looks = self._columns[_LOOKS : _LOOKS + 2]
         """By port and slot: a count that rises while the peer attends to new connections."""
+        self.stamps = numbers[_COLUMNS * SLOTS :]
+        """Counts that rise when a peer changes a record that its siblings may have cached (`accounts.fresh`)."""
+        self.secret = secrets.token_bytes(32)
+        """Known only to the processes of this machine, until the supervisor ends."""
+
+    def enter(self, slot: int, member: str) -> None:
+        """The peer in this slot runs as the member with this id."""
+        self._columns[_MEMBER][slot] = int(member, 16)
+
+    def members(self) -> list[str]:
+        """The ids of the peers that serve clients."""
+        return [f"{number:016x}" for number in self._columns[_MEMBER] if number]
 
     def clear(self, slot: int) -> None:
         """The peer in this slot has ended."""
-        for column in (self.fitness, *self.connections):
+        for column in (self.fitness, *self.connections, self._columns[_MEMBER]):
             column[slot] = 0
 
     def post(self, notice: Notice) -> None:

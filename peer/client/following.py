@@ -166,10 +166,11 @@ class Following:
         """
         if event.kind != "cluster" or self._pinned:
             return
-        known = {}
+        known: dict[str, bool] = {}
         for node in map(NodeInfo.from_json, _mappings(event.data.get("nodes"))):
             with suppress(Invalid):  # an address that is not known (yet)
-                known[normal_url(node.api_url)] = node.usable
+                url = normal_url(node.api_url)
+                known[url] = known.get(url, False) or node.usable  # the peers of a machine share one
         # If all endpoints use TLS, credentials must not be sent unencrypted.
         if self._only_tls:
             known = {url: usable for url, usable in known.items() if url.startswith("https:")}

@@ -56,6 +56,10 @@ class HttpServer(web.Server):
         self.open = 0
         """The number of connections."""
         self.on_closed: Callable[[], None] = lambda: None
+        self.in_use = asyncio.Event()
+        """Set while there is a connection."""
+        self.sheds = False
+        """Whether each answer closes its connection."""
         self._leaving = False
         self._all_closed = asyncio.Event()
         self._options = options | {
@@ -73,10 +77,10 @@ class HttpServer(web.Server):
         self, message: Any, content: StreamReader, connection: RequestHandler, writer: Any, task: Any
     ) -> web.BaseRequest:
         """Make the request object, and note its body as that of the request being answered (`connection.owed`). While
-        the server stops, mark the request as the last one of its connection."""
+        the server stops or sheds, mark the request as the last one of its connection."""
         assert isinstance(connection, Connection), "every connection was made by __call__"
         connection.owed = content
-        if self._leaving:
+        if self._leaving or self.sheds:
             message = message._replace(should_close=True)
         return web.BaseRequest(message, content, connection, writer, task, self._loop)
 
@@ -87,6 +91,7 @@ class HttpServer(web.Server):
         super().connection_made(handler, transport)
         self.open += 1
         self._all_closed.clear()
+        self.in_use.set()
 
     def connection_lost(self, handler: RequestHandler, exc: BaseException | None = None) -> None:
         """Count a connection as closed, and set `_all_closed` if it was the last one."""
@@ -95,6 +100,7 @@ class HttpServer(web.Server):
         self.on_closed()
         if not self.open:
             self._all_closed.set()
+            self.in_use.clear()
 
     async def farewell(self, within_s: float) -> None:
         """Answer all further requests with `Connection: close`, and wait up to `within_s` for all connections to close.

@@ -108,7 +108,7 @@ class Server(ABC, Generic[ContextT]):
                 f"the {self.port_name} port {address_text(host, port)} cannot be used ({error.strerror}); is another peer"
                 f" running? choose {self.port_option}"
             ) from error
-        self._sweeper = asyncio.create_task(self._sweep())
+        self._sweeper = asyncio.create_task(self._sweep(self._server, shared))
         return int((self._runner.addresses[0] if shared is None else shared.socket.getsockname())[1])
 
     async def stop(self) -> None:
@@ -123,12 +123,17 @@ class Server(ABC, Generic[ContextT]):
         await self._server.farewell(min(FAREWELL_S, self.context.limits.drain_s))
         await self._runner.cleanup()
 
-    async def _sweep(self) -> None:
-        """Every SWEEP_S, cut off the clients that stall. Runs until it is cancelled."""
+    async def _sweep(self, server: HttpServer, shared: SharedPort | None) -> None:
+        """Every SWEEP_S while there are connections, cut off the clients that stall, and send the others to a fitter
+        sibling if there is one. Runs until it is cancelled."""
+        requests, begun = self.context.requests, 0
         while True:
+            await server.in_use.wait()
             await asyncio.sleep(SWEEP_S)
             try:
                 self.context.transfers.cut_idle()
+                if shared is not None and begun != requests.begun:
+                    server.sheds, begun = shared.is_outdone(), requests.begun
             except Exception as error:  # noqa: BLE001 - the next sweep must still run
                 caught("the search for stalled clients failed", error)
 

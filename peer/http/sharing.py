@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 STEP_S: Final = 0.001
 PATIENCE_S: Final = 0.25
-JUDGED_EVERY_S: Final = 0.25
+JUDGED_EVERY_S: Final = 0.5
 SLACK: Final = 16
 """A peer may have one connection in so many more than the sibling with the fewest, which saves steps in a burst."""
 MOST_AT_ONCE: Final = 32
@@ -75,7 +75,8 @@ class Turns:
 class Seat:
     """A peer's slot on the board. `judge` tells its fitness, and is asked only when somebody needs it."""
 
-    def __init__(self, shared: Shared, judge: Callable[[], Fitness]) -> None:
+    def __init__(self, shared: Shared, member: str, judge: Callable[[], Fitness]) -> None:
+        self._member = member
         self.shared = shared
         self._judge = judge
         self._judged_s = float("-inf")
@@ -98,6 +99,7 @@ class Seat:
     def _publish(self) -> None:
         loop = asyncio.get_running_loop()
         self._judged_s = loop.time()
+        self.shared.board.enter(self.shared.slot, self._member)
         fitness = self.shared.board.fitness[self.shared.slot] = self._judge()
         if self._again is not None:
             self._again.cancel()
@@ -133,6 +135,19 @@ class SharedPort:
     def recount(self) -> None:
         """Tell the siblings that the number of connections has changed."""
         self._turns.has(self._connections())
+
+    def is_outdone(self) -> bool:
+        """Whether a sibling is fitter, so that clients should connect anew."""
+        fitness = self._seat.fitness()
+        return fitness < Fitness.READY and fitness < self._turns.fittest_sibling(self._loop.time())
+
+    def sibling_is_ready(self) -> bool:
+        """Whether another peer of this machine is ready, and is not known to be frozen."""
+        return self._turns.fittest_sibling(self._loop.time()) == Fitness.READY
+
+    def waits(self) -> tuple[str, ...]:
+        """What the machine has to do before it is ready."""
+        return self._seat.shared.board.notice().waits
 
     def _watch(self) -> None:
         self._loop.add_reader(self.socket.fileno(), self._look)

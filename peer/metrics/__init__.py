@@ -4,6 +4,7 @@ These modules count nothing themselves. Each part of a peer counts its own work 
 time. The modules read these numbers for each request:
 
     page       the registry of one peer, and its rendering
+    machine    one page for the peers behind a shared port
     families   functions that make a family of samples
     clients    requests of clients (`peer.http.accounting`)
     cluster    gossip, ring and health, as this peer sees them
@@ -15,7 +16,7 @@ time. The modules read these numbers for each request:
     process    CPU, memory and open files of the process
 
 Every label has a fixed set of values: operations, states, codes of this program, workers. No label holds a bucket, key,
-client or peer, so the number of series depends on the version alone.
+client or peer, so the number of a peer's series depends on the version alone.
 
 To add a metric, `yield` it in the module of its subject and add a row to docs/monitoring.md. If the module needs another
 part of the peer, pass that part in `page`.

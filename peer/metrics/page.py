@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector
 from prometheus_client.exposition import choose_encoder
@@ -14,6 +15,7 @@ from peer.errors import Unavailable
 from peer.http.accounting import Requests
 from peer.metrics import clients, cluster, disk, healing, network, process, tls, usage
 from peer.metrics.families import Families, counter, counters, each, gauge, gauges
+from peer.metrics.machine import Siblings
 from peer.notifications.sender import Sender
 from peer.rpc.peers import Peers
 from peer.status.cluster import ClusterView
@@ -47,17 +49,22 @@ class Metrics:
         self._registry.register(self)
         for collector in (PlatformCollector, GCCollector):
             collector(registry=self._registry)
+        board = sources.board
+        self._siblings = None if board is None else Siblings(sources.replica, board, self._polled)
 
     async def render(self, accept: str) -> tuple[bytes, str]:
         """Return the metrics page and its Content-Type. The format is OpenMetrics or Prometheus' text format, as the
         Accept header `accept` asks; the default is text format 0.0.4. The living peers are polled first, unless they
         just were. That takes a second if one is silent. Raises Unavailable before this peer has a ring."""
-        try:
-            await self._view.refresh()
-        except Unavailable:
-            pass  # this peer is in no ring; the metrics that need one are left out
         encode, content_type = choose_encoder(accept)
-        return encode(self._registry), content_type
+        return encode(
+            await (self._polled() if self._siblings is None else self._siblings.page())
+        ), content_type
+
+    async def _polled(self) -> CollectorRegistry:
+        with suppress(Unavailable):  # this peer is in no ring; the metrics that need one are left out
+            await self._view.refresh()
+        return self._registry
 
     def collect(self) -> Families:
         """This peer's families, without polling other peers. The registry calls this for each page, and adds those

@@ -23,7 +23,7 @@ EPOCH_PREPARE, EPOCH_ACCEPT, EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, JOIN = 10,
 MERGED, FOUNDING = 16, 17
 BOOTS = 20
 ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
-INFO, WORKERS, LOG, HOLDS, HISTORY = 40, 41, 42, 43, 44
+INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
 COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH = 50, 51, 52, 53
 HINTS, HINTED, HINT_KEEP, REPAIR = 60, 61, 62, 63
 PURGE_PROMISE, PURGE, FLOORS = 75, 76, 77
@@ -443,6 +443,12 @@ class History(NamedTuple):
     after: f.Count
 
 
+class Metrics(NamedTuple):
+    """Reply: OK, [family of metrics]; only between the peers of one machine"""
+
+    tag: f.Tag
+
+
 RECORDS: Mapping[int, type[Message]] = {
     PREPARE: Prepare, ACCEPT: Accept, READ: Read, BALLOT: Ballot, SCAN: Scan,
     EPOCH_PREPARE: EpochPrepare, EPOCH_ACCEPT: EpochAccept, EPOCH_RELEASE: EpochRelease, EPOCH_DECIDED: EpochDecided,
@@ -451,13 +457,14 @@ RECORDS: Mapping[int, type[Message]] = {
     COPY_LEAVES: CopyLeaves, COPY_LIST: CopyList, COPY_FETCH: CopyFetch, HINTS: Hints, HINTED: Hinted,
     HINT_KEEP: HintKeep, REPAIR: Repair, PURGE_PROMISE: PurgePromise, PURGE: Purge, FLOORS: Floors,
     NAMED: Named, ATTEMPTS: Attempts, DROP: Drop, REFERENCES: References, HELD: Held, USAGE: Usage, HISTORY: History,
+    METRICS: Metrics,
     FOUNDING: Founding,
 }  # fmt: skip
 """Operation -> the type of its record."""
 
 GROW = {
     EPOCH_RELEASE, EPOCH_DECIDED, EPOCH_GET, MERGED, INFO, HOLDS, COPY_FETCH, HINT_KEEP, PURGE, FLOORS, NAMED, ATTEMPTS,
-    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING,
+    DROP, REFERENCES, HELD, USAGE, HISTORY, FOUNDING, METRICS,
 }  # fmt: skip
 """Operations to which a later version may add fields: unknown ones at the end are ignored. Other operations are refused
 if they have unknown fields."""

@@ -440,6 +440,7 @@ class Replica:
         self._fallbacks = {}
         self._everybody = frozenset(member.id for member in epoch.everybody)
         self.identity.ring_changed(self._everybody)
+        self.preference.ring_changed(epoch.everybody)
         self.attempts.ring_changed(epoch, self.epochs.tag)
         self.progress.load(self.epochs.tag)
         known: dict[Any, Owners] = {}

@@ -10,10 +10,11 @@ This affects only speed, not correctness: every owner's answer counts the same, 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
 from peer.replication.env import Cancellable, Env
+from ring.members import Member
 
 LATE_FOR_S = 1.0
 """How long a member is avoided after it was late for the first time."""
@@ -44,21 +45,34 @@ class Preference:
         self.degraded: frozenset[str] = frozenset()
         """Members, this peer possibly among them, that report a slow or read-only disk or a blocked event loop. They
         are asked after the other members, and before those that are late or believed dead."""
+        self._near: frozenset[str] = frozenset()
+
+    def ring_changed(self, members: Collection[Member]) -> None:
+        """Note which members are in this peer's zone, which under `atoll serve` is its machine."""
+        zone = next((member.zone for member in members if member.id == self._me), None)
+        self._near = frozenset(member.id for member in members if member.zone == zone)
 
     def order(self, owners: Iterable[str]) -> list[str]:
-        """The owners in the order in which to ask them: this peer, members that are alive and prompt, degraded ones,
-        then those that were late or are believed dead. If this peer is degraded, it is the first of the degraded ones.
-        A call may begin the trial of a late member (`Lateness.avoided`)."""
+        """The owners in the order in which to ask them: this peer, members that are alive and prompt (those of its
+        zone first), degraded ones, then those that were late or are believed dead. If this peer is degraded, it is the
+        first of the degraded ones. A call may begin the trial of a late member (`Lateness.avoided`)."""
         first: list[str] = []
         degraded: list[str] = []
         last: list[str] = []
+        near = 0  # how many of `first` are in this zone
         for owner in owners:
             if owner == self._me:
                 (degraded if owner in self.degraded else first).insert(0, owner)
+                near += owner not in self.degraded
             elif not self._may_be_alive(owner) or self._lateness.avoided(owner):
                 last.append(owner)
+            elif owner in self.degraded:
+                degraded.append(owner)
+            elif owner in self._near:
+                first.insert(near, owner)
+                near += 1
             else:
-                (degraded if owner in self.degraded else first).append(owner)
+                first.append(owner)
         return first + degraded + last if degraded or last else first
 
     def was_late(self, member: str) -> None:

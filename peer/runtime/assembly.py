@@ -275,6 +275,10 @@ class Assembly:
             self.replica, Sealer(self.key), self.hasher, options, carrier=carrier_of(config, self.journal),
             hook=hook_of(config), lacks=partial(lacks_of, self.healing),
         )  # fmt: skip
+        if sources.board is not None:
+            accounts = self.accounts
+            for kind in (accounts.tenants, accounts.users, accounts.keys, accounts.sessions, accounts.links):
+                kind.fresh.stamps = sources.board.stamps
         objects.obey(self.accounts.quotas)
         over = rules(self.accounts, objects.buckets)
         self.sweep = Sweep(self.replica, self.rows, over, pass_every_s=config.upkeep_every_s)
@@ -283,7 +287,7 @@ class Assembly:
         self.running.notifications = self.sender.info
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
-        seat = None if self._shared is None else Seat(self._shared, self._fitness)
+        seat = None if self._shared is None else Seat(self._shared, self.me, self._fitness)
         self.api_port = None if seat is None else SharedPort(seat, API)
         self.s3_port = None if seat is None else SharedPort(seat, S3)
         context = ApiContext(
@@ -312,6 +316,7 @@ class Assembly:
                 self.accounts,
                 self.sender,
             ).render,
+            shared=self.api_port,
             metrics_public=config.metrics_public,
             has_public_url=bool(config.public_url),
             lab=Lab(dev_socket()),

@@ -158,7 +158,8 @@ class Peer:
         flag for gossip. Raises StartupError if the certificate is unusable."""
         parts = self._parts
         cluster_id = self._replica.epoch.cluster_id
-        found = tls_options.certificates(self._config, parts.key, cluster_id, self._directory.path)
+        secret = b"" if parts.sources.board is None else parts.sources.board.secret
+        found = tls_options.certificates(self._config, parts.key, cluster_id, self._directory.path, secret)
         if found is not None:
             self._running.certificates = found
             parts.vitals.flag([(TLS, True)])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import socket
-from functools import partial
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -13,7 +13,7 @@ from peer.runtime.settings import PeerConfig, is_wildcard
 from peer.storage.datadir import CA_FILE
 from peer.storage.durable import write_file
 from peer.tls.authority import LIFE, Authority
-from peer.tls.certificates import Certificates, Files, Issued
+from peer.tls.certificates import Certificates, Files, Issued, Pair
 
 log = logging.getLogger(__name__)
 
@@ -29,20 +29,29 @@ def check(config: PeerConfig) -> None:
 
 
 def certificates(
-    config: PeerConfig, cluster_key: bytes, cluster_id: str, directory: Path
+    config: PeerConfig, cluster_key: bytes, cluster_id: str, directory: Path, machine_secret: bytes = b""
 ) -> Certificates | None:
     """The certificates that the options ask for; None without TLS.
 
     For `--tls auto` this also writes the authority's certificate to DIR/ca.pem, which operators give to clients; if
     that fails, it is only logged. Raises StartupError if the certificate is unusable.
+
+    Peers with the same `machine_secret` show the same certificate, because a browser accepts one for each address.
     """
     if config.tls_cert is not None and config.tls_key is not None:
         return Certificates(Files(config.tls_cert, config.tls_key))
     if not config.tls:
         return None
     authority = Authority(cluster_key, cluster_id)
-    issue = partial(authority.issue, names_of(config))
-    found = Certificates(Issued(issue, authority.pem, RENEWED_AT * LIFE.total_seconds()))
+    every_s = RENEWED_AT * LIFE.total_seconds()
+
+    def issue(now_s: float) -> Pair:
+        if not machine_secret:
+            return authority.issue(names_of(config), now_s)
+        names = names_of(replace(config, name=config.zone))
+        return authority.issue(names, now_s // every_s * every_s, secret=machine_secret)
+
+    found = Certificates(Issued(issue, authority.pem, every_s))
     path = directory / CA_FILE
     try:
         if not exists(path) or path.read_bytes() != authority.pem:

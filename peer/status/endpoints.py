@@ -8,13 +8,16 @@ from typing import Final, NamedTuple
 
 from peer.replication.env import Env
 from peer.status.cluster import ClusterView
+from peer.status.members import Snapshot
+from ring.members import Member
 
 KEPT_S: Final = 2.0
 
 
 class Endpoint(NamedTuple):
-    """Where clients reach a member. `url`: its HTTP API, in the form of an Origin header, because the page compares it
-    with its own origin. `alive`: whether this peer believes it alive, or only suspects it."""
+    """Where clients reach a member, or the members of one machine. `url`: its HTTP API, in the form of an Origin
+    header, because the page compares it with its own origin. `alive`: whether this peer believes one of them alive, or
+    only suspects it."""
 
     id: str
     name: str
@@ -34,16 +37,15 @@ class Endpoints:
 
     @property
     def all(self) -> list[Endpoint]:
-        """The addresses of all members, dead ones included, this peer's own first. The list is cached for KEPT_S.
+        """The addresses of all members, dead ones included, this peer's own first. An address that several share is
+        listed once, with the name of their zone and the lowest id of a living one. The list is cached for KEPT_S.
         Raises Unavailable before this peer has a ring."""
         if self._env.now() >= self._until_s:
             snapshot = self._cluster.snapshot()
-            self._known = [
-                Endpoint(one.id, one.name, _origin(at["api_url"]), at["s3_url"], snapshot.lives(one.id))
-                for one in snapshot.epoch.members
-                for at in (snapshot.addresses(one),)
-            ]
-            self._known.sort(key=lambda endpoint: endpoint.id != snapshot.me)
+            sharing: dict[str, list[Member]] = {}
+            for one in sorted(snapshot.epoch.members, key=lambda member: member.id != snapshot.me):
+                sharing.setdefault(_origin(snapshot.addresses(one)["api_url"]), []).append(one)
+            self._known = [_endpoint(snapshot, url, members) for url, members in sharing.items()]
             self._until_s = self._env.now() + KEPT_S
         return self._known
 
@@ -51,6 +53,12 @@ class Endpoints:
     def origins(self) -> list[str]:
         """The API addresses of all members, in the form of an Origin header. Cached, and raises, as `all`."""
         return [endpoint.url for endpoint in self.all]
+
+
+def _endpoint(snapshot: Snapshot, url: str, members: list[Member]) -> Endpoint:
+    one = min(members, key=lambda member: (not snapshot.lives(member.id), member.id))
+    name = one.name if len(members) == 1 else one.zone
+    return Endpoint(one.id, name, url, snapshot.addresses(one)["s3_url"], snapshot.lives(one.id))
 
 
 def _origin(url: str) -> str:

@@ -45,10 +45,7 @@ class Authority:
 
     def __init__(self, cluster_key: bytes, cluster_id: str) -> None:
         """Derive the authority's private key from the cluster's key and id, and make its self-signed certificate."""
-        derived = HKDF(hashes.SHA256(), SCALAR_BYTES, salt=cluster_id.encode(), info=LABEL).derive(
-            cluster_key
-        )
-        self._key = ec.derive_private_key(int.from_bytes(derived) % (ORDER - 1) + 1, ec.SECP256R1())
+        self._key = _derived(cluster_key, cluster_id.encode(), LABEL)
         self.certificate = self._own_certificate(cluster_id)
         self.pem = self.certificate.public_bytes(serialization.Encoding.PEM)
         self.fingerprint = fingerprint_of(self.certificate)
@@ -73,35 +70,45 @@ class Authority:
         )
         return builder.sign(self._key, hashes.SHA256(), ecdsa_deterministic=True)
 
-    def issue(self, names: Iterable[str], now_s: float, life: timedelta = LIFE) -> Pair:
+    def issue(self, names: Iterable[str], now_s: float, life: timedelta = LIFE, secret: bytes = b"") -> Pair:
         """Issue a server certificate with a new key for these DNS names and IP addresses, valid from BACKDATED before
         `now_s` until `life` after it.
 
         `now_s` is the time in seconds since 1970. A DNS name is left out if it is empty, or has characters other than
-        ASCII letters, digits and `-._*`.
+        ASCII letters, digits and `-._*`. With a `secret`, equal arguments give the same certificate and key.
         """
         alternatives = list(dict.fromkeys(filter(None, map(_alternative, names))))
-        key, now = ec.generate_private_key(ec.SECP256R1()), datetime.fromtimestamp(now_s, UTC)
+        purpose = hashlib.sha256(repr(([name.value for name in alternatives], now_s, life)).encode()).digest()
+        key, now = (
+            _derived(secret or secrets.token_bytes(32), None, purpose),
+            datetime.fromtimestamp(now_s, UTC),
+        )
+        subject = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
         mine = x509.SubjectKeyIdentifier.from_public_key(self._key.public_key())
         certificate = (
             x509.CertificateBuilder(self.certificate.subject, _name("Atoll peer"), key.public_key())
-            .serial_number(secrets.randbits(127) + 1)
+            .serial_number(int.from_bytes(subject.digest[:16]) // 2 + 1)
             .not_valid_before(now - BACKDATED)
             .not_valid_after(now + life)
             .add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs_certificates=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+            .add_extension(subject, critical=False)
             .add_extension(
                 x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(mine), critical=False
             )
-            .sign(self._key, hashes.SHA256())
+            .sign(self._key, hashes.SHA256(), ecdsa_deterministic=True)
         )
         encoded = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
         return Pair(certificate.public_bytes(serialization.Encoding.PEM) + self.pem, encoded)
+
+
+def _derived(secret: bytes, salt: bytes | None, purpose: bytes) -> ec.EllipticCurvePrivateKey:
+    derived = HKDF(hashes.SHA256(), SCALAR_BYTES, salt=salt, info=purpose).derive(secret)
+    return ec.derive_private_key(int.from_bytes(derived) % (ORDER - 1) + 1, ec.SECP256R1())
 
 
 def _name(common_name: str) -> x509.Name:

@@ -37,6 +37,7 @@ class Peer:
     s3: Endpoint | None = None
     loaded: bool = True
     """Whether an endpoint under load leads to this peer, by whatever host name."""
+    id: str = "self"
 
 
 @dataclass(slots=True)
@@ -100,7 +101,7 @@ class Target:
         if not ports:
             raise BenchError("no peer under load reports its S3 port")
         heads = S3Heads(self.heads.bucket, self.heads.access_key, self.heads.secret_key)
-        return replace(self, under_load=ports, heads=heads)
+        return replace(self, under_load=list(dict.fromkeys(ports)), heads=heads)
 
     def spread(self, clients: int) -> list[list[Endpoint]]:
         """The endpoints of each client: client i uses endpoint i mod n. A single client uses all of them in turn."""
@@ -117,7 +118,7 @@ class Target:
         """The CPU seconds that one peer has used. If its answer lacks them, they are read from /proc by its pid. None
         if the peer does not answer, or if neither source has them."""
         try:
-            status, node = await _json(self.heads, peer.endpoint, "GET", "/v1/cluster/nodes/self")
+            status, node = await _json(self.heads, peer.endpoint, "GET", f"/v1/cluster/nodes/{peer.id}")
         except BenchError:
             return None
         process = node.get("process") if status == 200 and isinstance(node, dict) else None
@@ -161,17 +162,18 @@ async def find_target(
     peers = []
     for node in alive:
         endpoint = _endpoint(str(node["api_url"]), tls)
-        status, own = await _json(heads, endpoint, "GET", "/v1/cluster/nodes/self")
+        member = str(node.get("id") or "self")  # "self" is any of the peers that share an address
+        status, own = await _json(heads, endpoint, "GET", f"/v1/cluster/nodes/{member}")
         if status != 200:
             raise BenchError(f"{node.get('name')} does not report its CPU time: {_reason(status, own)}")
         s3 = _endpoint(str(node["s3_url"]), tls) if node.get("s3_url") else None
         loaded = not pinned or endpoint in given or node.get("id") in chosen
-        peers.append(Peer(str(node.get("name")), endpoint, _pid(own, endpoint), s3, loaded))
+        peers.append(Peer(str(node.get("name")), endpoint, _pid(own, endpoint), s3, loaded, member))
     if not peers:
         raise BenchError("the cluster has no peer that is alive")
     return Target(
         peers=peers,
-        under_load=given if pinned else [peer.endpoint for peer in peers],
+        under_load=given if pinned else list(dict.fromkeys(peer.endpoint for peer in peers)),
         heads=heads,
         chunk_bytes=int(cluster.get("chunk_bytes") or 4 << 20),
         version=str((cluster.get("peer") or {}).get("version") or "unknown"),

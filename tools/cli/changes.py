@@ -152,10 +152,10 @@ class Changes:
         yield Change("unreachable", message, {"since": since, "failures": [list(one) for one in failures]})
 
     def _who(self, url: str) -> str:
-        """A peer's name and address, or only the address if its name is not known."""
+        """A peer's or a machine's name and address, or only the address if the name is not known."""
         nodes = self.cluster["nodes"] if self.cluster is not None else ()
-        named = next((one["name"] for one in nodes if url and one["api_url"] == url), None)
-        return f"{named} at {url}" if named else url
+        there = [one for one in nodes if url and one["api_url"] == url]
+        return f"{there[0]['name'] if len(there) == 1 else there[0]['zone']} at {url}" if there else url
 
     # --- the state of the cluster
 

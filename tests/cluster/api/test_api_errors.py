@@ -123,7 +123,7 @@ def test_health_checks_need_no_credentials(cluster: ClusterWorld) -> None:
     """Goal: health checks need no credentials, and return only the verdict."""
     for peer in range(3):
         for path, shown in zip(
-            HEALTH, ({"status"}, {"ready", "reasons", "disk_full"}, {"verdict"}), strict=True
+            HEALTH, ({"status"}, {"ready", "reasons", "disk_full", "starting"}, {"verdict"}), strict=True
         ):
             answer = cluster.call("GET", path, peer=peer, authorised=False)
             assert (answer.status, set(answer.json)) == (200, shown)

@@ -84,6 +84,14 @@ def test_a_follower_tries_live_peers_before_dead_ones() -> None:
     assert world.asked == [A, C]
 
 
+def test_a_follower_takes_a_machine_for_alive_while_one_of_its_peers_is() -> None:
+    states = [(B, "dead"), (C, "alive"), (C, "dead")]
+    nodes = [{"id": str(at), "api_url": url, "state": state} for at, (url, state) in enumerate(states)]
+    world = World(a=[Event("cluster", {"nodes": nodes}), Silent("broke")], c=[Event("requests", {})])
+    world.heard(4, A)
+    assert world.asked == [A, C]
+
+
 def test_denied_is_raised_only_if_no_peer_accepts_the_credentials() -> None:
     """Goal: if every peer refuses the credentials, Denied is raised. A refusal by one peer alone is not final."""
     with pytest.raises(Denied):

@@ -80,6 +80,7 @@ VALID: dict[int, list[Any]] = {
     m.FLOORS: [1, [3]],
     m.USAGE: [1, [b"bucket 1"], [b"taccount"], [ID], [], False],
     m.INFO: [0],
+    m.METRICS: [0],
     m.WORKERS: [0, "pause", ["scrub"], 0],
     m.HOLDS: [0, [NAME]],
     m.LOG: [0, 0, 0, 10],
