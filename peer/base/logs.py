@@ -25,6 +25,8 @@ class LoggingPeer:
         """Begin without name and id, and with `debugs` off."""
         self.name = ""
         self.id = ""
+        self.has_siblings = False
+        """Whether other peers write to the same log. Then lines of text name the peer, too."""
         self.debugs = False
         """Whether the log shows level debug. Frequent callers check this first, which takes less time than a call."""
 
@@ -42,6 +44,8 @@ class TextLines(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - logging's name
         """Format the line, and append the id of the current request, if any."""
+        if PEER.has_siblings and PEER.name:
+            record.message = f"{PEER.name}: {record.message}"
         line = super().formatMessage(record)
         request_id = CURRENT.get()
         return f"{line} [request {request_id}]" if request_id else line

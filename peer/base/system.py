@@ -23,7 +23,7 @@ SEEK_DATA: int = getattr(os, "SEEK_DATA", 3)
 SEEK_HOLE: int = getattr(os, "SEEK_HOLE", 4)
 CLOCK_BOOTTIME: int = getattr(time, "CLOCK_BOOTTIME", 7)
 TCP_USER_TIMEOUT: int = getattr(socket, "TCP_USER_TIMEOUT", 18)
-_RWF_NOWAIT, _MFD_CLOEXEC = 8, 1
+_RWF_NOWAIT, _MFD_CLOEXEC, _PR_SET_PDEATHSIG = 8, 1, 1
 
 _libc = ctypes.CDLL(None)
 _preadv2 = getattr(_libc, "preadv64v2", None)
@@ -80,6 +80,13 @@ def signal_if(pid: int, number: signal.Signals, proven: Callable[[], bool]) -> b
         if handle is not None:
             os.close(handle)
     return True
+
+
+def die_with_parent(parent: int) -> None:
+    """Have the kernel kill this process when its parent, whose pid is given, has ended."""
+    _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    if os.getppid() != parent:
+        os._exit(1)
 
 
 def exists(path: Path) -> bool:

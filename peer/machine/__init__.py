@@ -1,5 +1,7 @@
 """One machine with all its disks: `atoll serve`. It runs one peer (`peer.runtime`) for each disk.
 
+supervisor   starts the peers, starts them again, and says when the machine is ready; start reading here
+children     the processes that it forks
 settings     the machine's options
 whereabouts  which entry of `--join` this machine is, and its addresses
 mounts       where a path lies: mount point, file system, disk

@@ -28,9 +28,11 @@ STARTING, RETURNING = "starting", "coming back under a new id"
 class Supervisor:
     """The supervisor of this process, if there is one."""
 
-    def __init__(self, environment: Mapping[str, str] = os.environ, pid: int | None = None) -> None:
+    def __init__(self, environment: Mapping[str, str] = os.environ, pid: int | None = None, link: socket.socket | None = None) -> None:
         """Read NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID from `environment`. The watchdog is not pinged if
-        WATCHDOG_PID names another process than `pid`, which by default is this one."""
+        WATCHDOG_PID names another process than `pid`, which by default is this one. With `link`, a connected socket,
+        reports go there."""
+        self._link = link
         address = environment.get("NOTIFY_SOCKET", "")
         self._address = "\0" + address[1:] if address.startswith("@") else address
         if not self._address.startswith(("/", "\0")):
@@ -61,7 +63,7 @@ class Supervisor:
 
     async def follow(self) -> None:
         """Report changes and ping the watchdog until cancelled. Returns at once without a supervisor."""
-        if not self._address:
+        if not (self._address or self._link):
             return
         every_s = EVERY_S if self.watchdog_s is None else min(EVERY_S, self.watchdog_s / PINGS)
         while True:
@@ -89,10 +91,12 @@ class Supervisor:
     def _sent(self, fields: Mapping[str, str]) -> bool:
         """Send these assignments as one datagram. Return whether that succeeded; False without a supervisor. Never
         raises or blocks."""
-        if not self._address:
+        if not (self._address or self._link):
             return False
         text = "\n".join(f"{name}={value}" for name, value in fields.items())
         try:
+            if self._link is not None:
+                return self._link.send(text.encode(), socket.MSG_DONTWAIT) > 0
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as out:
                 out.setblocking(False)
                 out.sendto(text.encode(), self._address)

@@ -509,18 +509,19 @@ def _network(text: str) -> Network:
     return network
 
 
-def parse_address(text: str) -> tuple[str, int]:
-    """The (host, port) in `host:port` or `[::1]:port`. Raises Invalid for other text, with a message about `--join`."""
+def parse_address(text: str, usual_port: int | None = None) -> tuple[str, int]:
+    """The (host, port) in `host:port` or `[::1]:port`; with `usual_port` also in `host`. Raises Invalid for other text,
+    with a message about `--join`."""
+    if usual_port is not None and _is_host(alone := text.strip().removeprefix("[").removesuffix("]")):
+        return alone, usual_port
     host, colon, port = text.strip().rpartition(":")
     host = host.removeprefix("[").removesuffix("]") if host.startswith("[") else host
     plain = text.strip().startswith("[") or ":" not in host
     if not (
         colon and plain and _is_host(host) and port.isascii() and port.isdigit() and 1 <= int(port) <= 65535
     ):
-        raise Invalid(
-            f"--join {text!r}: give HOST:PEERPORT, as in 10.0.0.1:7402 or [::1]:7402",
-            code="InvalidArgument",
-        )
+        form = "HOST:PEERPORT, as in" if usual_port is None else "HOST or HOST:PEERPORT, as in nas-1,"
+        raise Invalid(f"--join {text!r}: give {form} 10.0.0.1:7402 or [::1]:7402", code="InvalidArgument")
     return host, int(port)
 
 

@@ -147,6 +147,10 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ),
     ),
     "tools.cli.apply": ("tools", "peer"),  # checks a file by the peers' own rules, before one of them runs
+    "tools.cli.serve_command": (
+        *("tools", "peer.client", "peer.errors", "peer.base.addresses"),
+        *("peer.runtime.settings", "peer.machine.settings", "peer.machine.supervisor"),
+    ),
     "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",

@@ -72,6 +72,8 @@ def defaults_for(
     values: dict[str, Any] = {}
     table: Any = config.values
     steps = list(path)
+    if steps == ["serve"] and "serve" not in table:
+        steps = ["peer"]  # without its `join`, an empty disk would found a second cluster
     for depth in range(len(steps) + 1):
         here = {key.replace("-", "_"): value for key, value in table.items() if not isinstance(value, dict)}
         strangers = [key for key in here if key not in known]

@@ -31,7 +31,7 @@ _COLOURS = {OK: "green", WARNING: "yellow", PROBLEM: "red"}
 
 
 @click.command()
-@peer_options
+@peer_options()
 @lists
 @connects
 def doctor(**given: Any) -> int:

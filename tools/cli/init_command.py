@@ -25,7 +25,7 @@ from tools.cli.peer_command import Choice, Sectioned, peer_options
     metavar="DIR",
     help="Another peer's directory. If it was used before, no cluster is founded.",
 )
-@peer_options
+@peer_options()
 def init(secrets: Path, others: tuple[Path, ...], **given: Any) -> None:
     """Found a cluster in --data, unless it exists already, and end.
 

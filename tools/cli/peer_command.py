@@ -53,13 +53,13 @@ _SECTIONS = {
 """The sections of --help after "Options": the first option of each, in the order of declaration, and its title."""
 
 
-def _options(*rows: tuple[str, dict[str, Any]]) -> Callable[[F], F]:
-    """A decorator that adds options to a command, in this order. Each row is an option's name and its click attributes."""
+def peer_options(*but: str) -> Callable[[F], F]:
+    """A decorator that adds the options of a peer to a command, except those named."""
 
     def add(command: F) -> F:
-        """Add the options to `command`, last first, so that --help lists them in the given order."""
-        for name, attributes in reversed(rows):
-            command = click.option(name, **attributes)(command)
+        for name, attributes in reversed(_OPTIONS):  # --help lists the last one first
+            if name not in but:
+                command = click.option(name, **attributes)(command)
         return command
 
     return add
@@ -90,7 +90,7 @@ class Sectioned(click.Command):
                 formatter.write_dl(rows)
 
 
-peer_options = _options(
+_OPTIONS: tuple[tuple[str, dict[str, Any]], ...] = (
     ("--data", _text("DIR", "The peer's directory.", type=Folder())),
     ("--found", {"is_flag": True, "default": None, "help": "Found a new cluster here, if DIR is empty."}),
     ("--join", _text("HOST:PEERPORT...", "Join the cluster of any of these peers.", multiple=True)),
@@ -185,7 +185,7 @@ peer_options = _options(
 
 @click.command(cls=Sectioned)
 @needs("--output", "--print-config")
-@peer_options
+@peer_options()
 @click.option("--print-config", is_flag=True, help="Show every value and where it came from; run nothing.")
 @click.argument("more_seeds", nargs=-1, metavar="")
 @lists
@@ -226,40 +226,15 @@ def need_key(decided: settings.PeerConfig) -> None:
         )
 
 
-class Choice:
-    """The value of every option. Sources in order of priority: flag, environment, config file, the settings stored in the
-    peer's directory, default."""
+class Given:
+    """The options that were given for this start: `values` and their `sources`, by field of PeerConfig."""
 
-    def __init__(self, options: dict[str, Any], more_seeds: tuple[str, ...]) -> None:
+    def __init__(self, options: dict[str, Any], more_seeds: tuple[str, ...] = ()) -> None:
         """`options`: click's values of `peer_options`; some entries are removed from it. `more_seeds`: further
-        addresses after --join. Reads the stored settings, and secrets from their files or stdin. Raises UsageError
-        without --data and for an empty value or a stray argument, Invalid for a value that cannot be parsed or read,
-        StartupError if the stored settings are unreadable or damaged."""
-        if options["data"] is None:
-            raise click.UsageError("give the peer's directory: --data DIR")
-        self.sources: dict[str, str] = {}
-        given = self._given(options, more_seeds)
-        kept = settings.remembered(given["data"])
-        merged = settings.merged(given, kept)
-        for item in fields(settings.PeerConfig):
-            if item.name not in given:
-                kept_here = item.name in merged
-                self.sources[item.name] = str(given["data"] / settings.PEER_FILE) if kept_here else "default"
-        self._arguments = merged
-        self.values: dict[str, Any] = {
-            item.name: merged.get(item.name, item.default) for item in fields(settings.PeerConfig)
-        }
-
-    def config(self) -> settings.PeerConfig:
-        """The settings of the peer. Raises Invalid with the name of an option whose value is not valid."""
-        return settings.PeerConfig(**self._arguments)
-
-    def _given(self, options: dict[str, Any], more_seeds: tuple[str, ...]) -> dict[str, Any]:
-        """Parse the options that were given, and return them keyed by field of PeerConfig. Reads secrets from their
-        files or the environment, records each value's source in `sources`, and removes the entries that need special
-        handling from `options`. Raises UsageError for an empty value or a stray argument, Invalid for a value that
-        cannot be parsed or read."""
+        addresses after --join. Reads secrets from their files, stdin or the environment."""
         given: dict[str, Any] = {}
+        self.values = given
+        self.sources: dict[str, str] = {}
         base = options.pop("port")
         if base is not None:
             for step, name in enumerate(("s3_port", "api_port", "peer_port")):
@@ -267,7 +242,7 @@ class Choice:
                 self.sources[name] = f"{_source('port')} (--port {base})"
         secret_file = options.pop("root_secret_key_file")
         password_file = options.pop("first_user_password_file")
-        seeds = (*options.pop("join"), *more_seeds)
+        seeds = (*options.pop("join", ()), *more_seeds)
         if more_seeds and _source("join") == "default":
             raise click.UsageError(
                 f"unexpected argument {more_seeds[0]!r}; only --join takes several addresses"
@@ -308,7 +283,32 @@ class Choice:
             given["root_secret_key"] = secret
             named = "environment ATOLL_ROOT_SECRET_KEY"
             self.sources["root_secret_key"] = _source("root_secret_key_file") if secret_file else named
-        return given
+
+
+class Choice:
+    """The value of every option. Sources in order of priority: flag, environment, config file, the settings stored in the
+    peer's directory, default."""
+
+    def __init__(self, options: dict[str, Any], more_seeds: tuple[str, ...]) -> None:
+        """The arguments are those of `Given`. Also reads the stored settings."""
+        if options["data"] is None:
+            raise click.UsageError("give the peer's directory: --data DIR")
+        now = Given(options, more_seeds)
+        given, self.sources = now.values, now.sources
+        kept = settings.remembered(given["data"])
+        merged = settings.merged(given, kept)
+        for item in fields(settings.PeerConfig):
+            if item.name not in given:
+                kept_here = item.name in merged
+                self.sources[item.name] = str(given["data"] / settings.PEER_FILE) if kept_here else "default"
+        self._arguments = merged
+        self.values: dict[str, Any] = {
+            item.name: merged.get(item.name, item.default) for item in fields(settings.PeerConfig)
+        }
+
+    def config(self) -> settings.PeerConfig:
+        """The settings of the peer. Raises Invalid with the name of an option whose value is not valid."""
+        return settings.PeerConfig(**self._arguments)
 
     def show(self) -> None:
         """Print every value and its source; the root's secret key and passwords are hidden. Then raise Invalid if a

@@ -21,6 +21,7 @@ from tools.cli.output import clean_lines
 
 # name -> (module:attribute, short help), in the order of `atoll --help`
 COMMANDS: dict[str, tuple[str, str]] = {
+    "serve": ("tools.cli.serve_command:serve", "Run this machine, with all its disks."),
     "peer": ("tools.cli.peer_command:peer", "Run one peer in the foreground."),
     "init": ("tools.cli.init_command:init", "Found a cluster once, for containers."),
     "dev": ("tools.dev.command:dev", "Found and run a local cluster."),

@@ -1,0 +1,472 @@
+"""Runs one peer for each disk of a machine, from the first look at the disks until a signal.
+
+The supervisor decides nothing about the ring, and keeps nothing that the disks do not say: killed and started again, it
+loses nothing. It touches neither disks nor network, as either may hang. Such work is a *job*, a child of its own.
+
+MACHINE-1  A peer starts only after a new look at its directory, so never on the mount point of a disk that has gone.
+MACHINE-2  At the start nothing is written until options, directories and ports have passed their checks.
+MACHINE-3  A starting machine is ready only when each of its peers is ready, has ended, or is LATE_S behind the first, and
+    the file of `--apply` is applied. So machines that restart one after the other never lack a majority.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+import os
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from peer.base import logs
+from peer.base.addresses import address_text
+from peer.base.machine import Board, DiskNotice, Notice, Shared, listen
+from peer.errors import AtollError, StartupError
+from peer.machine import disks, entering, whereabouts
+from peer.machine.children import Child, Children
+from peer.machine.disks import Disk, Plan, Seen
+from peer.machine.settings import MachineConfig
+from peer.runtime import masterkeys, preflight, tls_options
+from peer.runtime.notify import Supervisor
+from peer.runtime.run import run_peer
+from peer.runtime.settings import PeerConfig
+from peer.storage.durable import EXIT_IO_ERROR
+
+log = logging.getLogger("atoll.serve")
+
+TICK_S = 1.0
+LOOK_S = 30.0
+"""The deadline of a job that only reads. A sleeping disk needs ten seconds."""
+LATE_S = 60.0
+WATCHDOG_S = 60.0
+STOP_S = 15.0
+"""What a peer gets for its stop, beyond `--drain`."""
+PAUSE_MOST_S = 60.0
+
+
+class Stopped(Exception):
+    """A signal has asked the machine to stop."""
+
+
+@dataclass(slots=True)
+class Task:
+    """A child that is started again after a failure, with a pause that doubles unless it ran for a while."""
+
+    child: Child | None = None
+    problem: str = ""
+    began_s: float = 0.0
+    pause_s: float = 0.0
+    again_s: float | None = None
+    """The end of its pause."""
+
+    @property
+    def may_begin(self) -> bool:
+        return self.child is None and self.again_s is None
+
+    @property
+    def is_ready(self) -> bool:
+        return self.child is not None and "READY" in self.child.said
+
+    def begin(self, child: Child) -> None:
+        self.child, self.began_s = child, time.monotonic()
+
+    def ended(self) -> Child | None:
+        """Its child, once, when that has ended."""
+        child = self.child
+        if child is None or child.code is None:
+            return None
+        self.child, self.problem = None, str(child.failure() or "")
+        return child
+
+    def pause(self) -> None:
+        now_s = time.monotonic()
+        lasted = now_s - self.began_s > PAUSE_MOST_S
+        self.pause_s = TICK_S if lasted else min(max(2 * self.pause_s, TICK_S), PAUSE_MOST_S)
+        self.again_s = now_s + self.pause_s
+
+    def wakes(self, at_once: bool) -> bool:
+        """Whether its pause ends now."""
+        over = self.again_s is not None and (at_once or time.monotonic() >= self.again_s)
+        if over:
+            self.again_s = None
+        return over
+
+
+def serve(
+    machine: MachineConfig,
+    reread: Callable[[], tuple[Path, ...]],
+    apply: Callable[[PeerConfig], None] | None = None,
+) -> int:
+    """Run the machine until SIGTERM or SIGINT, or until none of its disks is left. Return the exit code.
+
+    At SIGHUP `reread` returns the directories anew. `apply` gets the options of a peer that is ready, at the start and
+    at SIGHUP. Both run as jobs.
+    """
+    import uvloop  # noqa: F401 - once, for all peers
+
+    os.umask(0o077)
+    level, form = machine.given.get("log_level", "info"), machine.given.get("log_format", "auto")
+    logs.PEER.has_siblings = True
+    logs.set_up(level, form, sys.stderr)  # without a thread
+    gc.collect()
+    gc.freeze()  # a collection would write to the memory that the peers share
+    running = Machine(machine, reread, apply)
+    try:
+        return running.run()
+    except Stopped:
+        return 0
+    finally:
+        running.stop()
+
+
+class Machine:
+    """The supervisor's state: the latest plan of the disks, and the children that carry it out."""
+
+    _where: whereabouts.Whereabouts
+    _plan: Plan
+
+    def __init__(
+        self,
+        config: MachineConfig,
+        reread: Callable[[], tuple[Path, ...]],
+        apply: Callable[[PeerConfig], None] | None,
+    ) -> None:
+        self._config, self._reread, self._apply = config, reread, apply
+        self._children = Children()
+        self._board = Board()
+        self._above = Supervisor()
+        os.environ.pop("NOTIFY_SOCKET", None)
+        self._terminal = sys.stderr.isatty()
+        self._sockets: tuple[socket.socket, ...] = ()
+        self._seen: dict[Path, Seen | None] = {}
+        self._failed: dict[Path, Seen] = {}
+        self._looks: dict[Path, Child] = {}
+        self._peers: dict[Path, Task] = {}
+        """The position of a path here is the slot of its peer on the board."""
+        self._options: dict[Path, PeerConfig] = {}
+        self._entry, self._applying = Task(), Task()
+        self._entering: list[Path] = []
+        self._applied = apply is None
+        self._notice = Notice(("starting",), ())
+        self._board.post(self._notice)
+        self._mounts = ""
+        self._first_ready_s: float | None = None
+        self._started = self._hung_up = self._due = False
+        self._waited_s = time.monotonic()
+
+    def run(self) -> int:
+        self._where = self._call(partial(whereabouts.find, self._config), "finding this machine's address", None)
+        self._plan = self._planned(self._config)
+        self._call(partial(_check, self._plan), "checking the options", None)
+        self._carry_out()
+        while True:
+            self._wait()
+            if (code := self._follow()) is not None:
+                return code
+            if self._hung_up:
+                self._reload()
+            elif self._due:
+                self._survey(self._config)
+
+    # --- waiting
+
+    def _wait(self) -> None:
+        """Wait for a tick at most, and report to systemd. Raises Stopped."""
+        numbers = self._children.wait(TICK_S if not self._due else 0.05)
+        if signal.SIGHUP in numbers and self._terminal and not sys.stderr.isatty():
+            raise Stopped  # the terminal was closed
+        if numbers & {signal.SIGTERM, signal.SIGINT}:
+            raise Stopped
+        self._hung_up |= signal.SIGHUP in numbers
+        before_s, self._waited_s = self._waited_s, time.monotonic()
+        for child in self._children:  # a pause of the whole machine is no child's silence
+            child.silent_s += min(self._waited_s - before_s, TICK_S)
+        self._above.report()
+
+    def _call(self, work: Callable[[], Any], what: str, within_s: float | None = LOOK_S) -> Any:
+        """Return or raise what the job `work` does. Without a deadline it must have its own."""
+        child = self._children.fork(lambda link: work())
+        self._await([child], within_s)
+        if child.code is None:
+            child.send(signal.SIGKILL)
+            raise StartupError(f"{what} did not end within {within_s:g} s; check the disks")
+        if failure := child.failure():
+            raise failure
+        return child.value
+
+    def _await(self, jobs: Sequence[Child], within_s: float | None) -> None:
+        until_s = time.monotonic() + (within_s or float("inf"))
+        while any(job.code is None for job in jobs) and time.monotonic() < until_s:
+            self._wait()
+
+    # --- the disks
+
+    def _planned(self, config: MachineConfig) -> Plan:
+        """Look at the directories that no child uses, and plan anew."""
+        self._due, self._mounts = False, _mounts()
+        used = {path for path, peer in self._peers.items() if peer.child is not None}
+        hanging = {path for path, look in self._looks.items() if look.code is None}
+        looks = {
+            path: self._children.fork(partial(_look, path, config))
+            for path in config.paths
+            if path not in {*used, *self._entering, *hanging}
+        }
+        self._looks |= looks
+        self._await(list(looks.values()), LOOK_S)
+        for path, look in looks.items():
+            if look.error is not None:
+                raise look.error
+            look.send(signal.SIGKILL)
+            self._seen[path] = look.value
+        seen = {path: self._seen.get(path) for path in config.paths}
+        return disks.plan(config, self._where, seen, self._failed, used)
+
+    def _survey(self, config: MachineConfig) -> None:
+        """Plan anew while the machine runs. If that is refused, the peers that run go on."""
+        try:
+            self._plan, self._config = self._planned(config), config
+        except AtollError as error:
+            if config is self._config and not any(self._children):
+                raise
+            log.error("%s; the disks that are served go on", error)
+            for task in self._peers.values():
+                if task.may_begin:
+                    task.pause()
+        else:
+            self._carry_out()
+
+    def _reload(self) -> None:
+        """SIGHUP: read certificates, the list of directories and the file of `--apply` again, and end all pauses."""
+        self._hung_up = False
+        log.info("SIGHUP: looking at the disks again")
+        for task in self._peers.values():
+            if task.child is not None:
+                task.child.send(signal.SIGHUP)
+        for task in (*self._peers.values(), self._entry, self._applying):
+            task.wakes(at_once=True)
+        self._applied = self._apply is None
+        try:
+            paths = self._call(self._reread, "reading the list of directories")
+        except AtollError as error:
+            log.error("%s; the list of directories stays as it was", error)
+            paths = self._config.paths
+        kept = [path for path, peer in self._peers.items() if peer.child is not None and path not in paths]
+        for path in kept:
+            log.warning("%s is served until the next start; `atoll node remove` moves its data away", path)
+        self._survey(replace(self._config, paths=(*paths, *kept)))
+
+    def _carry_out(self) -> None:
+        """Start the peers of members, and the one job that brings all new disks into the ring."""
+        plan = self._plan
+        for disk in plan.disks:
+            if disk.state == "member" and disk.path not in self._entering:
+                self._failed.pop(disk.path, None)
+                if self._peers.setdefault(disk.path, Task()).may_begin:
+                    self._start(disk)
+        new = [disk for disk in plan.disks if disk.state == "new"]
+        if new and self._entry.may_begin:
+            self._entering = [disk.path for disk in new]
+            self._entry.begin(self._children.fork(partial(self._enter, new)))
+
+    def _start(self, disk: Disk) -> None:
+        assert disk.peer is not None
+        options = self._options[disk.path] = disk.peer
+        if not self._sockets:
+            self._sockets = listen(options.host, options.s3_port), listen(options.host, options.api_port)
+        s3, api = self._sockets
+        shared = Shared(s3, api, self._board, list(self._peers).index(disk.path))
+        self._peers[disk.path].begin(self._children.fork(partial(_run, disk, self._plan, shared)))
+
+    def _enter(self, new: Sequence[Disk], link: socket.socket) -> None:
+        for one in self._sockets:
+            one.close()
+        for disk in new:
+            disks.prepare(disk, self._plan)
+        above = Supervisor({}, link=link)
+
+        def say(text: str) -> None:
+            log.info("%s", text)
+            above.set_peer(lambda: [text])
+            above.report()
+
+        options = [disk.peer for disk in new if disk.peer is not None]
+        held = [disk.peer for disk in self._plan.disks if disk.state == "member" and disk.peer is not None]
+        asyncio.run(entering.enter(self._config, self._where, options, held, self._plan.may_found, say))
+
+    # --- what the children do
+
+    def _follow(self) -> int | None:
+        """React to what the children said, and to those that ended. Return an exit code if no disk is left."""
+        last = None
+        for slot, (path, peer) in enumerate(self._peers.items()):
+            if (child := peer.ended()) is not None:
+                self._board.clear(slot)
+                self._peer_ended(path, peer, last := child)
+            elif peer.child is not None and peer.is_ready and peer.child.silent_s > WATCHDOG_S:
+                log.error("the peer of %s has not answered for %g s, and is killed", path, WATCHDOG_S)
+                peer.child.silent_s = 0.0
+                peer.child.send(signal.SIGKILL)
+        if (child := self._entry.ended()) is not None:
+            self._entering, self._due = [], True
+            if failure := child.failure():
+                if not self._peers:
+                    raise failure
+                self._entry.pause()
+                log.error("%s; the new disks try again in %g s", failure, self._entry.pause_s)
+        tasks = (*self._peers.values(), self._entry)
+        self._due |= any([task.wakes(at_once=False) for task in tasks])
+        if any(disk.state not in ("member", "new", "left") for disk in self._plan.disks):
+            ended = any(look.code is not None and self._seen[path] is None for path, look in self._looks.items())
+            self._due |= ended or _mounts() != self._mounts
+        self._follow_apply()
+        self._publish()
+        if any(task.child is not None for task in self._peers.values()):
+            return None
+        self._close_ports()  # clients go to another machine, rather than wait here
+        return None if self._entry.child is not None else self._exit_code(last)
+
+    def _peer_ended(self, path: Path, peer: Task, child: Child) -> None:
+        if child.code == EXIT_IO_ERROR and (seen := self._seen[path]) is not None:
+            self._failed[path] = seen
+        if child.code in (0, EXIT_IO_ERROR) and time.monotonic() - peer.began_s > TICK_S:
+            self._due = True
+            return
+        peer.pause()
+        log.error("%s: %s; it starts again in %g s", path, peer.problem or "its peer ended", peer.pause_s)
+
+    def _exit_code(self, last: Child | None) -> int | None:
+        """While no peer runs: the exit code, or None if one may start again. Raises why the `last` peer ended if none
+        was ever ready, as its options are wrong then."""
+        failure = last.failure() if last is not None and last.code != EXIT_IO_ERROR else None
+        if failure is not None and self._first_ready_s is None:
+            raise failure
+        states = {disk.state for disk in self._plan.disks}
+        if self._due or not states <= {"failed", "left"}:
+            return None
+        log.warning("no disk of this machine is left to serve")
+        return EXIT_IO_ERROR if "failed" in states else 0
+
+    def _follow_apply(self) -> None:
+        task = self._applying
+        if task.ended() is not None and task.problem:
+            self._applied = False
+            task.pause()
+            log.error("--apply: %s; it is tried again in %g s", task.problem, task.pause_s)
+        task.wakes(at_once=False)
+        ready = [self._options[path] for path, peer in self._peers.items() if peer.is_ready]
+        if (apply := self._apply) is not None and ready and not self._applied and task.may_begin:
+            self._applied = True
+            task.begin(self._children.fork(lambda link: apply(ready[0])))
+
+    # --- what others learn
+
+    def _publish(self) -> None:
+        """Tell the peers and systemd what the machine waits for, and how its disks are. Log what is new."""
+        waits = self._waits()
+        notice = Notice(() if self._started else tuple(waits), tuple(map(self._notice_of, self._plan.disks)))
+        if notice != self._notice:
+            for one, disk in zip(notice.disks, self._plan.disks, strict=True):
+                if disk.problem and one not in self._notice.disks:
+                    log.warning("%s", "; ".join(filter(None, (disk.problem, disk.remedy))))
+            self._board.post(notice)
+            self._notice = notice
+        ready = [self._options[path] for path, peer in self._peers.items() if peer.is_ready]
+        serving = ""
+        if ready:
+            address = address_text(ready[0].advertised_host, ready[0].api_port)
+            serving = f"serving {len(ready)} of {len(self._plan.disks)} disks at {address}"
+        if not (waits or self._started):
+            self._started = True
+            log.info("ready: %s", serving)
+            self._board.post(notice := notice._replace(waits=()))
+            self._notice = notice
+        self._above.set_peer(lambda: waits, serving)
+        self._above.report()
+
+    def _waits(self) -> list[str]:
+        """What keeps this machine from being ready (MACHINE-3)."""
+        tasks: Mapping[str, Task] = {"": self._entry} | {f"{path}: ": one for path, one in self._peers.items()}
+        starting = [
+            f"{label}{task.child.said.get('STATUS', 'starting')}"
+            for label, task in tasks.items()
+            if task.child is not None and not task.is_ready
+        ]
+        if not any(peer.is_ready for peer in self._peers.values()):
+            return starting or [disk.problem for disk in self._plan.disks if disk.problem] or ["starting"]
+        self._first_ready_s = self._first_ready_s or time.monotonic()
+        if self._started:
+            return []
+        if (starting or self._due) and time.monotonic() < self._first_ready_s + LATE_S:
+            return starting or ["starting"]
+        if not self._applied or self._applying.child is not None:
+            return [f"--apply: {self._applying.problem or 'under way'}"]
+        return []
+
+    def _notice_of(self, disk: Disk) -> DiskNotice:
+        task = self._entry if disk.state == "new" else self._peers.get(disk.path, Task())
+        problem = "" if task.is_ready or not task.problem else f"{disk.path}: {task.problem}"
+        return DiskNotice(str(disk.path), disk.state, disk.member, disk.problem or problem, disk.remedy)
+
+    # --- the end
+
+    def _close_ports(self) -> None:
+        for one in self._sockets:
+            one.shutdown(socket.SHUT_RDWR)  # also for a peer that hangs in its disk, and cannot be killed
+            one.close()
+        self._sockets = ()
+
+    def stop(self) -> None:
+        """Stop all children: peers in order, unless that takes too long."""
+        drain_s = max((options.drain_s for options in self._options.values()), default=0.0)
+        self._above.stopping(drain_s)
+        for child in self._children:
+            child.send(signal.SIGTERM)
+        self._outlive(TICK_S / 2)
+        self._close_ports()
+        self._outlive(drain_s + STOP_S)
+        for child in self._children:
+            log.error("process %d has not stopped in time, and is killed", child.pid)
+            child.send(signal.SIGKILL)
+        self._outlive(TICK_S)
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            signal.signal(number, signal.SIG_IGN)  # Python restores their default action as it ends
+
+    def _outlive(self, within_s: float) -> None:
+        until_s = time.monotonic() + within_s
+        while any(self._children) and (left_s := until_s - time.monotonic()) > 0:
+            self._children.wait(min(left_s, TICK_S))
+            self._above.report()
+
+
+def _look(path: Path, config: MachineConfig, _: socket.socket) -> Seen:
+    return disks.look(path, config)
+
+
+def _check(plan: Plan) -> None:
+    """Raise what would keep every peer from starting, or a new one from taking its port (MACHINE-2)."""
+    peers = [(disk.peer, disk.state) for disk in plan.disks if disk.peer is not None]
+    for options, _ in peers[:1]:
+        preflight.refuse_options(options)
+        tls_options.check(options)
+        masterkeys.check(options)
+    for options, state in peers:
+        if state == "new":
+            preflight.try_ports(options)
+
+
+def _run(disk: Disk, plan: Plan, shared: Shared, link: socket.socket) -> None:
+    assert disk.peer is not None
+    disks.prepare(disk, plan)
+    logging.getLogger().handlers.clear()  # the peer writes its log in a thread
+    run_peer(disk.peer, shared, Supervisor({"WATCHDOG_USEC": str(int(WATCHDOG_S * 1e6))}, link=link))
+
+
+def _mounts() -> str:
+    return Path("/proc/self/mountinfo").read_text(errors="replace")

@@ -1,0 +1,150 @@
+"""`atoll serve`: runs a machine with all its disks. This module decides the options; peer/machine runs them."""
+
+from __future__ import annotations
+
+import json
+import os
+import ssl
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from peer.base.addresses import address_text
+from peer.client.sync import Client
+from peer.errors import Invalid
+from peer.machine.settings import MachineConfig
+from peer.runtime import settings
+from tools.cli.apply import apply_at_start, wishes
+from tools.cli.common_options import Folder, current
+from tools.cli.config_file import defaults_for, read_config
+from tools.cli.peer_command import Given, Sectioned, peer_options
+from tools.cli.rules import excludes
+
+_HELP = {
+    "name": "The name of this machine.  [its entry in --join, or the host name]",
+    "capacity": "The weight and limit of each disk, as in 500GB.  [its file system]",
+    "replicas": "Copies of everything, once there are as many disks.  [3]",
+    "port": "S3 port; the API is one above, and the peers count up from the next.  [7400]",
+    "peer_port": "Only the first of the peers' ports.",
+    "advertise": "The address for others.  [from --join]",
+    "host": "Listen on this address.  [from --join, or 127.0.0.1]",
+    "cluster_key_file": "The cluster's key, the same on every machine; for --join.",
+    "replace": "An empty disk replaces this dead peer (name or id).",
+}
+"""Where an option means something else for a machine than for one peer."""
+
+
+@click.command(cls=Sectioned)
+@excludes("--found", "--join")
+@click.argument("directories", nargs=-1, metavar="DIR...", type=Folder())
+@click.option("--data", multiple=True, metavar="DIR", type=Folder(), help="DIR; in a config file, the list.")
+@click.option("--join", multiple=True, metavar="HOST,...", help="The cluster's machines, or some of them.")
+@click.option("--rows", metavar="DIR", type=Folder(), help="Keep the databases of new disks on this fast one.")
+@click.option("--trial", is_flag=True, help="Allow several copies on one disk.")
+@click.option(
+    "--apply",
+    metavar="FILE",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Create the buckets, users and keys of this file, as `atoll apply`.",
+)
+@click.option("--buckets", metavar="NAME,...", default="", help="Create these buckets.")
+@peer_options("--data", "--join")
+def serve(
+    directories: tuple[Path, ...],
+    data: tuple[Path, ...],
+    join: tuple[str, ...],
+    rows: Path | None,
+    trial: bool,
+    apply: Path | None,
+    buckets: str,
+    **options: Any,
+) -> int:
+    """Run this machine in the foreground: one peer for each directory, behind one address. Empty directories found a
+    cluster or join one. SIGHUP looks at the disks again.
+
+    \b
+    One disk:           atoll serve /srv/atoll
+    One machine:        atoll serve /mnt/disk{1..4}
+    On every machine:   atoll serve /mnt/disk{1..4} --join nas-1,nas-2,nas-3 --cluster-key-file FILE --tls auto
+    """
+    context = click.get_current_context()
+    source = context.get_parameter_source("data")
+    paths = _absolute(*directories, *(data if source is ParameterSource.COMMANDLINE or not directories else ()))
+    if not paths:
+        raise click.UsageError("give a directory on each disk, as in: atoll serve /mnt/disk1 /mnt/disk2")
+    del options["found"]  # empty directories found by themselves
+    given = Given(options).values
+    state = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
+    machine = MachineConfig(
+        paths=paths,
+        given=given,
+        join=_machines(join, given.get("peer_port", settings.DEFAULT_PORT + 2)),
+        rows=rows and rows.absolute(),
+        trial=trial,
+        state=Path(state) if state else None,
+    )
+    wished = wishes(apply, buckets) is not None
+    file = current().config
+    listed = file is not None and source is ParameterSource.DEFAULT_MAP and not directories
+    # Imported here, so that other commands do not import a peer.
+    code: int = import_module("peer.machine.supervisor").serve(
+        machine,
+        partial(_listed_in, file.path) if file is not None and listed else lambda: paths,
+        partial(_apply, apply, buckets) if wished else None,
+    )
+    return code
+
+
+for _option in serve.params:
+    if isinstance(_option, click.Option):
+        _option.help = _HELP.get(str(_option.name), _option.help)
+        _option.hidden = _option.name == "found"
+
+
+def _absolute(*paths: Path) -> tuple[Path, ...]:
+    return tuple(path.absolute() for path in paths)
+
+
+def _machines(join: tuple[str, ...], port: int) -> tuple[tuple[str, int], ...]:
+    names = [name for text in join for name in text.replace(",", " ").split()]
+    if join and not names:
+        raise click.UsageError("--join is empty; name the machines, as in nas-1,nas-2,nas-3")
+    return tuple(settings.parse_address(name, port) for name in names)
+
+
+def _listed_in(file: Path) -> tuple[Path, ...]:
+    """The directories that a config file names now."""
+    try:
+        listed = defaults_for(read_config(file), ["serve"], serve, None).get("data", ())
+        if not listed or "" in listed:
+            raise click.UsageError(f"--config {file}: `data` lacks a directory")
+    except click.UsageError as problem:
+        raise Invalid(problem.message) from None
+    return _absolute(*map(Path, listed))
+
+
+def _apply(file: Path | None, buckets: str, peer: settings.PeerConfig) -> None:
+    """Apply the file as it is now, with the root key, through this machine's own port."""
+    wished = wishes(file, buckets)
+    if wished is None:
+        return
+    root = json.loads((peer.data / "root.json").read_bytes())
+    host = peer.host if not settings.is_wildcard(peer.host) else "::1" if ":" in peer.host else "127.0.0.1"
+    url = f"{'https' if peer.serves_tls else 'http'}://{address_text(host, peer.api_port)}"
+    with Client(url, access_key=root["access_key"], secret_key=root["secret_key"], pin=True, tls=_own(peer)) as client:
+        apply_at_start(wished, client)
+
+
+def _own(peer: settings.PeerConfig) -> ssl.SSLContext | None:
+    """Trusts the certificate of this machine, whichever names it has."""
+    if not peer.serves_tls:
+        return None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.load_verify_locations(peer.tls_cert or peer.data / "ca.pem")
+    return context
