@@ -27,14 +27,14 @@ CHUNK = 64 << 10
 NULL_VERSIONS = {"null": content(1, 300), "older null": content(2, 400)}
 VERSIONS: dict[str, list[bytes | None]] = {
     "inline": [content(3, 500), content(4, 600), content(5, 700)],
-    "chunks": [content(6, CHUNK + 1), content(7, 2 * CHUNK + 1), content(8, 3 * CHUNK), content(9, 10)],
+    "chunks": [content(6, CHUNK + 16), content(7, 2 * CHUNK + 16), content(8, 3 * CHUNK), content(9, 10)],
     "null": [content(10, 800)],
     "older null": [content(11, 900), content(12, 1000)],
     "only": [content(13, 1100)],
     "hidden": [content(14, 1200), None, content(15, 1300)],
 }
 """What is put to each key after NULL_VERSIONS, oldest first; None is a deletion. The last version of "chunks" is removed
-again, so history has a copy of its current one."""
+again, so history has a copy of its current one. Last chunks of one byte would have the same ciphertext under one key in 256."""
 
 
 def database_of(disk: Path) -> closing[sqlite3.Connection]:
