@@ -183,8 +183,8 @@ class MachineWorld:
 
         def is_healthy(machine: Machine) -> bool:
             nodes = (machine.json_of("/v1/cluster/nodes") or {}).get("nodes", ())
-            health = machine.json_of("/v1/cluster/health") or {}
-            return len(nodes) == wanted and health.get("state") == "healthy"
+            health = (machine.json_of("/v1/cluster") or {}).get("health", {})
+            return len(nodes) == wanted and health.get("verdict") == "healthy"
 
         for machine in running:
             machine.wait_ready()
