@@ -20,6 +20,7 @@ import subprocess
 import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
+from signal import Signals
 from typing import Any
 
 from peer.client import Client
@@ -44,6 +45,8 @@ class Machine:
         place.mkdir(parents=True, exist_ok=True)
         self.disks = [self.new_disk(number + 1) for number in range(disks)]
         self.options = ["--port", str(port), "--zone", self.name, "--trial"]
+        self.listed = False
+        """Whether a config file names the disks, instead of the command line."""
         self.environment = dict(environment)
         self.url = f"http://127.0.0.1:{port + 1}"
         self.s3_url = f"http://127.0.0.1:{port}"
@@ -60,7 +63,7 @@ class Machine:
         command = [sys.executable, "-I", "-S", str(LAUNCHER), str(os.getpid()), sys.executable, "-m", "tools.cli"]
         with (self.place / "log").open("ab") as log:
             self.process = forked.Popen(
-                [*command, "serve", *map(str, self.disks), *self.options, *more], stdin=subprocess.DEVNULL,
+                [*command, "serve", *map(str, () if self.listed else self.disks), *self.options, *more], stdin=subprocess.DEVNULL,
                 stdout=log, stderr=log, env=self.environment, start_new_session=True,
             )  # fmt: skip
         return self
@@ -77,9 +80,12 @@ class Machine:
         """Of the peer that last ran on this one of `disks`."""
         return int((self.disks[disk] / "peer.pid").read_text())
 
-    def signal(self, number: signal.Signals) -> None:
+    def signal(self, number: Signals) -> None:
         assert self.process is not None
         self.process.send_signal(number)
+
+    def signal_peer(self, disk: int, number: Signals) -> None:
+        os.kill(self.peer_pid(disk), number)
 
     def exit_code(self) -> int:
         """Wait until the supervisor has ended."""

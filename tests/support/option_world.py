@@ -29,6 +29,7 @@ import pytest
 from peer.client import AsyncClient, Client, Event, Profile
 from peer.client.calls import Call
 from peer.client.model import TAGS
+from peer.machine.settings import MachineConfig
 from peer.runtime.settings import PeerConfig
 from tests.support import tui_canned
 from tools.cli.root import cli, run
@@ -83,6 +84,7 @@ OVERRIDE = SimpleNamespace(old=RING, new=RING, lost=[], total=1, in_doubt=0, gon
 RESULT = SimpleNamespace(ok=True, lines=["a story"])
 HANDED_TO: dict[str, dict[str, Any]] = {
     "peer": {"peer.runtime.run.run_peer": None, "need_key": None},
+    "serve": {"peer.machine.supervisor.serve": 0, "wishes": None},
     "init": {"peer.runtime.bootstrap.found_once": ""},
     "doctor": {"owner_of": 1, "need_key": None}
     | {f"peer.runtime.examine.{name}": () for name in ("machine", "directory_and_ports", "other_peers")},
@@ -267,7 +269,7 @@ class OptionWorld:
 
 def _plain(value: Any) -> Any:
     """A value with the secrets that its text would hide: those of a peer, and the keys that `top` hands on."""
-    if isinstance(value, PeerConfig):
+    if isinstance(value, PeerConfig | MachineConfig):
         return [getattr(value, one.name) for one in fields(value)]
     return value() if inspect.isfunction(value) and not inspect.signature(value).parameters else value
 

@@ -26,7 +26,7 @@ from tools.cli.rules import COMMAND, Rule, rules_of
 COMMANDS = dict(commands())
 LINES = {
     "peer": "--data new --found | --data new --found --print-config", "init": "--data new --secrets more",
-    "doctor": " | --data new", "dev": " | !link", "status": " | --watch", "health": " | --endpoint http://one.invalid",
+    "serve": "new | --data new", "doctor": " | --data new", "dev": " | !link", "status": " | --watch", "health": " | --endpoint http://one.invalid",
     "top": " | --replay keys.json", "events": " | --record new", "ls": " | box", "du": " | box", "stat": "box | box/a",
     "cat": "box/a | box/a box/b", "put": "secret box/a | -r tree box", "get": "box/a new | -r box new",
     "rm": "box/a | box/a box/b | -r box", "cp": "box/a box/b | box/a box/b bucket | -r box bucket",
@@ -55,7 +55,7 @@ VALUES = {
     "ls --limit": "1", "--after": "box", "--add-endpoint": "http://more.invalid", "--quota": "2GB", "--capacity": "2GB",
     "--port": "2000", "--partition-power": "9", "--chunk-size": "64KiB", "--join": "127.0.0.1:2", "--confirm": "peer-2",
     "--objects": "200", "--members": "20", "--loss": "0.5", "--peers": "5", "--interval": "2", "--patience": "2",
-    "--depth": "2", "--to": "hook", "peer --tls": "auto", "init --tls": "auto",
+    "--depth": "2", "--to": "hook", "peer --tls": "auto", "init --tls": "auto", "serve --tls": "auto",
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
     "--suffix": "z",
 }  # fmt: skip
@@ -73,6 +73,7 @@ UNSEEN = (
     r"bucket lock (locked|.*--mode).* --enable|bucket lock box.* --no-default",  # it is so already
     r"demo --quiet --fast",  # has no pauses
     r"init .* --(found|join|replace|cluster-key-file)",  # as its help says, so that a job can reuse the flags of the peers
+    r"serve .* --found",  # empty directories found anyway; for lines that were made for `peer`
     r"rm .*(-r|--recursive).* --force",  # concerns an empty folder
 )
 """Lines whose last option shows nothing here, and rightly so."""

@@ -1,0 +1,168 @@
+"""`atoll serve` as a process: its peers, signals, exit codes, log, and what it tells systemd."""
+
+from __future__ import annotations
+
+import json
+import signal
+import socket
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.support.cluster_world import ClusterWorld
+from tests.support.machine_world import SECRET, Machine, MachineWorld
+from tests.support.sd_notify import Listener
+from tests.support.waiting import wait_until
+
+OBJECT = "/v1/buckets/kept/objects/a"
+
+
+@pytest.fixture(scope="module")
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MachineWorld]:
+    """One machine with three disks, which a config file lists, and an object."""
+    with MachineWorld(tmp_path_factory.mktemp("serve"), disks=3, start=False) as made:
+        machine = made.machines[0]
+        list_disks(machine)
+        machine.listed = True
+        machine.environment["ATOLL_CONFIG"] = str(machine.place / "atoll.toml")
+        machine.start("--buckets", "kept")
+        made.wait_healthy()
+        assert machine.call("PUT", OBJECT, b"kept").status == 200
+        yield made
+
+
+def list_disks(machine: Machine) -> None:
+    (machine.place / "atoll.toml").write_text(f"[serve]\ndata = {json.dumps([*map(str, machine.disks)])}\n")
+
+
+def is_running(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False
+
+
+def files_in(machine: Machine) -> list[Path]:
+    return [path for disk in machine.disks for path in disk.rglob("*")]
+
+
+def test_the_log_names_each_peer_and_no_secret(world: MachineWorld) -> None:
+    machine = world.machines[0]
+    lines = [json.loads(line) for line in machine.log.splitlines()]
+    names = {node["name"] for node in machine.json_of("/v1/cluster/nodes")["nodes"]}
+    assert {line["peer"] for line in lines if "identity confirmed" in line["message"]} == names
+    assert SECRET not in machine.log
+
+
+def test_a_killed_peer_is_started_again_and_the_others_go_on(world: MachineWorld) -> None:
+    machine = world.machines[0]
+    before = [machine.peer_pid(disk) for disk in range(3)]
+    machine.signal_peer(1, signal.SIGKILL)
+    wait_until(lambda: machine.peer_pid(1) != before[1], "it is started again")
+    world.wait_healthy()
+    assert [machine.peer_pid(0), machine.peer_pid(2)] == [before[0], before[2]]
+    assert f"{machine.disks[1]}: its process ended with signal 9" in machine.log
+
+
+def test_a_killed_supervisor_leaves_no_peer_and_loses_nothing(world: MachineWorld) -> None:
+    machine = world.machines[0]
+    pids = [machine.peer_pid(disk) for disk in range(3)]
+    epoch = machine.json_of("/v1/cluster")["epoch"]
+    machine.kill()
+    wait_until(lambda: not any(map(is_running, pids)), "the peers have ended")
+    machine.start()
+    world.wait_healthy()
+    assert (machine.call("GET", OBJECT).body, machine.json_of("/v1/cluster")["epoch"]) == (b"kept", epoch)
+
+
+def test_sighup_with_a_mistake_in_the_file_changes_nothing(world: MachineWorld) -> None:
+    machine = world.machines[0]
+    pids = [machine.peer_pid(disk) for disk in range(3)]
+    (machine.place / "atoll.toml").write_text("[serve]\ndata = [\n")
+    machine.signal(signal.SIGHUP)
+    wait_until(lambda: "is not valid TOML" in machine.log, "the mistake is logged")
+    list_disks(machine)
+    world.wait_healthy()
+    assert pids == [machine.peer_pid(disk) for disk in range(3)]
+
+
+def test_disks_that_are_added_to_the_file_join_at_sighup_in_one_change(world: MachineWorld) -> None:
+    machine = world.machines[0]
+    pids = [machine.peer_pid(disk) for disk in range(3)]
+    before = machine.json_of("/v1/cluster")["epoch"]["number"]
+    machine.disks += [machine.new_disk(4), machine.new_disk(5)]
+    list_disks(machine)
+    machine.signal(signal.SIGHUP)
+    world.wait_healthy()
+    later = [one for one in machine.json_of("/v1/cluster/epochs")["epochs"] if one["number"] > before]
+    assert {len(one["members"]) for one in later} == {5}
+    assert (machine.call("GET", OBJECT).body, pids) == (b"kept", [machine.peer_pid(disk) for disk in range(3)])
+
+
+def test_systemd_hears_ready_only_when_every_peer_votes_and_the_buckets_exist(tmp_path: Path) -> None:
+    """Goal (MACHINE-3); and SIGTERM stops all peers, with exit code 0."""
+    with closing(Listener(tmp_path / "notify")) as systemd:
+        told = {"NOTIFY_SOCKET": str(systemd.path), "ATOLL_BUCKETS": "one,two"}
+        with MachineWorld(tmp_path, disks=2, environment=told, start=False) as world:
+            machine = world.machines[0].start("--log-format", "text")
+            wait_until(lambda: systemd.values("READY"), "ready")
+            assert machine.log.count("identity confirmed") == 2
+            listed = machine.json_of("/v1/buckets")["buckets"]
+            assert [bucket["name"] for bucket in listed] == ["one", "two"]
+            pids = [machine.peer_pid(disk) for disk in range(2)]
+            assert machine.stop() == 0 and not any(map(is_running, pids))
+            assert (systemd.values("READY"), systemd.values("STOPPING")) == (["1"], ["1"])
+            assert f"serving 2 of 2 disks at 127.0.0.1:{machine.port + 1}" in systemd.values("STATUS")
+            assert machine.log.count(": stopping: requests in flight") == 2
+
+
+@pytest.mark.parametrize("above", [0, 1, 2, 3])
+def test_a_busy_port_is_named_and_nothing_is_written(tmp_path: Path, above: int) -> None:
+    """Goal (MACHINE-2): for the S3 port, the API's, and that of each peer."""
+    with MachineWorld(tmp_path, disks=2, start=False) as world:
+        machine = world.machines[0]
+        with socket.create_server(("127.0.0.1", machine.port + above)):
+            assert machine.start().exit_code() == 1
+        assert f"port {machine.port + above} " in machine.log and not files_in(machine)
+
+
+@pytest.mark.parametrize(
+    ("options", "code", "cause"),
+    [
+        (["--host", "0.0.0.0", "--advertise", "127.0.0.1"], 1, "without TLS"),
+        (["--replicas", "0"], 2, "--replicas 0"),
+        (["--encryption-key-file", "missing"], 1, "cannot be read"),
+        (["--join", "nas 1:x"], 2, "give HOST or HOST:PEERPORT"),
+        (["--apply", "missing.toml"], 2, "missing.toml"),
+    ],
+)
+def test_wrong_options_are_named_and_nothing_is_written(
+    tmp_path: Path, options: list[str], code: int, cause: str
+) -> None:
+    """Goal (MACHINE-2)."""
+    with MachineWorld(tmp_path, disks=2, start=False) as world:
+        machine = world.machines[0]
+        assert machine.start(*options).exit_code() == code
+        assert cause in machine.log and "Traceback" not in machine.log and not files_in(machine)
+
+
+def test_a_directory_of_atoll_peer_is_served_and_can_go_back(tmp_path: Path) -> None:
+    """Goal: also with --buckets, for which a peer that joined has no root.json, and with a `[peer]` table as its options."""
+    with ClusterWorld(tmp_path / "peers", peers=2, replicas=2) as peers, MachineWorld(tmp_path, start=False) as world:
+        assert peers.call("PUT", "/v1/buckets/kept").status == 201
+        assert peers.call("PUT", OBJECT, b"kept").status == 200
+        ring = peers.json_of("/v1/cluster/ring")["members"]
+        assert peers.stop(1) == 0
+        machine = world.machines[0]
+        (tmp_path / "peer.toml").write_text(f'[peer]\ndata = "{peers.place(1).directory}"\n')
+        machine.disks, machine.options = [], ["--config", str(tmp_path / "peer.toml"), "--buckets", "more"]
+        machine.port = peers.place(1).api_port - 1
+        machine.start().wait_ready()
+        peers.forget_connections()
+        assert peers.call("GET", OBJECT, peer=1).body == b"kept"
+        assert peers.call("GET", "/v1/buckets/more").status == 200
+        assert machine.stop() == 0
+        peers.restart(1)
+        assert [one["id"] for one in peers.json_of("/v1/cluster/ring")["members"]] == [one["id"] for one in ring]
