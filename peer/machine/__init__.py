@@ -2,6 +2,7 @@
 
 supervisor   starts the peers, starts them again, and says when the machine is ready; start reading here
 children     the processes that it forks
+survey       the latest plan of the disks, from looks that may hang
 settings     the machine's options
 whereabouts  which entry of `--join` this machine is, and its addresses
 mounts       where a path lies: mount point, file system, disk

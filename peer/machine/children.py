@@ -14,6 +14,7 @@ import pickle
 import select
 import signal
 import socket
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, NoReturn
@@ -26,6 +27,7 @@ log = logging.getLogger("atoll.serve")
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
 MESSAGE_BYTES = 1 << 17
+PAUSE_S, PAUSE_MOST_S = 1.0, 60.0
 _RESULT = b"\0"
 
 
@@ -71,6 +73,50 @@ class Child:
                 self.said.update(line.partition("=")[::2] for line in message.decode().splitlines())
 
 
+@dataclass(slots=True)
+class Task:
+    """A child that is started again after a failure, with a pause that doubles unless it ran for a while."""
+
+    child: Child | None = None
+    problem: str = ""
+    began_s: float = 0.0
+    pause_s: float = 0.0
+    again_s: float | None = None
+    """The end of its pause."""
+
+    @property
+    def may_begin(self) -> bool:
+        return self.child is None and self.again_s is None
+
+    @property
+    def is_ready(self) -> bool:
+        return self.child is not None and "READY" in self.child.said
+
+    def begin(self, child: Child) -> None:
+        self.child, self.began_s = child, time.monotonic()
+
+    def ended(self) -> Child | None:
+        """Its child, once, when that has ended."""
+        child = self.child
+        if child is None or child.code is None:
+            return None
+        self.child, self.problem = None, str(child.failure() or "")
+        return child
+
+    def pause(self) -> None:
+        now_s = time.monotonic()
+        lasted = now_s - self.began_s > PAUSE_MOST_S
+        self.pause_s = PAUSE_S if lasted else min(max(2 * self.pause_s, PAUSE_S), PAUSE_MOST_S)
+        self.again_s = now_s + self.pause_s
+
+    def wakes(self, at_once: bool) -> bool:
+        """Whether its pause ends now."""
+        over = self.again_s is not None and (at_once or time.monotonic() >= self.again_s)
+        if over:
+            self.again_s = None
+        return over
+
+
 class Children:
     """All children of this process. From now on it receives SIGNALS through `wait`."""
 
@@ -101,11 +147,16 @@ class Children:
         child = self._living[pid] = self._talking[ours] = Child(pid, ours)
         return child
 
+    def job(self, work: Callable[[], Any]) -> Child:
+        """As `fork`, for work that reports nothing but its result."""
+        return self.fork(lambda link: work())
+
     def _live(self, parent: int, work: Callable[[socket.socket], Any], link: socket.socket) -> NoReturn:
         code = 1
         try:
             die_with_parent(parent)
             self._disinherit()
+            result: tuple[Any, AtollError | None]
             try:
                 result = work(link), None
             except AtollError as error:
@@ -153,5 +204,7 @@ class Children:
 
 def _plain(error: AtollError) -> AtollError:
     """The error as its nearest class of `peer.errors`: others have constructors that pickle cannot call."""
-    kind: type[AtollError] = next(one for one in type(error).__mro__ if one.__module__ == AtollError.__module__)
+    kind: type[AtollError] = next(
+        one for one in type(error).__mro__ if one.__module__ == AtollError.__module__
+    )
     return kind(str(error), code=error.code)

@@ -11,7 +11,6 @@ MACHINE-3  A starting machine is ready only when each of its peers is ready, has
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import logging
 import os
@@ -20,19 +19,22 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+import uvloop
 
 from peer.base import logs
 from peer.base.addresses import address_text
 from peer.base.machine import Board, DiskNotice, Notice, Shared, listen
 from peer.errors import AtollError, StartupError
 from peer.machine import disks, entering, whereabouts
-from peer.machine.children import Child, Children
+from peer.machine.children import Child, Children, Task
 from peer.machine.disks import Disk, Plan, Seen
 from peer.machine.settings import MachineConfig
+from peer.machine.survey import Survey
 from peer.runtime import masterkeys, preflight, tls_options
 from peer.runtime.notify import Supervisor
 from peer.runtime.run import run_peer
@@ -43,60 +45,16 @@ log = logging.getLogger("atoll.serve")
 
 TICK_S = 1.0
 LOOK_S = 30.0
-"""The deadline of a job that only reads. A sleeping disk needs ten seconds."""
+"""The deadline of a look at a disk. One that sleeps needs ten seconds."""
+CALL_S = 120.0
 LATE_S = 60.0
 WATCHDOG_S = 60.0
 STOP_S = 15.0
 """What a peer gets for its stop, beyond `--drain`."""
-PAUSE_MOST_S = 60.0
 
 
 class Stopped(Exception):
     """A signal has asked the machine to stop."""
-
-
-@dataclass(slots=True)
-class Task:
-    """A child that is started again after a failure, with a pause that doubles unless it ran for a while."""
-
-    child: Child | None = None
-    problem: str = ""
-    began_s: float = 0.0
-    pause_s: float = 0.0
-    again_s: float | None = None
-    """The end of its pause."""
-
-    @property
-    def may_begin(self) -> bool:
-        return self.child is None and self.again_s is None
-
-    @property
-    def is_ready(self) -> bool:
-        return self.child is not None and "READY" in self.child.said
-
-    def begin(self, child: Child) -> None:
-        self.child, self.began_s = child, time.monotonic()
-
-    def ended(self) -> Child | None:
-        """Its child, once, when that has ended."""
-        child = self.child
-        if child is None or child.code is None:
-            return None
-        self.child, self.problem = None, str(child.failure() or "")
-        return child
-
-    def pause(self) -> None:
-        now_s = time.monotonic()
-        lasted = now_s - self.began_s > PAUSE_MOST_S
-        self.pause_s = TICK_S if lasted else min(max(2 * self.pause_s, TICK_S), PAUSE_MOST_S)
-        self.again_s = now_s + self.pause_s
-
-    def wakes(self, at_once: bool) -> bool:
-        """Whether its pause ends now."""
-        over = self.again_s is not None and (at_once or time.monotonic() >= self.again_s)
-        if over:
-            self.again_s = None
-        return over
 
 
 def serve(
@@ -109,8 +67,6 @@ def serve(
     At SIGHUP `reread` returns the directories anew. `apply` gets the options of a peer that is ready, at the start and
     at SIGHUP. Both run as jobs.
     """
-    import uvloop  # noqa: F401 - once, for all peers
-
     os.umask(0o077)
     level, form = machine.given.get("log_level", "info"), machine.given.get("log_format", "auto")
     logs.PEER.has_siblings = True
@@ -129,8 +85,7 @@ def serve(
 class Machine:
     """The supervisor's state: the latest plan of the disks, and the children that carry it out."""
 
-    _where: whereabouts.Whereabouts
-    _plan: Plan
+    _survey: Survey
 
     def __init__(
         self,
@@ -145,26 +100,23 @@ class Machine:
         os.environ.pop("NOTIFY_SOCKET", None)
         self._terminal = sys.stderr.isatty()
         self._sockets: tuple[socket.socket, ...] = ()
-        self._seen: dict[Path, Seen | None] = {}
-        self._failed: dict[Path, Seen] = {}
-        self._looks: dict[Path, Child] = {}
         self._peers: dict[Path, Task] = {}
         """The position of a path here is the slot of its peer on the board."""
         self._options: dict[Path, PeerConfig] = {}
+        self._began_with: dict[Path, Seen | None] = {}
         self._entry, self._applying = Task(), Task()
         self._entering: list[Path] = []
         self._applied = apply is None
         self._notice = Notice(("starting",), ())
         self._board.post(self._notice)
-        self._mounts = ""
         self._first_ready_s: float | None = None
         self._started = self._hung_up = self._due = False
         self._waited_s = time.monotonic()
 
     def run(self) -> int:
-        self._where = self._call(partial(whereabouts.find, self._config), "finding this machine's address", None)
-        self._plan = self._planned(self._config)
-        self._call(partial(_check, self._plan), "checking the options", None)
+        where = self._call(partial(whereabouts.find, self._config), "finding this machine's address")
+        self._survey = Survey(self._config, where, self._children, self._await)
+        self._call(partial(_check, self._plan), "checking the options")
         self._carry_out()
         while True:
             self._wait()
@@ -173,7 +125,11 @@ class Machine:
             if self._hung_up:
                 self._reload()
             elif self._due:
-                self._survey(self._config)
+                self._look_again(self._plan.machine)
+
+    @property
+    def _plan(self) -> Plan:
+        return self._survey.plan
 
     # --- waiting
 
@@ -190,57 +146,31 @@ class Machine:
             child.silent_s += min(self._waited_s - before_s, TICK_S)
         self._above.report()
 
-    def _call(self, work: Callable[[], Any], what: str, within_s: float | None = LOOK_S) -> Any:
-        """Return or raise what the job `work` does. Without a deadline it must have its own."""
-        child = self._children.fork(lambda link: work())
-        self._await([child], within_s)
+    def _call(self, work: Callable[[], Any], what: str) -> Any:
+        """Return or raise what the job `work` does."""
+        child = self._children.job(work)
+        self._await([child], CALL_S)
         if child.code is None:
             child.send(signal.SIGKILL)
-            raise StartupError(f"{what} did not end within {within_s:g} s; check the disks")
+            raise StartupError(f"{what} did not end within {CALL_S:g} s; check disks and name service")
         if failure := child.failure():
             raise failure
         return child.value
 
-    def _await(self, jobs: Sequence[Child], within_s: float | None) -> None:
-        until_s = time.monotonic() + (within_s or float("inf"))
+    def _await(self, jobs: Sequence[Child], within_s: float = LOOK_S) -> None:
+        until_s = time.monotonic() + within_s
         while any(job.code is None for job in jobs) and time.monotonic() < until_s:
             self._wait()
 
     # --- the disks
 
-    def _planned(self, config: MachineConfig) -> Plan:
-        """Look at the directories that no child uses, and plan anew."""
-        self._due, self._mounts = False, _mounts()
-        used = {path for path, peer in self._peers.items() if peer.child is not None}
-        hanging = {path for path, look in self._looks.items() if look.code is None}
-        looks = {
-            path: self._children.fork(partial(_look, path, config))
-            for path in config.paths
-            if path not in {*used, *self._entering, *hanging}
-        }
-        self._looks |= looks
-        self._await(list(looks.values()), LOOK_S)
-        for path, look in looks.items():
-            if look.error is not None:
-                raise look.error
-            look.send(signal.SIGKILL)
-            self._seen[path] = look.value
-        seen = {path: self._seen.get(path) for path in config.paths}
-        return disks.plan(config, self._where, seen, self._failed, used)
+    def _look_again(self, config: MachineConfig) -> None:
+        self._due = False
+        self._survey.renew(config, self._running(), self._entering)
+        self._carry_out()
 
-    def _survey(self, config: MachineConfig) -> None:
-        """Plan anew while the machine runs. If that is refused, the peers that run go on."""
-        try:
-            self._plan, self._config = self._planned(config), config
-        except AtollError as error:
-            if config is self._config and not any(self._children):
-                raise
-            log.error("%s; the disks that are served go on", error)
-            for task in self._peers.values():
-                if task.may_begin:
-                    task.pause()
-        else:
-            self._carry_out()
+    def _running(self) -> list[Path]:
+        return [path for path, peer in self._peers.items() if peer.child is not None]
 
     def _reload(self) -> None:
         """SIGHUP: read certificates, the list of directories and the file of `--apply` again, and end all pauses."""
@@ -254,22 +184,22 @@ class Machine:
         self._applied = self._apply is None
         try:
             paths = self._call(self._reread, "reading the list of directories")
+            kept = [path for path in (*self._running(), *self._entering) if path not in paths]
+            self._look_again(replace(self._config, paths=(*paths, *kept)))
         except AtollError as error:
             log.error("%s; the list of directories stays as it was", error)
-            paths = self._config.paths
-        kept = [path for path, peer in self._peers.items() if peer.child is not None and path not in paths]
+            self._due = True
+            return
         for path in kept:
             log.warning("%s is served until the next start; `atoll node remove` moves its data away", path)
-        self._survey(replace(self._config, paths=(*paths, *kept)))
 
     def _carry_out(self) -> None:
         """Start the peers of members, and the one job that brings all new disks into the ring."""
         plan = self._plan
+        self._survey.publish()
         for disk in plan.disks:
-            if disk.state == "member" and disk.path not in self._entering:
-                self._failed.pop(disk.path, None)
-                if self._peers.setdefault(disk.path, Task()).may_begin:
-                    self._start(disk)
+            if disk.state == "member" and self._peers.setdefault(disk.path, Task()).may_begin:
+                self._start(disk)
         new = [disk for disk in plan.disks if disk.state == "new"]
         if new and self._entry.may_begin:
             self._entering = [disk.path for disk in new]
@@ -278,6 +208,7 @@ class Machine:
     def _start(self, disk: Disk) -> None:
         assert disk.peer is not None
         options = self._options[disk.path] = disk.peer
+        self._began_with[disk.path] = self._survey.seen[disk.path]
         if not self._sockets:
             self._sockets = listen(options.host, options.s3_port), listen(options.host, options.api_port)
         s3, api = self._sockets
@@ -298,7 +229,9 @@ class Machine:
 
         options = [disk.peer for disk in new if disk.peer is not None]
         held = [disk.peer for disk in self._plan.disks if disk.state == "member" and disk.peer is not None]
-        asyncio.run(entering.enter(self._config, self._where, options, held, self._plan.may_found, say))
+        uvloop.run(
+            entering.enter(self._plan.machine, self._survey.where, options, held, self._plan.may_found, say)
+        )
 
     # --- what the children do
 
@@ -320,21 +253,19 @@ class Machine:
                     raise failure
                 self._entry.pause()
                 log.error("%s; the new disks try again in %g s", failure, self._entry.pause_s)
-        tasks = (*self._peers.values(), self._entry)
-        self._due |= any([task.wakes(at_once=False) for task in tasks])
-        if any(disk.state not in ("member", "new", "left") for disk in self._plan.disks):
-            ended = any(look.code is not None and self._seen[path] is None for path, look in self._looks.items())
-            self._due |= ended or _mounts() != self._mounts
+        for task in (*self._peers.values(), self._entry):
+            self._due |= task.wakes(at_once=False)
+        self._due |= self._survey.has_changed()
         self._follow_apply()
         self._publish()
-        if any(task.child is not None for task in self._peers.values()):
+        if self._running():
             return None
         self._close_ports()  # clients go to another machine, rather than wait here
         return None if self._entry.child is not None else self._exit_code(last)
 
     def _peer_ended(self, path: Path, peer: Task, child: Child) -> None:
-        if child.code == EXIT_IO_ERROR and (seen := self._seen[path]) is not None:
-            self._failed[path] = seen
+        if child.code == EXIT_IO_ERROR and (seen := self._began_with[path]) is not None:
+            self._survey.failed[path] = seen
         if child.code in (0, EXIT_IO_ERROR) and time.monotonic() - peer.began_s > TICK_S:
             self._due = True
             return
@@ -348,7 +279,7 @@ class Machine:
         if failure is not None and self._first_ready_s is None:
             raise failure
         states = {disk.state for disk in self._plan.disks}
-        if self._due or not states <= {"failed", "left"}:
+        if self._due or any(self._children) or not states <= {"failed", "left"}:
             return None
         log.warning("no disk of this machine is left to serve")
         return EXIT_IO_ERROR if "failed" in states else 0
@@ -363,20 +294,13 @@ class Machine:
         ready = [self._options[path] for path, peer in self._peers.items() if peer.is_ready]
         if (apply := self._apply) is not None and ready and not self._applied and task.may_begin:
             self._applied = True
-            task.begin(self._children.fork(lambda link: apply(ready[0])))
+            task.begin(self._children.job(partial(apply, ready[0])))
 
     # --- what others learn
 
     def _publish(self) -> None:
-        """Tell the peers and systemd what the machine waits for, and how its disks are. Log what is new."""
+        """Tell the peers and systemd what the machine waits for, and how its disks are."""
         waits = self._waits()
-        notice = Notice(() if self._started else tuple(waits), tuple(map(self._notice_of, self._plan.disks)))
-        if notice != self._notice:
-            for one, disk in zip(notice.disks, self._plan.disks, strict=True):
-                if disk.problem and one not in self._notice.disks:
-                    log.warning("%s", "; ".join(filter(None, (disk.problem, disk.remedy))))
-            self._board.post(notice)
-            self._notice = notice
         ready = [self._options[path] for path, peer in self._peers.items() if peer.is_ready]
         serving = ""
         if ready:
@@ -385,14 +309,18 @@ class Machine:
         if not (waits or self._started):
             self._started = True
             log.info("ready: %s", serving)
-            self._board.post(notice := notice._replace(waits=()))
+        notice = Notice(() if self._started else tuple(waits), tuple(map(self._notice_of, self._plan.disks)))
+        if notice != self._notice:
+            self._board.post(notice)
             self._notice = notice
         self._above.set_peer(lambda: waits, serving)
         self._above.report()
 
     def _waits(self) -> list[str]:
         """What keeps this machine from being ready (MACHINE-3)."""
-        tasks: Mapping[str, Task] = {"": self._entry} | {f"{path}: ": one for path, one in self._peers.items()}
+        tasks: Mapping[str, Task] = {"": self._entry} | {
+            f"{path}: ": one for path, one in self._peers.items()
+        }
         starting = [
             f"{label}{task.child.said.get('STATUS', 'starting')}"
             for label, task in tasks.items()
@@ -445,20 +373,16 @@ class Machine:
             self._above.report()
 
 
-def _look(path: Path, config: MachineConfig, _: socket.socket) -> Seen:
-    return disks.look(path, config)
-
-
 def _check(plan: Plan) -> None:
     """Raise what would keep every peer from starting, or a new one from taking its port (MACHINE-2)."""
-    peers = [(disk.peer, disk.state) for disk in plan.disks if disk.peer is not None]
-    for options, _ in peers[:1]:
-        preflight.refuse_options(options)
-        tls_options.check(options)
-        masterkeys.check(options)
-    for options, state in peers:
-        if state == "new":
-            preflight.try_ports(options)
+    preflight.refuse_options(plan.peer)
+    tls_options.check(plan.peer)
+    for port in (plan.peer.s3_port, plan.peer.api_port):
+        listen(plan.peer.host, port).close()
+    for disk in plan.disks:
+        if disk.state == "new" and disk.peer is not None:
+            masterkeys.check(disk.peer)
+            preflight.try_ports(disk.peer, for_clients=False)
 
 
 def _run(disk: Disk, plan: Plan, shared: Shared, link: socket.socket) -> None:
@@ -466,7 +390,3 @@ def _run(disk: Disk, plan: Plan, shared: Shared, link: socket.socket) -> None:
     disks.prepare(disk, plan)
     logging.getLogger().handlers.clear()  # the peer writes its log in a thread
     run_peer(disk.peer, shared, Supervisor({"WATCHDOG_USEC": str(int(WATCHDOG_S * 1e6))}, link=link))
-
-
-def _mounts() -> str:
-    return Path("/proc/self/mountinfo").read_text(errors="replace")

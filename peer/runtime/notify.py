@@ -28,7 +28,12 @@ STARTING, RETURNING = "starting", "coming back under a new id"
 class Supervisor:
     """The supervisor of this process, if there is one."""
 
-    def __init__(self, environment: Mapping[str, str] = os.environ, pid: int | None = None, link: socket.socket | None = None) -> None:
+    def __init__(
+        self,
+        environment: Mapping[str, str] = os.environ,
+        pid: int | None = None,
+        link: socket.socket | None = None,
+    ) -> None:
         """Read NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID from `environment`. The watchdog is not pinged if
         WATCHDOG_PID names another process than `pid`, which by default is this one. With `link`, a connected socket,
         reports go there."""

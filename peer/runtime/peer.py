@@ -28,13 +28,13 @@ from peer.runtime.chunk_trial import try_chunks
 from peer.runtime.cluster_file import joined_at
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
-from peer.runtime.identity_files import write_files
+from peer.runtime.identity_files import write_files, write_root_key
 from peer.runtime.segment_check import open_segments
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.status.journal import ERROR
 from peer.status.members import TLS
 from peer.status.vitals import FULL
-from peer.storage.datadir import DataDir
+from peer.storage.datadir import ROOT_FILE, DataDir
 from ring.epoch import Epoch
 
 log = logging.getLogger("atoll.peer")
@@ -105,6 +105,8 @@ class Peer:
         if before is not None:
             await join.check_seeds(config, before.cluster_id, parts.peers)
         write_files(self._directory, config, self.me, self._replica.epoch)
+        if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
+            write_root_key(self._directory, self._replica.epoch)  # every disk of `atoll serve` has it
         self._secure()
         await self._start_gossip()
         await parts.api.start(config.host, config.api_port, self._running.certificates, parts.api_port)

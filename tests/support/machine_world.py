@@ -60,7 +60,16 @@ class Machine:
 
     def start(self, *more: str) -> Machine:
         assert not self.running, f"{self.name} runs already"
-        command = [sys.executable, "-I", "-S", str(LAUNCHER), str(os.getpid()), sys.executable, "-m", "tools.cli"]
+        command = [
+            sys.executable,
+            "-I",
+            "-S",
+            str(LAUNCHER),
+            str(os.getpid()),
+            sys.executable,
+            "-m",
+            "tools.cli",
+        ]
         with (self.place / "log").open("ab") as log:
             self.process = forked.Popen(
                 [*command, "serve", *map(str, () if self.listed else self.disks), *self.options, *more], stdin=subprocess.DEVNULL,
@@ -157,7 +166,10 @@ class MachineWorld:
         self.key_file.write_text(os.urandom(32).hex())
         self.join = ["--join", ",".join(one.address for one in self.machines)]
         for machine in self.machines:
-            machine.options += [*options, *([*self.join, "--cluster-key-file", str(self.key_file)] * (machines > 1))]
+            machine.options += [
+                *options,
+                *([*self.join, "--cluster-key-file", str(self.key_file)] * (machines > 1)),
+            ]
 
     def __enter__(self) -> MachineWorld:
         try:
@@ -194,7 +206,9 @@ class MachineWorld:
 
         for machine in running:
             machine.wait_ready()
-        wait_until(lambda: all(map(is_healthy, running)), f"healthy with {wanted} peers (see {self.directory})")
+        wait_until(
+            lambda: all(map(is_healthy, running)), f"healthy with {wanted} peers (see {self.directory})"
+        )
 
     def client(self, *machines: int, pin: bool = False) -> Client:
         """A Python client that starts with the addresses of these machines, by default all."""

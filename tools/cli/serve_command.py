@@ -43,7 +43,9 @@ _HELP = {
 @click.argument("directories", nargs=-1, metavar="DIR...", type=Folder())
 @click.option("--data", multiple=True, metavar="DIR", type=Folder(), help="DIR; in a config file, the list.")
 @click.option("--join", multiple=True, metavar="HOST,...", help="The cluster's machines, or some of them.")
-@click.option("--rows", metavar="DIR", type=Folder(), help="Keep the databases of new disks on this fast one.")
+@click.option(
+    "--rows", metavar="DIR", type=Folder(), help="Keep the databases of new disks on this fast one."
+)
 @click.option("--trial", is_flag=True, help="Allow several copies on one disk.")
 @click.option(
     "--apply",
@@ -73,7 +75,9 @@ def serve(
     """
     context = click.get_current_context()
     source = context.get_parameter_source("data")
-    paths = _absolute(*directories, *(data if source is ParameterSource.COMMANDLINE or not directories else ()))
+    paths = _absolute(
+        *directories, *(data if source is ParameterSource.COMMANDLINE or not directories else ())
+    )
     if not paths:
         raise click.UsageError("give a directory on each disk, as in: atoll serve /mnt/disk1 /mnt/disk2")
     del options["found"]  # empty directories found by themselves
@@ -135,7 +139,9 @@ def _apply(file: Path | None, buckets: str, peer: settings.PeerConfig) -> None:
     root = json.loads((peer.data / "root.json").read_bytes())
     host = peer.host if not settings.is_wildcard(peer.host) else "::1" if ":" in peer.host else "127.0.0.1"
     url = f"{'https' if peer.serves_tls else 'http'}://{address_text(host, peer.api_port)}"
-    with Client(url, access_key=root["access_key"], secret_key=root["secret_key"], pin=True, tls=_own(peer)) as client:
+    with Client(
+        url, access_key=root["access_key"], secret_key=root["secret_key"], pin=True, tls=_own(peer)
+    ) as client:
         apply_at_start(wished, client)
 
 

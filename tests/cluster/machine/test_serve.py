@@ -98,7 +98,10 @@ def test_disks_that_are_added_to_the_file_join_at_sighup_in_one_change(world: Ma
     world.wait_healthy()
     later = [one for one in machine.json_of("/v1/cluster/epochs")["epochs"] if one["number"] > before]
     assert {len(one["members"]) for one in later} == {5}
-    assert (machine.call("GET", OBJECT).body, pids) == (b"kept", [machine.peer_pid(disk) for disk in range(3)])
+    assert (machine.call("GET", OBJECT).body, pids) == (
+        b"kept",
+        [machine.peer_pid(disk) for disk in range(3)],
+    )
 
 
 def test_systemd_hears_ready_only_when_every_peer_votes_and_the_buckets_exist(tmp_path: Path) -> None:
@@ -150,7 +153,10 @@ def test_wrong_options_are_named_and_nothing_is_written(
 
 def test_a_directory_of_atoll_peer_is_served_and_can_go_back(tmp_path: Path) -> None:
     """Goal: also with --buckets, for which a peer that joined has no root.json, and with a `[peer]` table as its options."""
-    with ClusterWorld(tmp_path / "peers", peers=2, replicas=2) as peers, MachineWorld(tmp_path, start=False) as world:
+    with (
+        ClusterWorld(tmp_path / "peers", peers=2, replicas=2) as peers,
+        MachineWorld(tmp_path, start=False) as world,
+    ):
         assert peers.call("PUT", "/v1/buckets/kept").status == 201
         assert peers.call("PUT", OBJECT, b"kept").status == 200
         ring = peers.json_of("/v1/cluster/ring")["members"]
@@ -165,4 +171,6 @@ def test_a_directory_of_atoll_peer_is_served_and_can_go_back(tmp_path: Path) -> 
         assert peers.call("GET", "/v1/buckets/more").status == 200
         assert machine.stop() == 0
         peers.restart(1)
-        assert [one["id"] for one in peers.json_of("/v1/cluster/ring")["members"]] == [one["id"] for one in ring]
+        assert [one["id"] for one in peers.json_of("/v1/cluster/ring")["members"]] == [
+            one["id"] for one in ring
+        ]
