@@ -2,6 +2,7 @@
 
 Layers, upper ones import lower ones only (tests/repo/test_layers.py keeps it so):
 
+    machine                      one machine: a peer for each disk, and their supervisor
     runtime                      one running peer: settings, start, assembly, joining, coming back
     api  s3  metrics             what clients ask for, and Prometheus
     console                      the page for browsers

@@ -72,8 +72,8 @@ class Machine:
         ]
         with (self.place / "log").open("ab") as log:
             self.process = forked.Popen(
-                [*command, "serve", *map(str, () if self.listed else self.disks), *self.options, *more], stdin=subprocess.DEVNULL,
-                stdout=log, stderr=log, env=self.environment, start_new_session=True,
+                [*command, "serve", *map(str, () if self.listed else self.disks), *self.options, *more],
+                stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.environment, start_new_session=True,
             )  # fmt: skip
         return self
 
@@ -201,7 +201,7 @@ class MachineWorld:
 
         def is_healthy(machine: Machine) -> bool:
             nodes = (machine.json_of("/v1/cluster/nodes") or {}).get("nodes", ())
-            health = (machine.json_of("/v1/cluster") or {}).get("health", {})
+            health = machine.json_of("/v1/cluster") or {}
             return len(nodes) == wanted and health.get("verdict") == "healthy"
 
         for machine in running:

@@ -34,7 +34,7 @@ VERSIONS: dict[str, list[bytes | None]] = {
     "hidden": [content(14, 1200), None, content(15, 1300)],
 }
 """What is put to each key after NULL_VERSIONS, oldest first; None is a deletion. The last version of "chunks" is removed
-again, so history has a copy of its current one. Last chunks of one byte would have the same ciphertext under one key in 256."""
+again, so history has a copy of its current one. Last chunks of one byte would be equal under one key in 256."""
 
 
 def database_of(disk: Path) -> closing[sqlite3.Connection]:

@@ -26,7 +26,8 @@ from tools.cli.rules import COMMAND, Rule, rules_of
 COMMANDS = dict(commands())
 LINES = {
     "peer": "--data new --found | --data new --found --print-config", "init": "--data new --secrets more",
-    "serve": "new | --data new", "doctor": " | --data new", "dev": " | !link", "status": " | --watch", "health": " | --endpoint http://one.invalid",
+    "serve": "new | --data new",
+    "doctor": " | --data new", "dev": " | !link", "status": " | --watch", "health": " | --endpoint http://one.invalid",
     "top": " | --replay keys.json", "events": " | --record new", "ls": " | box", "du": " | box", "stat": "box | box/a",
     "cat": "box/a | box/a box/b", "put": "secret box/a | -r tree box", "get": "box/a new | -r box new",
     "rm": "box/a | box/a box/b | -r box", "cp": "box/a box/b | box/a box/b bucket | -r box bucket",
