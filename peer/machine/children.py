@@ -163,7 +163,7 @@ class Children:
                 result = None, _plain(error)
             link.send(_RESULT + pickle.dumps(result))
             code = 0 if result[1] is None else 1
-        except BaseException:
+        except Exception:
             log.exception("a process of this machine failed unexpectedly")
         finally:
             with contextlib.suppress(Exception):

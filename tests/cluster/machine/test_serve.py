@@ -27,6 +27,7 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MachineWorld]:
         list_disks(machine)
         machine.listed = True
         machine.environment["ATOLL_CONFIG"] = str(machine.place / "atoll.toml")
+        machine.options += ["--log-format", "json"]
         machine.start("--buckets", "kept")
         made.wait_healthy()
         assert machine.call("PUT", OBJECT, b"kept").status == 200
