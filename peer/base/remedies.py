@@ -11,6 +11,9 @@ from typing import Final
 REMEDIES: Final[Mapping[str, str]] = {
     "no_quorum": "Start the peers that are down. They find each other, even at new addresses.",
     "requests_failing": "Read the log of {peers}, then restart it. If requests fail again, go back a version.",
+    "disk_not_mounted": "Mount the disk. `atoll serve` notices it by itself.",
+    "disk_waiting": "See the log of `atoll serve` for the command that takes the disk into use.",
+    "disk_failed": "Check the disk and mount it anew, or mount an empty one in its place.",
     "peer_down": "Start {peers} again. If a peer is lost for good, remove it from the ring.",
     "disk_full": "Free space on {peers}, or add a peer.",
     "disk_read_only": "Check the disk of {peers} and its mount. Writes resume by themselves.",
@@ -18,7 +21,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "recovering": "Start the surviving peers that are down.",
     "encryption_key": "Start {peers} with the --encryption-key-file of the others.",
     "old_version": "Start {peers} with the version of the others.",
-    "too_few_peers": "Add a peer: atoll peer --join.",
+    "too_few_peers": "Add a disk or a machine to `atoll serve`, or a peer with `atoll peer --join`.",
     "software_failing": "Restart {peers}. If it fails again, go back a version and report the traceback in its log.",
     "silent": "If this lasts, check the process, disk and network of {peers}.",
     "tls_certificate": "Renew the certificate of {peers}, or correct its files.",
@@ -28,6 +31,8 @@ REMEDIES: Final[Mapping[str, str]] = {
     "loop_blocked": "Check whether the machine of {peers} is overloaded, suspended or out of memory.",
     "database_damaged": "Wait: {peers} rejoins by itself. If this happens again, replace the disk.",
     "not_ready": "Wait, or ask another peer with --endpoint.",
+    "copies_waiting": "Add a disk. Or free space, then raise the copies with `atoll ring set-replicas`.",
+    "no_machine_may_fail": "Do not stop any machine now. Add machines until there are three.",
     "no_failures_tolerated": "Do not stop any peer now. Start those that are down, or add peers.",
 }
 """Remedies by health code, the most urgent first. A fault whose code is missing here heals by itself."""
@@ -51,3 +56,8 @@ def names(peers: Collection[str]) -> str:
 def listed(words: Sequence[str]) -> str:
     """Words as a phrase: "a", "a and b", "a, b and c"; "" for none."""
     return " and ".join([", ".join(words[:-1]), words[-1]] if len(words) > 1 else words)
+
+
+def several(phrase: str) -> bool:
+    """Whether a phrase of `names` or `listed` takes a verb in the plural."""
+    return " and " in phrase

@@ -78,17 +78,33 @@ class Standing(TypedDict):
     """Its worst trouble in a word or two, such as `suspected` or `disk full`; else `alive`."""
     look: Look
     down: bool
-    """Whether it is dead, stopped or not heard of."""
+    """Whether it is dead, stopped or not heard of, or cannot run on its disk."""
     space: Look | None
     """How full it is; null if that is not known."""
     clock: Look | None
     """How far its clock is off; null if that is not known."""
 
 
+class Disk(TypedDict):
+    """A directory that was given to `atoll serve`."""
+
+    path: str
+    state: Annotated[str, about(enum=["member", "new", "not_mounted", "failed", "waiting", "left"])]
+    word: str
+    """The state for people."""
+    look: Look
+    problem: str
+    """Empty if there is none, as `remedy`."""
+    remedy: str
+
+
 class NodeFacts(Member, Addresses):
     self: bool
     """Whether it is the one that answers."""
     zone: str
+    """The name of its machine."""
+    disk: NotRequired[Disk]
+    """Absent unless it runs under `atoll serve`, and a peer of its machine has told the one that answers."""
     state: State
     whole: bool
     """Whether it counts as a copy: it lives, answers, votes and writes, and is not known to lack anything."""
@@ -123,6 +139,21 @@ class Node(NodeFacts):
 
 class Nodes(TypedDict):
     nodes: list[Node]
+
+
+class Machine(TypedDict):
+    """A zone. Its peers are the nodes with this `zone`."""
+
+    name: str
+    word: str
+    """How it is doing, such as `alive`, `dead` or `1 of 4 down`."""
+    look: Look
+    down: bool
+    """Whether all its peers are."""
+    may_fail: bool
+    """Whether every partition keeps a majority of owners that lack nothing and take writes, if it stops now."""
+    other_disks: list[Disk]
+    """Its disks that hold no member of the ring."""
 
 
 class Process(TypedDict):
@@ -225,7 +256,11 @@ class Reason(TypedDict):
     code: str
     message: str
     node: NotRequired[str]
-    """The name of the peer that it is about."""
+    """The name of the peer that it is about; of the first one, if it is about all peers of a machine."""
+    machine: NotRequired[str]
+    """The machine that it is about, as a whole or by one of its disks."""
+    remedy: NotRequired[str]
+    """What to do, if that depends on more than the code."""
 
 
 class Partitions(TypedDict):
@@ -244,8 +279,9 @@ class Health(TypedDict):
     warnings: list[Reason]
     """What costs no copy, such as a slow disk (disk_slow), an event loop that stood still (loop_blocked), a fault of a
     peer's software (software_failing), a clock that is more than 5 s off (clock_skew), a target that takes no
-    notifications (target_refusing), a certificate that expires or cannot be replaced (tls_certificate), or that no
-    further peer may fail (no_failures_tolerated)."""
+    notifications (target_refusing), a certificate that expires or cannot be replaced (tls_certificate), that no
+    further peer (no_failures_tolerated) or no machine (no_machine_may_fail) may fail, or a disk without a member that
+    needs an operator (disk_failed, disk_not_mounted, disk_waiting)."""
     tolerates: Count
     """Peers that may fail now without any partition losing its majority."""
     partitions: Partitions
@@ -280,6 +316,8 @@ class Remedy(TypedDict):
     """Of the reason or warning."""
     nodes: list[str]
     """The names of the peers that it is about; empty if it is about the cluster."""
+    machine: NotRequired[str]
+    """As in the reason."""
     why: str
     remedy: str
 
@@ -292,7 +330,8 @@ class Summary(TypedDict):
     """A sentence below the title."""
     look: Look
     answers: Annotated[list[Answer], Meta(min_length=4, max_length=4)]
-    """Whether people can work, whether anything is lost, whether another peer may fail, and when it is whole again."""
+    """Whether people can work, whether anything is lost, whether a machine (or another peer) may fail, and when it is
+    whole again."""
     remedies: list[Remedy]
     """The most pressing first. Faults that heal by themselves are left out."""
     todo: Remedy | None
@@ -305,6 +344,16 @@ class Summary(TypedDict):
 
 class AnsweringPeer(Peer):
     uptime_s: Amount
+
+
+class Machines(TypedDict):
+    """The cluster by machine, judged from the ring's table."""
+
+    each: list[Machine]
+    tolerates: Count
+    """Machines that may fail now, whichever they are, without any partition losing its majority."""
+    tolerates_writing: Annotated[int, Meta(ge=-1)]
+    """The same if peers with a full disk do not count; -1 if some partition takes no writes now."""
 
 
 class ClusterFacts(Health):
@@ -320,6 +369,8 @@ class ClusterFacts(Health):
     format_level: FormatLevel
     upgrade_to: UpgradeTo
     nodes: list[Node]
+    machines: NotRequired[Machines]
+    """Present if peers run under `atoll serve`, or if there are several zones and one has several peers."""
 
 
 class Cluster(ClusterFacts):
@@ -375,7 +426,8 @@ class Outlook(TypedDict):
     overfull: str
     """A warning that names the peer that would be overfilled most; empty if all have room."""
     afterwards: str
-    """After a drain or removal: how many peers and copies are left, and how many may fail. Otherwise empty."""
+    """How many machines and copies there will be, and what may fail then. In a cluster without `machines`: the same of
+    peers after a drain or removal, and otherwise empty."""
 
 
 class RingChange(TypedDict):

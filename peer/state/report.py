@@ -82,6 +82,16 @@ class Fault(TypedDict):
     ago_s: float
 
 
+class DiskReport(TypedDict):
+    """One disk of the peer's machine, as its supervisor sees it (`DiskNotice`)."""
+
+    path: str
+    state: str
+    member: str
+    problem: str
+    remedy: str
+
+
 class Report(TypedDict, total=False):
     """Any field may be missing: older versions send fewer, and {} stands for a member that has not answered."""
 
@@ -119,3 +129,5 @@ class Report(TypedDict, total=False):
     used_bytes: int
     full: str
     """What its full disk refuses."""
+    disks: list[DiskReport]
+    """All disks of its machine; none unless it runs under `atoll serve`."""

@@ -6,6 +6,9 @@ cluster          the cluster as one peer sees it: answers most of /v1/cluster
 members          a snapshot of all members
 infos            asks the members what they report about themselves
 health           the verdict: healthy, degraded or unavailable, and why
+spread           how the table spreads copies over machines, and which machines may fail
+machines         the cluster by machine: how each is doing, and what to say and do about it
+disks            the disks of machines under `atoll serve`, and their faults
 answers          the cluster's state in words: four questions with answers, and what to do
 standing         how one peer is doing, in a word
 opinions         whether the peers agree on who is alive

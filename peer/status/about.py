@@ -11,7 +11,7 @@ from peer.base.failures import FAILURES
 from peer.membership.service import MemberView
 from peer.replication.agreement.epochs import tag_of
 from peer.state.records import Doubt, Pool, Process
-from peer.state.report import Report
+from peer.state.report import DiskReport, Report
 from peer.status.interface import interface_of
 from peer.status.ringview import bitmap
 from peer.status.sources import Sources
@@ -23,6 +23,7 @@ def about(sources: Sources) -> Report:
     chunks, healing = sources.chunks, sources.healing
     pending, doubts = healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
+    disks = sources.board.notice().disks if sources.board is not None else ()
     return {
         "process": _process(running.started_s),
         "storage": {**files, **rows.stats, "sequence": rows.sequence},
@@ -62,6 +63,7 @@ def about(sources: Sources) -> Report:
         "failing": FAILURES.latest(),
         "used_bytes": files.get("live_bytes", 0),
         "full": full_disk(sources.files.full, rows.roomy),
+        "disks": [cast(DiskReport, disk._asdict()) for disk in disks],
     }
 
 

@@ -6,14 +6,25 @@ never claims more health than the verdict. Pure: clients use it for the answers 
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final, cast
 
 from peer.base.remedies import REMEDIES, names, remedy
 from peer.status import standing
-from peer.status.standing import ACT, FINE, LIVING, MIND
+from peer.status.standing import ACT, FINE, MIND
 
 if TYPE_CHECKING:
-    from peer.state.records import Answer, Cluster, ClusterFacts, Look, Reason, Remedy, Summary
+    from peer.state.records import (
+        Answer,
+        Cluster,
+        ClusterFacts,
+        Look,
+        Machines,
+        Node,
+        Reason,
+        Remedy,
+        Summary,
+    )
 
 CALLED_AT: Final = "; its last known address is"
 """Precedes the address of a missing peer, at the end of its reason."""
@@ -23,6 +34,7 @@ MOVING: Final = frozenset(
     {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped"}
 )
 """Health codes of a cluster that is repairing or moving data by itself."""
+OF_DISKS: Final = ("disk_failed", "disk_not_mounted", "disk_waiting")
 NO_WRITES: Final = frozenset({"full", "read-only"})
 """Gossip flags of peers that take no new data."""
 
@@ -46,7 +58,8 @@ def judged(facts: ClusterFacts, *, paused: bool = False) -> Cluster:
 
 def answers_of(cluster: ClusterFacts) -> Summary:
     try:
-        answers = [_work(cluster), _lost(cluster), _another(cluster), _whole(cluster)]
+        may_fail = _machine(cluster, cluster["machines"]) if "machines" in cluster else _another(cluster)
+        answers = [_work(cluster), _lost(cluster), may_fail, _whole(cluster)]
         (title, look), told = _title(cluster, answers[0]["look"]), _subtitle(cluster)
     except KeyError:  # a client was sent too little to answer the questions
         answers, title, look, told = [], "", MIND, ""
@@ -58,7 +71,7 @@ def answers_of(cluster: ClusterFacts) -> Summary:
         "answers": answers,
         "remedies": found,
         "todo": found[0] if found else None,
-        "tolerance": tolerance(cluster.get("tolerates")),
+        "tolerance": _tolerance(cluster),
         "advice": _advice(cluster, found, paused=False),
     }
 
@@ -71,6 +84,15 @@ def tolerance(failures: int | None) -> str:
     return f"tolerates {some} now"
 
 
+def _tolerance(cluster: ClusterFacts) -> str:
+    peers = cluster.get("tolerates")
+    if "machines" not in cluster or not peers:
+        return tolerance(peers)
+    if machines := cluster["machines"].get("tolerates"):
+        return f"tolerates the failure of {machines} machine{'s' * (machines > 1)} now"
+    return f"tolerates the failure of {peers} disk{'s' * (peers > 1)} now, but not of a machine"
+
+
 def intolerant(verdict: str, tolerates: int | None) -> list[Reason]:
     """The warning that no further peer may fail, if it applies."""
     if tolerates != 0 or verdict == "unavailable":
@@ -80,7 +102,7 @@ def intolerant(verdict: str, tolerates: int | None) -> list[Reason]:
 
 
 def _advice(cluster: ClusterFacts, remedies: list[Remedy], paused: bool) -> list[str]:
-    lines, codes = [one["remedy"] for one in remedies], {one["code"] for one in remedies}
+    lines, codes = list(dict.fromkeys(one["remedy"] for one in remedies)), {one["code"] for one in remedies}
     if paused:
         return [*lines, PAUSED]
     if cluster["reasons"] and codes.isdisjoint(one["code"] for one in cluster["reasons"]):
@@ -89,21 +111,27 @@ def _advice(cluster: ClusterFacts, remedies: list[Remedy], paused: bool) -> list
 
 
 def _remedies(cluster: ClusterFacts) -> list[Remedy]:
-    """What to do, the most urgent first: one entry for each code of the cluster's reasons and warnings that has a
-    remedy. It has the peers concerned and the first message, without the address of a missing peer."""
-    by_code: dict[str, list[Reason]] = {}
+    """What to do, the most urgent first, and faults that cost copies before mere warnings about disks: one entry for
+    each code that has a remedy, and for each remedy that a reason brings along. It has the peers concerned and the first
+    message, without the address of a missing peer."""
+    alike: dict[tuple[str, str], list[Reason]] = {}
     for reason in (*cluster["reasons"], *cluster["warnings"]):
-        by_code.setdefault(reason["code"], []).append(reason)
-    return [
-        {
+        if reason["code"] in REMEDIES:
+            alike.setdefault((reason["code"], reason.get("remedy", "")), []).append(reason)
+    order, found = list(REMEDIES), []
+    for (code, own), reasons in alike.items():
+        first = reasons[0]
+        subjects = list(dict.fromkeys(one.get("machine", one["node"]) for one in reasons if "node" in one))
+        entry: Remedy = {
             "code": code,
-            "nodes": (peers := list(dict.fromkeys(one["node"] for one in by_code[code] if "node" in one))),
-            "why": by_code[code][0]["message"].partition(CALLED_AT)[0],
-            "remedy": _remedy(cluster, code, peers),
+            "nodes": list(dict.fromkeys(one["node"] for one in reasons if "node" in one)),
+            "why": first["message"].partition(CALLED_AT)[0],
+            "remedy": own or _remedy(cluster, code, subjects),
         }
-        for code in REMEDIES
-        if code in by_code
-    ]
+        spare = code in OF_DISKS and first not in cluster["reasons"]
+        rank = order.index("no_machine_may_fail") - 0.5 if spare else order.index(code)
+        found.append((rank, entry | {"machine": first["machine"]} if "machine" in first else entry))
+    return [entry for _, entry in sorted(found, key=lambda one: one[0])]
 
 
 def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
@@ -114,6 +142,8 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
             f"Wait if {names(peers)} {verb} starting; otherwise start {them}."
             " If a peer is lost for good, remove it from the ring."
         )
+    if code == "no_failures_tolerated" and "machines" in cluster:
+        return "Stop nothing else until all copies are there again."
     if code == "no_failures_tolerated" and not _down(cluster):
         owners = sum(node.get("ring") != "drained" for node in cluster["nodes"])
         if min(cluster.get("replicas", owners), owners) < 3:
@@ -124,7 +154,8 @@ def _remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
 
 def _may_be_starting(cluster: ClusterFacts) -> bool:
     """Whether members are missing, and gossip has heard of none of them. That is so just after a peer has joined."""
-    return {node["state"] for node in cluster["nodes"] if node["state"] not in LIVING} == {"unknown"}
+    missing = [node for node in cluster["nodes"] if _is_down(node)]
+    return bool(missing) and all(node["state"] == "unknown" and not standing.ailing(node) for node in missing)
 
 
 def _down_word(cluster: ClusterFacts) -> str:
@@ -133,8 +164,35 @@ def _down_word(cluster: ClusterFacts) -> str:
 
 
 def _down(cluster: ClusterFacts) -> list[str]:
-    """The names of the members whose state in gossip is neither "alive" nor "suspect"."""
-    return [node["name"] for node in cluster["nodes"] if node["state"] not in LIVING]
+    """The dead machines, then the other members that are down, by their disk or their name."""
+    dead = _dead_machines(cluster)
+    return dead + [
+        f"{node['disk']['path']} on {node['zone']}" if "disk" in node else node["name"]
+        for node in cluster["nodes"]
+        if _is_down(node) and node.get("zone") not in dead
+    ]
+
+
+def _is_down(node: Node) -> bool:
+    return standing.judged(node)["standing"]["down"]
+
+
+def _dead_machines(cluster: ClusterFacts) -> list[str]:
+    return (
+        [one["name"] for one in cluster["machines"]["each"] if one["down"]] if "machines" in cluster else []
+    )
+
+
+def _how_many_down(cluster: ClusterFacts) -> str:
+    """Such as "one machine and 2 disks"."""
+    machines = len(_dead_machines(cluster))
+    counts = {
+        "machine": machines,
+        "disk" if "machines" in cluster else "peer": len(_down(cluster)) - machines,
+    }
+    return " and ".join(
+        f"one {noun}" if many == 1 else f"{many} {noun}s" for noun, many in counts.items() if many
+    )
 
 
 def _stuck(cluster: ClusterFacts) -> list[str]:
@@ -163,14 +221,21 @@ def _title(cluster: ClusterFacts, work: Look) -> tuple[str, Look]:
     if work == ACT:
         return "Not all can work", ACT
     if down:
-        return f"Working, with {'one peer' if down == 1 else f'{down} peers'} {_down_word(cluster)}", MIND
+        return f"Working, with {_how_many_down(cluster)} {_down_word(cluster)}", MIND
     if codes and codes <= MOVING:
         return "Working, while copies are being made", MIND
     if codes == {"too_few_peers"}:
         return "Working, with too few peers", MIND
     if cluster["verdict"] != "healthy":
         return "Working, but not everything is in order", MIND
-    return ("Working, with a warning", MIND) if cluster["warnings"] else ("All is well", FINE)
+    warned = {warning["code"] for warning in cluster["warnings"]}
+    if not warned.isdisjoint(OF_DISKS):
+        return "Working, with a disk out of use", MIND
+    if "no_machine_may_fail" in warned:
+        return "Working, but no machine may fail", MIND
+    if "machines" in cluster and warned - {"copies_waiting"} == {"no_failures_tolerated"}:
+        return f"Working, with {'one copy' if cluster['replicas'] == 1 else 'two copies'} of everything", MIND
+    return ("Working, with a warning", MIND) if warned else ("All is well", FINE)
 
 
 def _subtitle(cluster: ClusterFacts) -> str:
@@ -182,6 +247,8 @@ def _subtitle(cluster: ClusterFacts) -> str:
     if majority and down:
         left = len(cluster["nodes"]) - len(down)
         others = "the other one" if left == 1 else f"the other {left:,}"
+        if "machines" in cluster:
+            others = "the other machines" if len(_dead_machines(cluster)) == len(down) else "the other disks"
         verb = "is" if len(down) == 1 else "are"
         return f"{names(down)} {verb} {_down_word(cluster)}. Clients go on through {others}."
     if cluster["reasons"]:
@@ -190,8 +257,11 @@ def _subtitle(cluster: ClusterFacts) -> str:
         told = cluster["warnings"][0]["message"]
     else:
         told = cluster["redundancy"]["message"]
+        if "machines" in cluster and len(cluster["machines"]["each"]) == 1:
+            told = f"{told.rstrip('.')}, all on one machine"
     told = told.partition(CALLED_AT)[0]
-    if not any(told.startswith(node["name"]) for node in cluster["nodes"]):  # a name keeps its case
+    known = [name for node in cluster["nodes"] for name in (node["name"], node.get("zone")) if name]
+    if not any(re.match(rf"{re.escape(name)}\b", told) for name in known):  # a name keeps its case
         told = f"{told[:1].upper()}{told[1:]}"
     return f"{told.rstrip('.')}."
 
@@ -211,7 +281,8 @@ def _work(cluster: ClusterFacts) -> Answer:
     if out:
         return _answer(question, "Not all", f"{out:,} of {total:,} partitions do not answer", ACT)
     stuck = _stuck(cluster)
-    if stuck and _spare(cluster) < 0:
+    spare = cluster["machines"].get("tolerates_writing", 0) if "machines" in cluster else _spare(cluster)
+    if stuck and spare < 0:
         return _answer(
             question, "Only read", f"{names(stuck)} {'takes' if len(stuck) == 1 else 'take'} no writes", ACT
         )
@@ -255,10 +326,48 @@ def _another(cluster: ClusterFacts) -> Answer:
         because = (
             "every partition would keep a majority" if _failing(cluster) else "people would go on working"
         )
+        if (
+            len(cluster["nodes"]) > 1
+            and len({node.get("zone") or node["name"] for node in cluster["nodes"]}) == 1
+        ):
+            because += "; but all peers are on one machine"
         return _answer(question, f"Yes, {some}", because, FINE)
     if len(cluster["nodes"]) == 1:
         return _answer(question, "No", "there is only one peer", MIND)
     return _answer(question, "Not now", "some data would be out of reach", ACT)
+
+
+def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
+    """The answer to "May a machine fail?", whichever machine it is."""
+    question, each, stuck = "May a machine fail?", machines["each"], _stuck(cluster)
+    safe = all(one["may_fail"] for one in each)
+    if safe and (some := min(machines["tolerates"], machines["tolerates_writing"])) > 0:
+        because = (
+            "every partition would keep a majority" if _failing(cluster) else "people would go on working"
+        )
+        return _answer(question, f"Yes, {'one' if some == 1 else some}", because, FINE)
+    if machines["tolerates"]:
+        return _answer(
+            question, "Only to read", f"{names(stuck)} {'take' if stuck[1:] else 'takes'} no writes", MIND
+        )
+    owners = [node for node in cluster["nodes"] if node["partitions"]]
+    owning = {node["zone"] for node in owners}
+    may = names(
+        [one["name"] for one in each if one["may_fail"] and not one["down"] and one["name"] in owning]
+    )
+    if cluster["partitions"]["unavailable"]:
+        return _answer(question, "No", "some data is out of reach already", ACT)
+    if cluster["tolerates"] and all(node["whole"] for node in owners):
+        because = "there is only one machine" if len(owning) == 1 else "copies share a machine"
+        because += f"; only {may} may" if may else ""
+        return _answer(question, "No" if stuck else "No, but a disk may", because, MIND)
+    if min(cluster["replicas"], len(owners)) < 3:
+        few = {1: "there is only one disk", 2: "both disks are needed to answer"}
+        return _answer(question, "No", few.get(len(owners), "that takes three copies"), MIND)
+    if len(owning) == 1:
+        return _answer(question, "No", "there is only one machine, and no further disk may fail now", ACT)
+    only = f"; only {may} may be stopped" if may else ""
+    return _answer(question, "Not now", f"some data would be out of reach{only}", ACT)
 
 
 def _whole(cluster: ClusterFacts) -> Answer:
@@ -269,10 +378,13 @@ def _whole(cluster: ClusterFacts) -> Answer:
     if redundancy["left_s"] is not None:
         return _answer(question, f"In {_span(redundancy['left_s'])}", "copies are being made", MIND)
     if down:
+        end = "" if cluster["partitions"]["unavailable"] and "machines" in cluster else " or removed"
+        if any(reason["code"] in OF_DISKS for reason in cluster["reasons"]) and end:
+            end = ", replaced or removed"
         return _answer(
             question,
             "Not yet",
-            f"when {names(down)} {'is' if len(down) == 1 else 'are'} back or removed",
+            f"when {names(down)} {'is' if len(down) == 1 else 'are'} back{end}",
             MIND,
         )
     if any(reason["code"] == "too_few_peers" for reason in cluster["reasons"]):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from itertools import chain
 from typing import cast
 
 from peer.base.times import iso_time
@@ -14,7 +15,7 @@ from peer.replication.messages import OK
 from peer.replication.replica import Replica
 from peer.state import records
 from peer.state.report import Report
-from peer.status import answers, opinions, standing
+from peer.status import answers, machines, opinions, standing
 from peer.status.health import Partitions, count, moves, unhealed, verdict
 from peer.status.infos import Infos
 from peer.status.members import Snapshot, flags_of, in_order
@@ -22,6 +23,7 @@ from peer.status.reasons import lacks_master, read_only
 from peer.status.redundancy import Redundancy
 from peer.status.ringview import RingView, epoch_of
 from peer.status.standing import LIVING
+from ring.epoch import Epoch
 from ring.members import DRAINING, Member
 
 
@@ -101,6 +103,19 @@ class ClusterView:
             )
         return found[0]
 
+    def find_all(self, name: str) -> tuple[Member, ...]:
+        """The member of `find`, or else all members of the machine with this name. Under `atoll serve`, "self"
+        is every member behind this peer's address, because a client cannot choose among them."""
+        if name == "self" and (disks := self._own_info().get("disks")):
+            own = {self.find(name).id, *(disk["member"] for disk in disks)}
+            return tuple(one for one in in_order(self._replica.epoch.members) if one.id in own)
+        try:
+            return (self.find(name),)
+        except NotFound:
+            if found := tuple(one for one in in_order(self._replica.epoch.members) if one.zone == name):
+                return found
+            raise
+
     def members_below(self, level: int) -> list[str]:
         """The members that are not known to read this format level, each as "name (reason)". Those that gossip does not
         know are included."""
@@ -166,13 +181,20 @@ class ClusterView:
     def verdict(self, snapshot: Snapshot | None = None) -> records.Health:
         """The cluster's health, from `snapshot` or else a new one. Raises Unavailable before this peer has a ring."""
         snapshot = snapshot or self.snapshot()
-        return verdict(snapshot, *self._count(snapshot), self.waits_for())
+        spread = self._partitions.spread(snapshot.epoch) if snapshot.by_machine else None
+        return verdict(snapshot, *self._count(snapshot), self.waits_for(), spread)
 
     def safe_without(self, name: str) -> bool:
-        """Whether every partition keeps its majority if the member `name` is stopped, too. `name` and the errors are
-        those of `find`."""
-        partitions, _ = self._count(self.snapshot(), (self.find(name).id,))
+        """Whether every partition keeps its majority if the member or machine `name` is stopped, too. `name` and the
+        errors are those of `find_all`."""
+        partitions, _ = self._count(self.snapshot(), tuple(one.id for one in self.find_all(name)))
         return partitions["unavailable"] == 0
+
+    def afterwards(self, wanted: Epoch) -> str:
+        """What may fail once the ring is `wanted`, in words; "" if the cluster is shown by machine neither now nor then."""
+        snapshot = self.snapshot()
+        grouped = 1 < len({member.zone for member in wanted.members}) < len(wanted.members)
+        return machines.afterwards(wanted, snapshot.dead) if snapshot.by_machine or grouped else ""
 
     def _count(self, snapshot: Snapshot, gone: tuple[str, ...] = ()) -> tuple[records.Partitions, int]:
         return count(snapshot, self._partitions.grouped(snapshot.epoch), gone)
@@ -190,13 +212,14 @@ class ClusterView:
         epoch, me = snapshot.epoch, self.find(self._replica.me)
         infos = {member.id: snapshot.info(member.id) for member in snapshot.living}
         redundancy = Redundancy(
-            epoch, snapshot.dead, snapshot.behind, infos, bool(unhealed(snapshot)), snapshot.silent
-        )
+            epoch, snapshot.dead, snapshot.behind, infos, bool(unhealed(snapshot)), snapshot.silent,
+            snapshot.named if snapshot.by_machine else None,
+        )  # fmt: skip
         facts: records.ClusterFacts = {
             "cluster_id": epoch.cluster_id,
             "time": self.time(),
             "peer": {**self.peer(me), "uptime_s": round(time.monotonic() - self._started_s, 3)},
-            **self.verdict(snapshot),
+            **self.verdict(snapshot),  # type: ignore[typeddict-item]
             "redundancy": redundancy.to_map(),
             "epoch": epoch_of(epoch),
             "replicas": epoch.replicas,
@@ -206,6 +229,15 @@ class ClusterView:
             "upgrade_to": snapshot.upgrade_to,
             "nodes": self._nodes(snapshot),
         }
+        if snapshot.by_machine:
+            spread = self._partitions.spread(epoch)
+            facts["machines"] = {
+                "each": machines.listed(snapshot, spread, facts["nodes"]),
+                "tolerates": max(0, spread.margin(snapshot.lacking).machines),
+                "tolerates_writing": spread.margin(
+                    snapshot.non_voting | snapshot.read_only | snapshot.full
+                ).machines,
+            }
         return answers.judged(facts, paused=snapshot.paused)
 
     def notes(self) -> list[records.Reason]:
@@ -300,10 +332,8 @@ class ClusterView:
         placed = sum(epoch.table.partitions_of(member.id) for member in epoch.members) or 1
         weights = sum(member.weight for member in epoch.members)
         moving = bool(moves(snapshot))
-        return [
-            standing.judged(self._node(snapshot, member, moving, placed, weights))
-            for member in in_order(epoch.members)
-        ]
+        members = chain(*snapshot.machines.values()) if snapshot.by_machine else in_order(epoch.members)
+        return [standing.judged(self._node(snapshot, member, moving, placed, weights)) for member in members]
 
     def _node(
         self, snapshot: Snapshot, member: Member, moving: bool, placed: int, weights: int
@@ -314,11 +344,11 @@ class ClusterView:
         view = snapshot.views.get(member.id)
         epoch = snapshot.epoch
         held = epoch.table.partitions_of(member.id)
-        return {
+        node: records.NodeFacts = {
             "id": member.id,
             "name": member.name,
             "self": me,
-            **snapshot.addresses(member),
+            **snapshot.addresses(member),  # type: ignore[typeddict-item]
             "zone": member.zone,
             "state": snapshot.state(member.id),
             "whole": member.id not in snapshot.lacking,
@@ -340,6 +370,9 @@ class ClusterView:
             "share": held / placed,
             "owned_fair": member.weight / weights,
         }
+        if disk := snapshot.disks.of_member.get(member.id):
+            node["disk"] = disk
+        return node
 
 
 def ring_state(member: Member, needed: bool) -> records.RingState:

@@ -292,7 +292,16 @@ def _worth_an_event(overview: records.Cluster) -> dict[str, object]:
     kept = {key: value for key, value in overview.items() if key not in passing}
     return kept | {
         "nodes": [
-            (one["id"], one["state"], one["whole"], one["ring"], one["flags"], one["standing"])
+            (
+                one["id"],
+                one["state"],
+                one["whole"],
+                one["ring"],
+                one["flags"],
+                one["standing"],
+                one["zone"],
+                one.get("disk"),
+            )
             for one in overview["nodes"]
         ]
     }

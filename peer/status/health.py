@@ -15,10 +15,12 @@ from peer.replication.quorum import Owners
 from peer.state import records
 from peer.state.records import Health, Reason, Verdict
 from peer.state.report import HealingReport
+from peer.status import machines
 from peer.status.answers import CALLED_AT, intolerant
 from peer.status.members import Snapshot
 from peer.status.reasons import counted, reasons_of, warnings_of
 from peer.status.service import failing_requests
+from peer.status.spread import Spread
 from peer.status.standing import LIVING, SKEW_S
 from ring.epoch import Epoch
 
@@ -39,14 +41,23 @@ class Partitions:
         self._owners_of = owners_of
         self._epoch: Epoch | None = None
         self._counted: list[tuple[Owners, int]] = []
+        self._spread: Spread | None = None
 
     def grouped(self, epoch: Epoch) -> list[tuple[Owners, int]]:
         """Pairs of owners and the number of partitions that they own. `epoch` must be the one in force, because
         `owners_of` answers for that one."""
         if self._epoch is not epoch:
             self._counted = list(Counter(map(self._owners_of, range(1 << epoch.partition_power))).items())
-            self._epoch = epoch
+            self._epoch, self._spread = epoch, None
         return self._counted
+
+    def spread(self, epoch: Epoch) -> Spread:
+        """The same owners by machine."""
+        grouped = self.grouped(epoch)
+        if self._spread is None:
+            zones = {member.id: member.zone for member in (*epoch.everybody, *epoch.members)}
+            self._spread = Spread((ids for owners, _ in grouped for ids in owners.sets), zones)
+        return self._spread
 
 
 def count(
@@ -77,11 +88,17 @@ def count(
 
 
 def verdict(
-    snapshot: Snapshot, counts: records.Partitions, tolerates: int, not_ready: Iterable[str]
+    snapshot: Snapshot,
+    counts: records.Partitions,
+    tolerates: int,
+    not_ready: Iterable[str],
+    spread: Spread | None = None,
 ) -> Health:
     """The cluster's health: "unavailable" if a partition has no majority, else "degraded" if there is a reason, else
-    "healthy". `not_ready` has the reasons why this peer does not take part in the ring."""
-    reasons = _down(snapshot) + _outdated(snapshot)
+    "healthy". `not_ready` has the reasons why this peer does not take part in the ring. `spread` is given
+    if the cluster is shown by machine."""
+    majority = not counts["unavailable"]
+    reasons = _disks(snapshot) + _down(snapshot, majority) + _outdated(snapshot)
     if counts["unavailable"]:
         reasons.append(_no_quorum(snapshot, counts["unavailable"]))
     reasons += failing_requests(snapshot.reports)
@@ -95,7 +112,14 @@ def verdict(
     reasons += reasons_of(snapshot.reports)
     reasons += [{"code": "not_ready", "message": f"this peer is not ready: {why}"} for why in not_ready]
     word: Verdict = "unavailable" if counts["unavailable"] else "degraded" if reasons else "healthy"
-    warnings = warnings_of(snapshot.reports) + _clocks(snapshot) + intolerant(word, tolerates)
+    warnings = snapshot.disks.warnings() + warnings_of(snapshot.reports) + _clocks(snapshot)
+    if spread is not None:
+        reasons, warnings = machines.merged(snapshot, reasons), machines.merged(snapshot, warnings)
+        warnings += (
+            machines.waiting(epoch) + machines.exposed(snapshot, spread, tolerates) if majority else []
+        )
+    if all(one["code"] != "no_failures_tolerated" for one in warnings):
+        warnings += intolerant(word, tolerates)
     return {
         "verdict": word,
         "reasons": reasons,
@@ -105,22 +129,43 @@ def verdict(
     }
 
 
-def _down(snapshot: Snapshot) -> list[Reason]:
-    """Reasons for members that are dead, have left, or are unknown to gossip."""
+def _disks(snapshot: Snapshot) -> list[Reason]:
+    """Reasons for the disks of members that cannot run, with whether and when these members will be removed."""
+    outlook = snapshot.healing(snapshot.me).get("outlook", {})
+    ids = {member.name: member.id for member in snapshot.epoch.members}
+    found = snapshot.disks.reasons()
+    for reason in found:
+        if prospect := outlook.get(ids[reason["node"]]):
+            reason["message"] += f"; {reason['node']} is dead {prospect}"
+    return found
+
+
+def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
+    """Reasons for members that are dead, have left, or are unknown to gossip, unless `_disks` says why. One for a
+    machine of which no member lives. `majority`: whether every partition has one."""
     outlook = snapshot.healing(snapshot.me).get("outlook", {})
     me = next((member.name for member in snapshot.epoch.members if member.id == snapshot.me), "this peer")
     found: list[Reason] = []
     for member in snapshot.epoch.members:
-        state = snapshot.state(member.id)
-        if state not in LIVING:
-            unheard = state == "unknown"
-            words = (
-                f"has not been heard of since {me} started" if unheard else f"is {WORDS.get(state, state)}"
-            )
-            message = f"{member.name} {words} {outlook.get(member.id, '')}".rstrip()
-            if place := snapshot.called_at(member.id):
-                message += f"{CALLED_AT} {address_text(*place)}"
-            found.append({"code": "peer_down", "node": member.name, "message": message})
+        state, own = snapshot.state(member.id), snapshot.machines[member.zone]
+        whole = snapshot.by_machine and not any(snapshot.lives(one.id) for one in own)
+        if state in LIVING or snapshot.disks.ails(member.id) or (whole and member is not own[0]):
+            continue
+        unheard = state == "unknown"
+        words = f"has not been heard of since {me} started" if unheard else f"is {WORDS.get(state, state)}"
+        subject = member.zone if whole else member.name
+        if not whole and (disk := snapshot.disks.of_member.get(member.id)):
+            subject += f" ({disk['path']} on {member.zone})"
+        message = f"{subject} {words} {outlook.get(member.id, '')}".rstrip()
+        if place := snapshot.called_at(member.id):
+            message += f"{CALLED_AT} {address_text(*place)}"
+        reason: Reason = {"code": "peer_down", "node": member.name, "message": message}
+        if whole:
+            reason["machine"] = member.zone
+        if snapshot.by_machine:
+            wait = f"Wait if {member.zone if whole else member.name} is starting. " if unheard else ""
+            reason["remedy"] = wait + machines.revive(snapshot, member, majority)
+        found.append(reason)
     return found
 
 
@@ -141,11 +186,13 @@ def _no_quorum(snapshot: Snapshot, partitions: int) -> Reason:
     """The reason for partitions without a majority. It names `atoll recover epoch` only if some of the missing peers
     are known to have lost their data already, because that command gives up what only the missing peers have."""
     which = "1 partition has lost its" if partitions == 1 else f"{partitions:,} partitions have lost their"
-    message = f"{which} majority; {START}"
+    remedy = machines.regain(snapshot) if snapshot.by_machine else ""
+    message = f"{which} majority" + ("" if remedy else f"; {START}")
     if forgetful := [member.name for member in snapshot.forgetful]:
         databases = "have lost their databases" if forgetful[1:] else "has lost its database"
         message += f". {' and '.join(forgetful)} {databases}. {LOST}"
-    return {"code": "no_quorum", "message": message}
+    reason: Reason = {"code": "no_quorum", "message": message}
+    return reason | {"remedy": remedy} if remedy else reason
 
 
 def moves(snapshot: Snapshot) -> list[Reason]:
@@ -185,8 +232,8 @@ def skew_of(skew_s: float) -> str:
 def unhealed(snapshot: Snapshot) -> list[Reason]:
     """Reasons about living members that are silent or catching up, have damaged chunks or rows, have missed changes, or
     lack chunks that no owner could supply."""
-    found = [_behind(member.name, member.id in snapshot.silent)
-             for member in snapshot.living if member.id in snapshot.behind]  # fmt: skip
+    behind = [one for one in snapshot.living if one.id in snapshot.behind and not snapshot.disks.ails(one.id)]
+    found = [_behind(member.name, member.id in snapshot.silent) for member in behind]
     for member in snapshot.living:
         if count := snapshot.healing(member.id).get("damaged"):
             message = (

@@ -1,4 +1,4 @@
-"""Writes into the journal when the health of the cluster changes, and when a clock is wrong.
+"""Writes into the journal when the health of the cluster changes, and when a disk or a clock is wrong.
 
 Only the living member with the lowest id does so: each check asks all peers, and all members would write the same entries.
 If the network is partitioned, each side has one such member.
@@ -15,8 +15,9 @@ from peer.errors import AtollError
 from peer.replication.replica import Replica
 from peer.state.records import Health, Level
 from peer.status.cluster import ClusterView
+from peer.status.disks import CODES, trouble
 from peer.status.health import skew_of
-from peer.status.journal import CLOCK, ERROR, INFO, RING, WARNING, Journal
+from peer.status.journal import CLOCK, DISK, ERROR, INFO, RING, WARNING, Journal
 from peer.status.members import Snapshot
 from peer.status.standing import SKEW_S
 
@@ -37,6 +38,7 @@ class HealthJournal:
         self._journal = journal
         self._word = ""
         self._skewed: dict[str, str] = {}  # member -> its name
+        self._ailing: dict[tuple[str, str], str] = {}  # machine and path of a disk -> the code last written
 
     async def watch(self) -> NoReturn:
         """Run `check` every EVERY_S, until cancelled. Errors are logged."""
@@ -54,10 +56,11 @@ class HealthJournal:
         last check. Otherwise forget that state, so that it is written anew when this peer takes over."""
         living = self._cluster.snapshot().living
         if not living or min(member.id for member in living) != self._replica.me:
-            self._word, self._skewed = "", {}
+            self._word, self._skewed, self._ailing = "", {}, {}
             return
         await self._cluster.refresh()
         snapshot = self._cluster.snapshot()
+        self._disks(snapshot)
         self._verdict(self._cluster.verdict(snapshot))
         self._clocks(snapshot)
 
@@ -74,6 +77,27 @@ class HealthJournal:
             f"the cluster is {self._word}" + (": " if why else "") + "; ".join(why[:REASONS_MOST]) + more
         )
         self._journal.note(LEVELS[self._word], RING, f"verdict_{self._word}", message)
+
+    def _disks(self, snapshot: Snapshot) -> None:
+        """Write one entry when a disk needs an operator, with the remedy, and one when a member answers on it again."""
+        members = {member.id: member for member in snapshot.epoch.members}
+        disks = {(members[one].zone, disk["path"]): disk for one, disk in snapshot.disks.of_member.items()}
+        used = {
+            (one.zone, snapshot.disks.of_member[one.id]["path"])
+            for one in snapshot.answering
+            if one.id in snapshot.disks.of_member
+        }
+        disks |= snapshot.disks.others
+        for place, disk in disks.items():
+            where, code = f"{place[1]} on {place[0]}", CODES.get(disk["state"])
+            if code and self._ailing.get(place) != code:
+                self._ailing[place] = code
+                level: Level = ERROR if disk["state"] == "failed" else WARNING
+                self._journal.note(level, DISK, code, f"{where}: {trouble(disk)}. {disk['remedy']}".rstrip())
+            elif not code and place in used and place in self._ailing:
+                del self._ailing[place]
+                self._journal.note(INFO, DISK, "disk_in_use", f"{where} is in use again")
+        self._ailing = {place: code for place, code in self._ailing.items() if place in disks}
 
     def _clocks(self, snapshot: Snapshot) -> None:
         """Write one entry when a clock's skew begins to exceed SKEW_S, and one when it is measured within SKEW_S again."""

@@ -15,11 +15,13 @@ from statistics import median_low
 from typing import cast
 
 from peer.base.addresses import address_text
+from peer.base.remedies import names
 from peer.membership.service import MemberView
 from peer.replication.agreement.levels import READS
 from peer.state.records import Addresses, State
 from peer.state.report import HealingReport, Report
 from peer.status import reasons
+from peer.status.disks import Disks
 from peer.status.standing import LIVING
 from ring.epoch import Epoch
 from ring.members import Member
@@ -132,12 +134,12 @@ class Snapshot:
 
     @cached_property
     def non_voting(self) -> frozenset[str]:
-        """Members that the verdict counts as not voting: dead ones, suspects that did not answer when asked last, and
-        those that still merge the data of the survivors after `atoll recover epoch`. Such suspects are included because
-        with few peers left it takes half a minute until a suspect is declared dead."""
+        """Members that the verdict counts as not voting: dead ones, those whose disk cannot run, suspects that did not
+        answer when asked last, and those that still merge the data of the survivors after `atoll recover epoch`. Such
+        suspects are included because with few peers left it takes half a minute until a suspect is declared dead."""
         recovering = {m.id for m in self.epoch.members if self.healing(m.id).get("recovering")}
         dying = {member for member in self.silent if self.state(member) == "suspect"}
-        return self.dead | recovering | dying
+        return self.dead | recovering | dying | set(filter(self.disks.ails, self.disks.of_member))
 
     @cached_property
     def lacking_changes(self) -> frozenset[str]:
@@ -159,6 +161,11 @@ class Snapshot:
         return frozenset(m.id for m in self.epoch.members if reasons.read_only(self.info(m.id)))
 
     @cached_property
+    def full(self) -> frozenset[str]:
+        """Members whose disk is full, by gossip."""
+        return frozenset(member for member, view in self.views.items() if "full" in view.flags)
+
+    @cached_property
     def lacking(self) -> frozenset[str]:
         """Members that may lack copies: those that do not vote, are behind, damaged or read-only, or have missed
         changes."""
@@ -169,6 +176,42 @@ class Snapshot:
         """Living members whose software cannot read the ring's format level. The other members do not communicate with
         them."""
         return tuple(member for member in self.living if self.reads(member.id) < self.epoch.format_level)
+
+    # --- by machine
+
+    @cached_property
+    def machines(self) -> dict[str, list[Member]]:
+        """The members of each zone, both in order."""
+        found: dict[str, list[Member]] = {}
+        for member in sorted(in_order(self.epoch.members), key=lambda one: (len(one.zone), one.zone)):
+            found.setdefault(member.zone, []).append(member)
+        return found
+
+    @cached_property
+    def disks(self) -> Disks:
+        return Disks(self.epoch.members, self.infos, {member.id for member in self.answering})
+
+    @cached_property
+    def by_machine(self) -> bool:
+        """Whether the cluster is shown by machine. It is not where that says nothing new: if all peers were started one
+        by one, and share one zone (`atoll dev`) or have one each."""
+        return bool(self.disks.of_member) or 1 < len(self.machines) < len(self.epoch.members)
+
+    def named(self, ids: Collection[str]) -> str:
+        """These members as a phrase, with a machine in place of all its members, and a path for a member on a disk."""
+        words = []
+        for machine, members in self.machines.items():
+            some = [member for member in members if member.id in ids]
+            if self.by_machine and some == members and len(self.machines) > 1:
+                words.append(machine)
+                continue
+            for member in some:
+                disk = self.disks.of_member.get(member.id)
+                words.append(f"{disk['path']} on {machine}" if disk else member.name)
+        return names(
+            words
+            + [one.name for one in self.epoch.everybody if one.id in ids and one not in self.epoch.members]
+        )
 
     # --- all of them
 

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from peer.state.records import Node, RingChange
 
 
-def judged(change: RingChange, nodes: Sequence[Node], replicas: int | None, leaving: str = "") -> RingChange:
-    """The change with its `outlook`; one that it has already is kept. `leaving`: the id of a member that gives up
-    its data."""
+def judged(
+    change: RingChange,
+    nodes: Sequence[Node],
+    replicas: int | None,
+    leaving: str | Collection[str] = "",
+    *,
+    afterwards: str = "",
+) -> RingChange:
+    """The change with its `outlook`; one that it has already is kept. `leaving`: the id or ids of members that give up
+    their data. `afterwards`: that of `ClusterView.afterwards`; without it, peers are counted."""
     if "outlook" in change:
         return change
     gains = {gain["id"]: gain.get("bytes", 0) for gain in change["nodes"]}
@@ -24,13 +31,14 @@ def judged(change: RingChange, nodes: Sequence[Node], replicas: int | None, leav
     overfull = ""
     if fullest is not None and fills.get(fullest["id"], 0.0) > 1:
         overfull = f"{fullest['name']} has no room for that. Add a peer first, or free space."
-    afterwards = _afterwards(nodes, replicas, leaving) if leaving and replicas is not None else ""
+    if not afterwards and leaving and replicas is not None:
+        afterwards = _afterwards(nodes, replicas, {leaving} if isinstance(leaving, str) else leaving)
     return {**change, "outlook": {"fills": fills, "overfull": overfull, "afterwards": afterwards}}
 
 
-def _afterwards(nodes: Sequence[Node], replicas: int, leaving: str) -> str:
+def _afterwards(nodes: Sequence[Node], replicas: int, leaving: Collection[str]) -> str:
     staying = sum(
-        node["id"] != leaving and not node["standing"]["down"] and node.get("ring", "active") == "active"
+        node["id"] not in leaving and not node["standing"]["down"] and node.get("ring", "active") == "active"
         for node in nodes
     )
     copies = min(replicas, staying)

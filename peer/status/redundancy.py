@@ -8,10 +8,10 @@ time is given only while data moves.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Literal
 
-from peer.base.remedies import listed
+from peer.base.remedies import listed, several
 from peer.state import records
 from peer.state.report import HealingReport, Report, WorkerReport
 from peer.status.reasons import read_only
@@ -30,11 +30,12 @@ class Redundancy:
 
     def __init__(
         self, epoch: Epoch, dead: Collection[str], behind: Collection[str], infos: Mapping[str, Report], unhealed: bool,
-        silent: Collection[str] = (),
+        silent: Collection[str] = (), named: Callable[[Collection[str]], str] | None = None,
     ) -> None:  # fmt: skip
         """Members are given by id. `behind`: living members that may lack data. `silent`: living members that did not
         answer just now; only those in `behind` count. `infos`: what each living member last reported. `unhealed`:
-        whether `health.unhealed` finds a reason."""
+        whether `health.unhealed` finds a reason. `named` puts members into words, if not by their own names."""
+        self._names = named or self._own_names
         self._epoch = epoch
         self._dead = frozenset(dead)
         self._behind = frozenset(behind)
@@ -94,7 +95,8 @@ class Redundancy:
             # the new ring has none of the dead members: others take their places
             hit = min(hit, merging) if merging else hit
             return self._lacking(self._objects_in(hit), self._left(MOVING), self._epoch_members())
-        names, they = self._names(dead), "are" if len(dead) > 1 else "is"
+        names = self._names(dead)
+        they = "are" if several(names) else "is"
         lacking = self._objects_in(hit)
         message = f"{self._subject(lacking)} lack one of their copies until {names} {they} back or removed."
         return lacking, None, message
@@ -123,11 +125,11 @@ class Redundancy:
                 min(sum(waiting.values()), self.objects or sum(waiting.values())), left_s, members
             )
         if self._silent:
-            they = "do" if len(self._silent) > 1 else "does"
+            they = "do" if several(self._names(self._silent)) else "does"
             message = f"{self._names(self._silent)} {they} not answer, so it is not known which copies exist."
             return 0, None, message
         names = self._names(members)
-        they = "are" if len(members) > 1 else "is"
+        they = "are" if several(names) else "is"
         return (
             0,
             left_s,
@@ -270,7 +272,7 @@ class Redundancy:
         """The ids of the living members of the ring."""
         return [member.id for member in self._epoch.members if member.id in self._infos]
 
-    def _names(self, ids: Collection[str]) -> str:
+    def _own_names(self, ids: Collection[str]) -> str:
         """The sorted names of these members as a phrase: "a, b and c". Ids that the epoch does not know are left out."""
         return listed(sorted(member.name for member in self._epoch.everybody if member.id in ids))
 

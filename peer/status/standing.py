@@ -21,6 +21,15 @@ FLAGS: Final = {
     "blocked": "hangs at times",
 }
 """The worst first."""
+DISKS: Final = {
+    "member": "starting",
+    "new": "joining",
+    "failed": "disk failed",
+    "not_mounted": "not mounted",
+    "waiting": "disk waits",
+    "left": "removed",
+}
+"""Words for the states of a disk on which no member answers."""
 SKEW_S: Final = 5.0
 """A clock that differs from the others by more than this is reported."""
 FILLING, NEARLY_FULL = 0.85, 0.95
@@ -38,10 +47,15 @@ def standing_of(node: NodeFacts) -> Standing:
     return {
         "word": word,
         "look": look,
-        "down": node.get("state") not in LIVING,
+        "down": node.get("state") not in LIVING or ailing(node),
         "space": space_of(used / capacity) if used is not None and capacity else None,
         "clock": None if skew_s is None else MIND if abs(skew_s) > SKEW_S else FINE,
     }
+
+
+def ailing(node: NodeFacts) -> bool:
+    """Whether its supervisor says that it cannot run on its disk. Gossip takes some seconds longer to notice."""
+    return "disk" in node and node["disk"]["state"] in ("failed", "not_mounted", "waiting")
 
 
 def space_of(used_part: float) -> Look:
@@ -50,6 +64,8 @@ def space_of(used_part: float) -> Look:
 
 def _worst(node: NodeFacts) -> tuple[str, Look]:
     state, ring = node.get("state", "unknown"), node.get("ring", "active")
+    if ailing(node):
+        return node["disk"]["word"], ACT
     if state not in LIVING:
         return DOWN.get(state, "not heard of"), ACT
     if state == "suspect":

@@ -14,6 +14,7 @@ import click
 import pytest
 
 from peer.replication import messages
+from peer.status import disks
 from tests import ROOT
 from tests.support.documents import anchors, every_option, fences, health_codes, parse, prose
 from tools.cli import exits
@@ -215,8 +216,8 @@ def test_documented_exit_codes_match_the_code() -> None:
 
 def test_every_health_code_is_explained() -> None:
     """Goal: troubleshoot.md has a meaning and a remedy for each code that a reason or warning of the verdict can have."""
-    codes = set()
-    for name in ("answers", "health", "reasons", "redundancy", "members", "service"):
+    codes = set(disks.CODES.values())
+    for name in ("answers", "health", "reasons", "redundancy", "members", "service", "machines"):
         for node in ast.walk(ast.parse((ROOT / "peer" / "status" / f"{name}.py").read_text())):
             codes |= set(_codes_in(node))
     assert {"peer_down", "disk_full", "no_failures_tolerated", "ring_changing"} <= codes, "they are found"

@@ -80,7 +80,7 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     remedies = {one["code"]: one["remedy"] for one in cluster["summary"]["remedies"]}
     for one in (*cluster["reasons"], *cluster["warnings"]):
         code = one["code"]
-        found = remedies.get(code, BY_ITSELF)
+        found = one.get("remedy") or remedies.get(code, BY_ITSELF)
         yield Finding(
             CHECKS.get(code, "health"), state if state != OK else WARNING, cluster_text.coded(one), found
         )
@@ -104,7 +104,10 @@ def _reach(client: Client) -> Iterator[Finding]:
 
 def _from_here(info: ClusterInfo, connect_to: Callable[[str], Client]) -> Iterator[Finding]:
     """A warning for each living peer whose API this machine cannot reach, otherwise one OK finding."""
-    living = [node for node in info.nodes if node.state == "alive" and node.api_url]
+    # The peers of one `atoll serve` share their address.
+    living = list(
+        {node.api_url: node for node in info.nodes if node.state == "alive" and node.api_url}.values()
+    )
 
     def answers(node: NodeInfo) -> bool:
         """Whether the peer's API answers this machine. An AtollError other than Unavailable counts as an answer."""
@@ -119,7 +122,8 @@ def _from_here(info: ClusterInfo, connect_to: Callable[[str], Client]) -> Iterat
 
     silent = [node for node, there in _each(living, answers) if not there]
     for node in silent:
-        message = f"this machine cannot reach {node.name} at {node.api_url}"
+        name = node.raw["zone"] if "disk" in node.raw else node.name
+        message = f"this machine cannot reach {name} at {node.api_url}"
         yield Finding(
             "API",
             WARNING,
@@ -173,7 +177,7 @@ def space(nodes: Sequence[Node]) -> Iterator[Finding]:
         message = (
             f"{node['name']} uses {size_text(node['used_bytes'])} of {size_text(node['capacity_bytes'])}"
         )
-        yield Finding("space", WARNING, message, "add a peer, or delete what is not needed")
+        yield Finding("space", WARNING, message, "add a disk or a peer, or delete what is not needed")
     if known and not full:
         most = max(100 * (node["used_bytes"] or 0) / node["capacity_bytes"] for node in known)
         yield Finding("space", OK, f"no peer uses more than {most:.0f} % of its capacity")

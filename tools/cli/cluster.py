@@ -36,6 +36,7 @@ NODE_COLUMNS = (
     Column("EPOCH", lambda row: epoch_text(row.get("epoch")), right=True),
     Column("FLAGS", lambda row: " ".join(row.get("flags") or ())),
 )
+DISK_COLUMN = Column("DISK", lambda row: str(row.get("disk", {}).get("path", "")))
 
 
 @click.group()
@@ -47,10 +48,11 @@ def node() -> None:
 @lists
 @connects
 def node_list() -> None:
-    """List the peers. `*` marks the one that answered."""
+    """List the peers, machine by machine (ZONE). `*` marks the one that answered."""
     with connect() as client:
         rows = [dict(found.raw) for found in client.nodes()]
-    emit(rows, NODE_COLUMNS, lambda row: str(row.get("name")))
+    disks = [DISK_COLUMN] * any("disk" in row for row in rows)
+    emit(rows, [*NODE_COLUMNS[:4], *disks, *NODE_COLUMNS[4:]], lambda row: str(row.get("name")))
 
 
 @node.command("show")
@@ -185,9 +187,11 @@ def cluster_show() -> None:
     """Show the cluster's identity, epoch, configuration and verdict."""
     with connect() as client:
         info = client.cluster()
-    shape = {key: value for key, value in info.raw.items() if key not in ("nodes", "reasons")}
+    shape = {key: value for key, value in info.raw.items() if key not in ("nodes", "reasons", "machines")}
     lines = flattened(shape)
     lines += [("reason", str(reason.get("message"))) for reason in info.raw.get("reasons", ())]
+    if machines := info.raw.get("machines"):
+        lines.append(("machines", " ".join(one["name"] for one in machines["each"])))
     lines.append(("peers", " ".join(found.name for found in info.nodes)))
     emit_one(info.raw, info.cluster_id, lines)
 

@@ -5,7 +5,7 @@ Fields that an older peer does not report are left out or called unknown.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
 from peer.status import answers
@@ -13,7 +13,10 @@ from peer.status.standing import DOWN
 from tools.cli.output import rate_text, seconds_text, size_text
 
 if TYPE_CHECKING:
-    from peer.state.records import Cluster, ClusterFacts, Node, Reason, Worker
+    from peer.state.records import Cluster, ClusterFacts, Machine, Node, Reason, Worker
+
+TITLES = ("MACHINE, DISK", "PEER", "STATE", "USED", "CAPACITY", "SHARE", "API")
+"""Of the columns of `by_machine`."""
 
 
 def judged(answer: Mapping[str, object]) -> Cluster:
@@ -66,7 +69,7 @@ def upgrade(state: Mapping[str, object]) -> str:
 
 def summary(cluster: Cluster) -> Iterator[str]:
     """The lines that `atoll status` prints above its table: a title, four questions with their answers, what to do
-    first, and the verdict with its reasons, warnings and notes."""
+    first and about each disk or machine, and the verdict with its reasons, warnings and notes."""
     short = cluster["summary"]
     if short["title"]:
         yield f"{short['title']}. {short['told']}"
@@ -75,7 +78,8 @@ def summary(cluster: Cluster) -> Iterator[str]:
         columns = [max(map(len, texts)) for texts in zip(*rows, strict=True)]
         yield from ("  ".join(map(str.ljust, cells, columns)).rstrip() for cells in rows)
         yield ""
-    later = {one["remedy"] for one in short["remedies"][1:]}
+    later = {one["remedy"] for one in short["remedies"][1:] if "machine" not in one}
+    later -= {one["remedy"] for one in short["remedies"][:1]}
     yield from (f"To do: {line}" for line in short["advice"] if line not in later)
     yield f"{verdict(cluster)}, seen by {cluster['peer']['name']}"
     if (whole := redundancy(cluster)) and not short["title"]:
@@ -102,7 +106,43 @@ def everything(cluster: Cluster) -> Iterator[str]:
     if possible := upgrade(cluster):
         yield f"A{possible[1:]}."
     yield "All of this is what {name} sees, version {version}.".format_map(cluster["peer"])
+    for machine in cluster["machines"]["each"] if "machines" in cluster else ():
+        may = "" if machine["down"] else "; it may fail" if machine["may_fail"] else "; it must not fail now"
+        yield f"Machine {machine['name']}: {machine['word']}{may}."
+        yield from (
+            f"Disk {one['path']} on {machine['name']}: {one['word']}." for one in machine["other_disks"]
+        )
     yield from map(node, cluster["nodes"])
+
+
+def by_machine(cluster: Cluster) -> Iterator[list[str]]:
+    """The cells of a table with TITLES: a row for each machine, and one for each of its disks. The peers of a dead
+    machine are left out."""
+    for machine in cluster["machines"]["each"]:
+        own = [node for node in cluster["nodes"] if node["zone"] == machine["name"]]
+        yield from _machine_rows(machine, own)
+
+
+def _machine_rows(machine: Machine, own: Sequence[Node]) -> Iterator[list[str]]:
+    urls = {node["api_url"] for node in own}
+    shared = own[0]["api_url"] if len(urls) == 1 else ""
+    hidden = "" if not machine["down"] else f"all {len(own)}" if own[1:] else own[0]["name"]
+    yield [machine["name"], hidden, machine["word"], *_figures(own), shared]
+    if machine["down"]:
+        return
+    rows = [[f"  {disk['path']}", "", disk["word"], "", "", "", ""] for disk in machine["other_disks"]]
+    for node in own:
+        path = node["disk"]["path"] if "disk" in node else ""
+        name, url = node["name"] + " *" * node["self"], "" if shared else node["api_url"]
+        rows.append([f"  {path}", name, node["standing"]["word"], *_figures([node]), url])
+    yield from sorted(rows, key=lambda row: (len(row[0]), row[0]))
+
+
+def _figures(nodes: Sequence[Node]) -> list[str]:
+    """What these peers use, as far as they answer, their capacity, and their share."""
+    used = [node["used_bytes"] for node in nodes if node["used_bytes"] is not None]
+    capacity, share = sum(node["capacity_bytes"] for node in nodes), sum(node["share"] for node in nodes)
+    return [size_text(sum(used) if used else None), size_text(capacity), f"{100 * share:.1f} %"]
 
 
 def state(word: object) -> str:
@@ -118,6 +158,8 @@ def node(entry: Node) -> str:
         del parts[0]
     if entry.get("zone"):
         parts.append(f"zone {entry['zone']}")
+    if "disk" in entry:
+        parts.append(f"disk {entry['disk']['path']}")
     if entry.get("used_bytes") is not None:
         parts.append(f"{size_text(entry['used_bytes'])} of {size_text(entry.get('capacity_bytes'))} used")
     if isinstance(entry.get("share"), int | float):

@@ -15,7 +15,7 @@ from tools.cli import cluster_text
 from tools.cli.cluster import NODE_COLUMNS
 from tools.cli.common_options import Seconds, connects, current, lists
 from tools.cli.exits import DEGRADED, DOWN, sentence
-from tools.cli.output import clean, emit_one, print_table, write
+from tools.cli.output import Column, clean, emit_one, print_table, write
 from tools.cli.root import tell
 from tools.cli.rules import excludes, needs
 from tools.cli.session import connect, note
@@ -45,7 +45,7 @@ _HEALTH = {"healthy": 0, "degraded": DEGRADED}
 @lists
 @connects
 def status(watch: bool, interval: float, plain: bool) -> None:
-    """Show the verdict, how many more failures are tolerated, and the peers.
+    """Show the verdict, what may fail, what to do, and the machines with their disks and peers.
 
     With --watch and -o json or jsonl, each line is a JSON document: first the state, then each change.
     """
@@ -75,11 +75,17 @@ def _show(client: Client, plain: bool) -> None:
 
 
 def _show_table(info: ClusterInfo) -> None:
-    """Print the cluster's summary, then a table of its peers."""
+    """Print the cluster's summary, then a table of its peers, by machine if it has `machines`."""
     cluster = cluster_text.judged(info.raw)
     for line in cluster_text.summary(cluster):
         write(clean(line))
     write("")
+    if "machines" in cluster:
+        columns = [
+            Column(title, str, right=title in ("USED", "CAPACITY", "SHARE")) for title in cluster_text.TITLES
+        ]
+        print_table(columns, list(cluster_text.by_machine(cluster)))
+        return
     rows = [{**node, "state": node["standing"]["word"]} for node in cluster["nodes"]]
     print_table(NODE_COLUMNS, [[column.text(row) for column in NODE_COLUMNS] for row in rows])
 

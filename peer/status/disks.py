@@ -1,0 +1,77 @@
+"""The disks of the machines that run `atoll serve`, as their supervisors tell them through any living peer."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final
+
+from peer.state.records import Disk, Reason
+from peer.state.report import DiskReport, Report
+from peer.status.standing import DISKS
+from ring.members import Member
+
+CODES: Final = {"failed": "disk_failed", "not_mounted": "disk_not_mounted", "waiting": "disk_waiting"}
+"""The health code of each state of a disk that needs an operator."""
+
+
+class Disks:
+    """`answering` has the members whose entry in `infos` is current. An older report only gives the paths of members."""
+
+    def __init__(
+        self, members: Iterable[Member], infos: Mapping[str, Report], answering: Collection[str]
+    ) -> None:
+        self._members = {member.id: member for member in members}
+        self.of_member: dict[str, Disk] = {}
+        self.others: dict[tuple[str, str], Disk] = {}
+        """By machine and path, the disks that hold no member of the ring."""
+        for teller in sorted(self._members.values(), key=lambda member: member.id not in answering):
+            for told in infos.get(teller.id, {}).get("disks", ()):
+                member, current = told["member"], teller.id in answering
+                # A member that answers runs elsewhere, whatever is wrong with the place where it was.
+                moved = member in answering and told["state"] != "member"
+                if member in self._members and not moved:
+                    disk = _disk(told if current else _fine(told))
+                    self.of_member.setdefault(
+                        member, disk | {"word": "in use"} if disk["state"] == "member" else disk
+                    )
+                elif current:
+                    self.others.setdefault((teller.zone, told["path"]), _disk(told))
+
+    def ails(self, member: str) -> bool:
+        return member in self.of_member and self.of_member[member]["state"] in CODES
+
+    def reasons(self) -> list[Reason]:
+        """For disks whose member is in the ring: its copies are missing."""
+        ailing = [member for member in self._members.values() if self.ails(member.id)]
+        return [_fault(one.zone, self.of_member[one.id]) | {"node": one.name} for one in ailing]
+
+    def warnings(self) -> list[Reason]:
+        """For disks on which no copy is missing: their member was removed, or they never had one."""
+        return [_fault(machine, disk) for (machine, _), disk in self.others.items() if disk["state"] in CODES]
+
+
+def trouble(disk: Disk | DiskReport) -> str:
+    """What is wrong with a disk, to follow its path and a colon."""
+    return disk["problem"].removeprefix(disk["path"]).lstrip(": ") or DISKS.get(disk["state"], disk["state"])
+
+
+def _fine(told: DiskReport) -> DiskReport:
+    return told | {"state": "member", "problem": "", "remedy": ""}
+
+
+def _disk(told: DiskReport) -> Disk:
+    state = told["state"]
+    return {
+        "path": told["path"],
+        "state": state,
+        "word": DISKS.get(state, state),
+        "look": "act" if state == "failed" else "mind" if state in CODES or state == "new" else "fine",
+        "problem": told["problem"],
+        "remedy": told["remedy"],
+    }
+
+
+def _fault(machine: str, disk: Disk) -> Reason:
+    message = f"{disk['path']} on {machine}: {trouble(disk)}"
+    found: Reason = {"code": CODES[disk["state"]], "message": message, "machine": machine}
+    return found | {"remedy": disk["remedy"]} if disk["remedy"] else found

@@ -1,0 +1,202 @@
+"""The cluster by machine: how each is doing, what to say if none may fail, and one message for what all its peers have.
+
+Used where `Snapshot.by_machine` holds. A machine is a zone.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Sequence
+from shlex import quote
+from typing import Final
+
+from peer.base.remedies import names
+from peer.state.records import Machine, Node, Reason
+from peer.status.members import Snapshot
+from peer.status.reasons import counted
+from peer.status.spread import Spread
+from peer.status.standing import ACT, FINE, MIND
+from ring.epoch import Epoch
+from ring.members import ACTIVE, Member
+
+OF_A_MACHINE: Final = frozenset(
+    {"silent", "catching_up", "old_version", "clock_skew", "tls_certificate", "encryption_key", "disk_full"}
+)
+"""Codes that are told once if all peers of a machine have them in the same words."""
+SAME_LINE: Final = "run `atoll serve DIR... --join` there"
+
+
+def listed(snapshot: Snapshot, spread: Spread, nodes: Sequence[Node]) -> list[Machine]:
+    needed = spread.margin(snapshot.lacking | snapshot.full).needed
+    found: list[Machine] = []
+    for name in snapshot.machines:
+        own = [node for node in nodes if node["zone"] == name]
+        others = [disk for (machine, _), disk in snapshot.disks.others.items() if machine == name]
+        words = Counter(node["standing"]["word"] for node in own)
+        down = sum(node["standing"]["down"] for node in own)
+        looks = {node["standing"]["look"] for node in own} | {disk["look"] for disk in others}
+        unwell = sum(node["standing"]["look"] != FINE for node in own)
+        if down == len(own) or (len(words) == 1 and (unwell or looks == {FINE})):
+            word = words.most_common(1)[0][0]
+        elif down:
+            word = f"{down} of {len(own)} down"
+        elif unwell:
+            word = f"{len(own) - unwell} of {len(own)} well"
+        elif unused := sum(disk["look"] != FINE for disk in others):
+            word = f"{len(own)} of {len(own) + unused} in use"
+        else:
+            word = "alive"
+        found.append(
+            {
+                "name": name,
+                "word": word,
+                "look": ACT if down == len(own) else FINE if looks == {FINE} else MIND,
+                "down": down == len(own),
+                "may_fail": name not in needed,
+                "other_disks": sorted(others, key=lambda disk: disk["path"]),
+            }
+        )
+    return found
+
+
+def merged(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
+    """The reasons, with one for a machine in place of the same one for each of its peers."""
+    zones = {member.name: member.zone for member in snapshot.epoch.members}
+
+    def general(reason: Reason) -> tuple[str, str, str]:
+        node = reason.get("node", "")
+        return reason["code"], zones.get(node, ""), reason["message"].removeprefix(node)
+
+    times = Counter(general(reason) for reason in reasons if reason["code"] in OF_A_MACHINE)
+    found, told = [], set()
+    for reason in reasons:
+        _, machine, words = key = general(reason)
+        if not 1 < times[key] == len(snapshot.machines.get(machine, ())):
+            found.append(reason)
+        elif key not in told:
+            told.add(key)
+            found.append(reason | {"machine": machine, "message": machine + words})
+    return found
+
+
+# --- what to do about peers that are down
+
+
+def revive(snapshot: Snapshot, member: Member, majority: bool) -> str:
+    """The remedy for a member that is down, and whose disk is not known to be the cause. `majority`: whether every
+    partition has one; without it nobody can be removed."""
+    machine, name = member.zone, member.name
+    own = snapshot.machines[machine]
+    if not any(snapshot.lives(one.id) for one in own):
+        name = machine
+    elif member.id in snapshot.disks.of_member:
+        return f"`atoll serve` on {machine} starts {name} again by itself. If this lasts, read its log."
+    lost = f" If it is lost for good: `atoll node remove {quote(name)}`." if majority else ""
+    api = snapshot.addresses(member)["api_url"]
+    if any(
+        one.id in snapshot.disks.of_member and snapshot.addresses(one)["api_url"] == api
+        for one in own
+        if snapshot.lives(one.id)
+    ):
+        return f"Give the disk of {name} to `atoll serve` on {machine} again.{lost}"
+    return f"Start {name} again.{lost}"
+
+
+def regain(snapshot: Snapshot) -> str:
+    """The remedy for partitions without a majority; "" if no member is missing."""
+    missing = [
+        one for one in snapshot.epoch.members if one.id in snapshot.dead or snapshot.disks.ails(one.id)
+    ]
+    if not missing:
+        return ""
+    back = f"Bring back {snapshot.named({one.id for one in missing})}."
+    if len(snapshot.epoch.members) == 2 and (disk := snapshot.disks.of_member.get(snapshot.me)):
+        command = f"atoll recover epoch --data {quote(disk['path'])} --lost {quote(missing[0].name)} --accept-data-loss"
+        machine = next(one.zone for one in snapshot.epoch.members if one.id == snapshot.me)
+        return f"{back} If it is lost for good, stop `atoll serve` on {machine}, run `{command}`, and start it again."
+    return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
+
+
+# --- what may fail
+
+
+def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
+    """The warning that no disk or no machine may fail, if there is one. `tolerates`: how many peers may. That the only
+    machine may not fail is no warning."""
+    epoch = snapshot.epoch
+    if epoch.table.width < 3 and epoch.kind == "final":
+        return [_few_copies(epoch, len(spread.owners))]
+    if len(spread.machines) < 2:
+        return []
+    if (sharing := _sharing(spread, epoch.table.width)) and not spread.margin().machines:
+        message = f"{sharing}; if that machine fails, some data cannot be reached"
+        remedy = f"Add {'a third' if len(spread.machines) == 2 else 'another'} machine: {SAME_LINE}."
+        if idle := [name for name in snapshot.machines if name not in spread.machines]:
+            remedy = (
+                f"Give {idle[0]} its share again: `atoll node undrain {quote(idle[0])}`. Or add a machine."
+            )
+    elif tolerates and spread.margin(snapshot.lacking).machines <= 0:
+        message = "no machine may fail now, because copies are missing on others"
+        remedy = "Do not stop any machine until all copies are there again."
+    else:
+        return []
+    return [{"code": "no_machine_may_fail", "message": message, "remedy": remedy}]
+
+
+def waiting(epoch: Epoch) -> list[Reason]:
+    """The warning that there are disks enough for more copies, which are wanted, but did not fit."""
+    possible = min(epoch.wanted_replicas, sum(member.state == ACTIVE for member in epoch.members))
+    if epoch.replicas >= possible:
+        return []
+    message = (
+        f"everything has {epoch.replicas} of {possible} copies: more did not fit when the last disk joined"
+    )
+    remedy = f"Add a disk. Or free space, then `atoll ring set-replicas {possible}`."
+    return [{"code": "copies_waiting", "message": message, "remedy": remedy}]
+
+
+def _few_copies(epoch: Epoch, disks: int) -> Reason:
+    copies = epoch.table.width
+    if copies == 1:
+        which = "this" if disks == 1 else "a"
+        message = f"nothing has a second copy: if {which} disk fails, its data is lost"
+    elif disks == 2:
+        message = "either of the two disks holds everything, but both are needed to answer"
+    else:
+        message = "everything has two copies, and both are needed to answer"
+    if held_back := waiting(epoch):
+        remedy = held_back[0]["remedy"]
+    elif disks == 1:
+        remedy = "Keep a backup, or give `atoll serve` more disks. With three, one may fail."
+    elif disks == 2:
+        remedy = "Give `atoll serve` a third disk. With three copies, one may fail."
+    else:
+        remedy = "Keep three copies, so that a disk may fail: `atoll ring set-replicas 3`."
+    return {"code": "no_failures_tolerated", "message": message, "remedy": remedy}
+
+
+def _sharing(spread: Spread, copies: int) -> str:
+    """Where copies share a machine, in words; "" if none do."""
+    most = max(spread.most.values())
+    if most < 2:
+        return ""
+    where = " or ".join(sorted(machine for machine, held in spread.most.items() if held == most)[:3])
+    few = "with only two machines, " if len(spread.machines) == 2 else ""
+    return f"{few}{most} of the {copies} copies lie on one machine ({where})"
+
+
+def afterwards(wanted: Epoch, dead: Collection[str]) -> str:
+    """Where the copies lie once the ring is `wanted`, and what may fail then if `dead` members are still dead."""
+    spread, copies = Spread.after(wanted), wanted.table.width
+    some = "1 copy" if copies == 1 else f"{copies} copies"
+    keep = "keeps" if len(spread.machines) == 1 else "keep"
+    told = f"Afterwards {counted(len(spread.machines), 'machine')} {keep} {some} of everything"
+    if len(spread.machines) > 1 and (most := max(spread.most.values())) > 1:
+        told += f", {most} of them on one machine"
+    if (machines := spread.margin(dead).machines) > 0:
+        return f"{told}. {'One machine' if machines == 1 else f'{machines} machines'} may fail."
+    if copies > 2 and (
+        down := [one.name for one in wanted.members if one.id in spread.owners and one.id in dead]
+    ):
+        return f"{told}. No machine may fail while {names(down)} {'is' if len(down) == 1 else 'are'} down."
+    return f"{told}. {'A disk may fail, but no machine' if copies > 2 else 'Nothing may fail'}."

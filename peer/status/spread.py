@@ -1,0 +1,67 @@
+"""How a table spreads the copies over machines, and which machines may fail. Pure. A machine is a zone.
+
+Counts of peers cannot tell this: two of three copies may lie on one machine, and a dead disk costs only its partitions.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from typing import NamedTuple
+
+from ring.epoch import Epoch
+
+
+class Margin(NamedTuple):
+    """What may fail while every partition keeps a majority of usable owners."""
+
+    machines: int
+    """Any so many machines; -1 if a partition lacks that majority already."""
+    needed: frozenset[str]
+    """The machines without which some partition lacks it."""
+
+
+class Spread:
+    """The distinct sets of owners in the tables of an epoch, and the machine of each owner."""
+
+    def __init__(self, sets: Iterable[Iterable[str]], machine_of: Mapping[str, str]) -> None:
+        self._sets = {frozenset(owners) for owners in sets}
+        self._machine_of = machine_of
+        self._margins: dict[frozenset[str], Margin] = {}
+        self.owners = frozenset().union(*self._sets)
+        self.machines = frozenset(machine_of[owner] for owner in self.owners)
+        """Those that own something."""
+        self.most: dict[str, int] = {}
+        """By machine, the most copies of one partition that it holds."""
+        for owners in self._sets:
+            for machine, copies in Counter(machine_of[owner] for owner in owners).items():
+                self.most[machine] = max(copies, self.most.get(machine, 0))
+
+    @classmethod
+    def after(cls, epoch: Epoch) -> Spread:
+        """That of the epoch's own table, without the former owners of a joint epoch."""
+        return cls(epoch.table.all_owners, {member.id: member.zone for member in epoch.members})
+
+    def margin(self, unusable: Collection[str] = ()) -> Margin:
+        """The margin if these members do not count."""
+        key = self.owners.intersection(unusable)
+        if key not in self._margins:
+            if len(self._margins) >= 8:
+                self._margins.clear()
+            self._margins[key] = self._margin(key)
+        return self._margins[key]
+
+    def _margin(self, unusable: frozenset[str]) -> Margin:
+        least, needed = len(self.machines), set[str]()
+        for owners in self._sets:
+            held = Counter(self._machine_of[owner] for owner in owners - unusable)
+            spare = held.total() - len(owners) // 2 - 1
+            if spare < 0:
+                return Margin(-1, frozenset(self._machine_of.values()))
+            needed.update(machine for machine, copies in held.items() if copies > spare)
+            for failed, (_, copies) in enumerate(held.most_common()):
+                spare -= copies
+                if spare < 0:
+                    least = min(least, failed)
+                    break
+        return Margin(least, frozenset(needed))

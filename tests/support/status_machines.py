@@ -1,0 +1,121 @@
+"""A cluster of machines under `atoll serve` as its first peer sees it: a real ring and `ClusterView`, without a network."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import cache
+from types import SimpleNamespace
+from typing import Any
+
+from peer.errors import Unavailable
+from peer.membership.service import MemberView
+from peer.replication.agreement.levels import READS
+from peer.replication.messages import OK
+from peer.replication.quorum import Owners
+from peer.status.cluster import ClusterView
+from ring.epoch import Epoch
+from ring.members import Member
+from ring.placement import place
+from tests.support.ring_samples import POWER, epoch, machines
+
+
+@cache
+def ring_of(counts: tuple[int, ...], replicas: int) -> Epoch:
+    """The machines m1, m2, ... with so many disks; the members are m1-1, m1-2, ..."""
+    some = [replace(one, host=f"10.0.0.{one.zone[1:]}") for one in machines(*counts)]
+    some.sort(key=lambda one: one.id)
+    return epoch(members=tuple(some), table=place(None, some, replicas, POWER), replicas=replicas)
+
+
+class Machines:
+    """Members are named in `dead`, `behind`, `full` and `silent`. Without `served` they tell of no disks."""
+
+    def __init__(self, *counts: int, replicas: int = 0, served: bool = True) -> None:
+        self.epoch = ring_of(counts, replicas or min(3, sum(counts)))
+        self.dead: set[str] = set()
+        self.behind: set[str] = set()
+        self.full: set[str] = set()
+        self.silent: set[str] = set()
+        self.outlook = ""
+        self.disks: dict[str, dict[str, dict[str, str]]] = {}
+        for one in sorted(self.epoch.members, key=lambda one: one.name) if served else ():
+            self.disk(one.zone, f"/mnt/disk{one.name.partition('-')[2]}", "member", one.id)
+        self.me = self.member("m1-1").id
+        self.env, self.is_member, self._now_s = self, True, 0.0
+        self.identity = SimpleNamespace(confirmed=True, boot=1)
+        self.epochs = SimpleNamespace(current=self.epoch, fenced=False)
+        self.view = ClusterView(self, lambda: self, lambda: self._report(self.me), "1")  # type: ignore[arg-type]
+
+    def member(self, name: str) -> Member:
+        return next(one for one in self.epoch.everybody if name in (one.name, one.id))
+
+    def disk(
+        self, machine: str, path: str, state: str, member: str = "", problem: str = "", remedy: str = ""
+    ) -> None:
+        told = {"path": path, "state": state, "member": member, "problem": problem, "remedy": remedy}
+        self.disks.setdefault(machine, {})[path] = told
+
+    def fail(self, name: str, state: str = "failed") -> None:
+        """The disk of this member fails, and the member is dead."""
+        one = self.member(name)
+        self.dead.add(name)
+        self.disk(
+            one.zone, f"/mnt/disk{name.partition('-')[2]}", state, one.id, f"it is {state}", f"Mend {name}."
+        )
+
+    def kill(self, machine: str) -> None:
+        self.dead |= {one.name for one in self.epoch.members if one.zone == machine}
+
+    def told(self) -> Any:
+        """The answer of GET /v1/cluster."""
+        return asyncio.run(self.view.overview())
+
+    def _report(self, member: str) -> Any:
+        one = self.member(member)
+        outlook = {self.member(name).id: self.outlook for name in self.dead if self.outlook}
+        healing = {"behind": one.name in self.behind, "outlook": outlook}
+        return {
+            "healing": healing,
+            "used_bytes": 10**11,
+            "disks": list(self.disks.get(one.zone, {}).values()),
+        }
+
+    # --- what a view asks of the replica, its environment and gossip
+
+    def owners_of(self, partition: int) -> Owners:
+        tables = (self.epoch.previous, self.epoch.table)
+        return Owners(*(table.owners(partition) for table in tables if table is not None))
+
+    def serve(self, *_: object, **__: object) -> None:
+        pass
+
+    def send(self, member: str, _message: object, _deadline_s: float, done: Any) -> None:
+        done(
+            Unavailable("no answer")
+            if self.member(member).name in self.silent
+            else (OK, self._report(member))
+        )
+
+    def now(self) -> float:
+        self._now_s += 1
+        return self._now_s
+
+    def wall_us(self) -> int:
+        return 1_800_000_000_000_000
+
+    def future(self) -> asyncio.Future[Any]:
+        return asyncio.get_running_loop().create_future()
+
+    def members(self) -> list[MemberView]:
+        return [self.get(one.id) for one in self.epoch.everybody]
+
+    def get(self, member: str) -> MemberView:
+        one = self.member(member)
+        state, flags = (
+            "dead" if one.name in self.dead else "alive",
+            frozenset(["full"] * (one.name in self.full)),
+        )
+        return MemberView(
+            one.id, one.name, one.host, 7402, 7400, 7401, state, 1, "1", READS, (0, 1), flags, 0.0, 1
+        )

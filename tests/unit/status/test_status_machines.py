@@ -1,0 +1,309 @@
+"""The cluster by machine: what may fail, what is said of disks and machines, and what to do."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from itertools import combinations
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from peer.errors import NotFound
+from peer.state.records import Cluster
+from peer.status.health_journal import HealthJournal
+from ring.changes import drained, joint_of, removed
+from tests.support.effort import examples
+from tests.support.status_machines import Machines, ring_of
+from tools.cli import cluster_text
+
+
+def short(told: Any) -> tuple[str, str, str, list[str]]:
+    """The verdict, the title, whether a machine may fail, and the codes."""
+    msgspec.convert(told, Cluster)
+    answer = told["summary"]["answers"][2]
+    assert answer["question"] == "May a machine fail?"
+    codes = [one["code"] for one in (*told["reasons"], *told["warnings"])]
+    return told["verdict"], told["summary"]["title"], answer["answer"], codes
+
+
+def ids_of(world: Machines, machine: str) -> list[str]:
+    return [one.id for one in world.view.find_all(machine)]
+
+
+SHAPES = [(4,), (1, 1), (2, 2), (4, 1), (1, 1, 1), (2, 2, 2), (3, 1, 1), (2, 1, 2, 1), (2, 1, 1, 1, 2)]
+
+
+@settings(max_examples=examples(200), deadline=None)
+@given(st.sampled_from(SHAPES), st.sampled_from((1, 2, 3, 3, 3, 4, 5, 5)), st.booleans(), st.data())
+def test_whether_a_machine_may_fail_agrees_with_brute_force_over_the_table(
+    counts: tuple[int, ...], replicas: int, changing: bool, data: st.DataObject
+) -> None:
+    world = Machines(*counts, replicas=min(replicas, sum(counts)))
+    others = sorted(one.name for one in world.epoch.members if one.id != world.me)
+    if changing and sum(counts) > replicas:
+        world.epoch = joint_of(world.epoch, drained(world.epoch, world.member(others[-1]).id))
+    ailing = data.draw(
+        st.dictionaries(
+            st.sampled_from(others), st.sampled_from(("dead", "behind", "silent", "full")), max_size=2
+        )
+    )
+    for name, how in ailing.items():
+        getattr(world, how).add(name)
+    told, epoch = world.told(), world.epoch
+    rows = {owners for table in (epoch.table, epoch.previous) if table for owners in table.all_owners}
+    zones = sorted({one.zone for one in epoch.members})
+
+    def survives(failed: tuple[str, ...], lacking: set[str]) -> bool:
+        good = {one.id for one in epoch.members if one.zone not in failed and one.name not in lacking}
+        return all(2 * len(good.intersection(owners)) > len(owners) for owners in rows)
+
+    def most(lacking: set[str]) -> int:
+        safe = [
+            n
+            for n in range(len(zones) + 1)
+            if all(survives(some, lacking) for some in combinations(zones, n))
+        ]
+        return max(safe, default=-1)
+
+    machines = told["machines"]
+    assert machines["tolerates"] == max(0, most(set(ailing) - world.full))
+    assert machines["tolerates_writing"] == most(world.dead | world.full)
+    assert {one["name"]: one["may_fail"] for one in machines["each"]} == {
+        zone: survives((zone,), set(ailing)) for zone in zones
+    }
+    verdict, title, answer, _ = short(told)
+    assert answer.startswith("Yes") == (most(set(ailing)) > 0)
+    assert title != "All is well" or answer.startswith("Yes") or len(zones) == 1
+    assert verdict != "healthy" or not ailing
+    for zone in zones:
+        assert world.view.safe_without(zone) == survives((zone,), world.dead)
+
+
+@pytest.mark.parametrize(
+    ("counts", "title", "answer", "codes", "said", "todo"),
+    [
+        ((1,), "Working, with one copy of everything", "No", ["no_failures_tolerated"],
+         "Nothing has a second copy", "more disks"),
+        ((2,), "Working, with two copies of everything", "No", ["no_failures_tolerated"],
+         "both are needed to answer", "third disk"),
+        ((4,), "All is well", "No, but a disk may", [], "3 copies, all on one machine.", ""),
+        ((2, 2), "Working, but no machine may fail", "No, but a disk may", ["no_machine_may_fail"],
+         "only two machines", "third machine"),
+        ((1, 1, 1), "All is well", "Yes, one", [], "Every object has its 3 copies.", ""),
+        ((4, 4, 4), "All is well", "Yes, one", [], "Every object has its 3 copies.", ""),
+    ],
+)  # fmt: skip
+def test_a_cluster_without_a_fault_is_healthy_and_says_plainly_what_may_not_fail(
+    counts: tuple[int, ...], title: str, answer: str, codes: list[str], said: str, todo: str
+) -> None:
+    told = Machines(*counts).told()
+    assert short(told) == ("healthy", title, answer, codes)
+    assert said in told["summary"]["told"]
+    assert len(told["summary"]["advice"]) == bool(todo) and todo in "".join(told["summary"]["advice"])
+
+
+@pytest.mark.parametrize("served", [True, False])
+def test_after_one_of_three_machines_was_removed_not_all_is_well(served: bool) -> None:
+    world = Machines(4, 4, 4, served=served)
+    wanted = removed(world.epoch, *ids_of(world, "m3"))
+    assert world.view.afterwards(wanted) == (
+        "Afterwards 2 machines keep 3 copies of everything, 2 of them on one machine. A disk may fail, but no machine."
+    )
+    world.epoch = wanted
+    told = world.told()
+    assert short(told) == (
+        "healthy",
+        "Working, but no machine may fail",
+        "No, but a disk may",
+        ["no_machine_may_fail"],
+    )
+    assert "2 of the 3 copies lie on one machine" in told["summary"]["told"]
+    assert told["summary"]["tolerance"] == "tolerates the failure of 1 disk now, but not of a machine"
+    assert told["summary"]["todo"]["remedy"].startswith("Add a third machine")
+
+
+def test_a_drained_machine_is_to_be_taken_back() -> None:
+    world = Machines(2, 2, 2)
+    world.epoch = drained(world.epoch, *ids_of(world, "m3"))
+    assert "`atoll node undrain m3`" in world.told()["summary"]["todo"]["remedy"]
+
+
+def test_a_plan_says_whether_a_machine_may_fail_afterwards() -> None:
+    world = Machines(2, 2, 2, 2)
+    wanted = removed(world.epoch, *ids_of(world, "m4"))
+    assert (
+        world.view.afterwards(wanted)
+        == "Afterwards 3 machines keep 3 copies of everything. One machine may fail."
+    )
+    world.fail("m2-1")
+    assert world.view.afterwards(wanted).endswith("No machine may fail while m2-1 is down.")
+
+
+@pytest.mark.parametrize("counts", [(3,), (1, 1, 1)])
+def test_peers_that_share_one_zone_or_have_one_each_are_shown_as_peers(counts: tuple[int, ...]) -> None:
+    world = Machines(*counts, served=False)
+    told = world.told()
+    answer = told["summary"]["answers"][2]
+    assert (answer["question"], answer["answer"]) == ("May another peer fail?", "Yes, one")
+    assert ("one machine" in answer["because"]) == (len(counts) == 1)
+    assert "machines" not in told and told["warnings"] == [] and world.view.afterwards(world.epoch) == ""
+
+
+def test_a_dead_machine_is_one_message_with_the_reason_why_it_stays() -> None:
+    world = Machines(4, 4, 4)
+    world.kill("m3")
+    world.outlook = "(20 min), and not removed automatically: too few machines"
+    told = world.told()
+    assert short(told) == (
+        "degraded",
+        "Working, with one machine down",
+        "Not now",
+        ["peer_down", "no_failures_tolerated"],
+    )
+    assert told["reasons"][0]["message"] == f"m3 is dead {world.outlook}"
+    assert (
+        told["summary"]["todo"]["remedy"] == "Start m3 again. If it is lost for good: `atoll node remove m3`."
+    )
+    shown = [*cluster_text.summary(told), *map(" ".join, cluster_text.by_machine(told))]
+    assert not [line for line in shown if "m3-" in line]
+
+
+@pytest.mark.parametrize(("how", "code"), [("behind", "catching_up"), ("silent", "silent")])
+def test_what_all_peers_of_a_machine_have_is_said_once(how: str, code: str) -> None:
+    world = Machines(2, 2, 2)
+    getattr(world, how).update({"m2-1", "m2-2", "m3-1"})
+    said = sorted((one["code"], one["message"].split()[0]) for one in world.told()["reasons"])
+    assert said == [(code, "m2"), (code, "m3-1")]
+
+
+@pytest.mark.parametrize("state", ["failed", "not_mounted", "waiting"])
+@pytest.mark.parametrize("noticed", [True, False], ids=["dead", "not yet dead in gossip"])
+def test_a_disk_that_cannot_run_has_its_own_remedy_and_no_other(state: str, noticed: bool) -> None:
+    world = Machines(2, 2, 2)
+    world.fail("m2-2", state)
+    if not noticed:
+        world.dead, world.silent = set(), {"m2-2"}
+    told = world.told()
+    verdict, title, answer, codes = short(told)
+    assert (verdict, title, answer) == ("degraded", "Working, with one disk down", "Not now")
+    assert codes == [f"disk_{state}", "no_failures_tolerated"]
+    assert told["reasons"][0]["message"] == f"/mnt/disk2 on m2: it is {state}"
+    assert told["summary"]["advice"] == ["Mend m2-2.", "Stop nothing else until all copies are there again."]
+    assert told["summary"]["answers"][2]["because"].endswith("only m2 may be stopped")
+    assert [one["word"] for one in told["machines"]["each"]] == ["alive", "1 of 2 down", "alive"]
+
+
+def test_each_failed_disk_has_its_line_of_what_to_do() -> None:
+    world = Machines(4, 4, 4)
+    world.fail("m2-1")
+    world.fail("m2-2")
+    assert [line for line in cluster_text.summary(world.told()) if line.startswith("To do")] == [
+        "To do: Mend m2-1.",
+        "To do: Mend m2-2.",
+    ]
+
+
+def test_a_failed_disk_whose_copies_were_made_anew_is_a_warning() -> None:
+    world = Machines(2, 2, 2)
+    world.fail("m2-2")
+    world.epoch, world.dead = removed(world.epoch, world.member("m2-2").id), set()
+    told = world.told()
+    assert short(told) == ("healthy", "Working, with a disk out of use", "Yes, one", ["disk_failed"])
+    assert told["summary"]["advice"] == ["Mend m2-2."]
+    assert ["  /mnt/disk2", "", "disk failed", "", "", "", ""] in list(cluster_text.by_machine(told))
+
+
+def test_the_last_notice_of_a_dead_machine_only_gives_paths() -> None:
+    world = Machines(2, 2, 2)
+    world.fail("m2-2")
+    world.told()
+    world.kill("m2")
+    told = world.told()
+    assert [one["code"] for one in told["reasons"]] == ["peer_down"]
+    assert [one["disk"]["path"] for one in told["nodes"] if one["zone"] == "m2"] == [
+        "/mnt/disk1",
+        "/mnt/disk2",
+    ]
+
+
+def test_a_member_that_answers_elsewhere_is_not_down_with_its_former_place() -> None:
+    world = Machines(2, 2, 2)
+    world.disk("m1", "/mnt/old", "not_mounted", world.member("m2-2").id)
+    assert short(world.told())[::3] == ("healthy", ["disk_not_mounted"])
+
+
+def test_nobody_is_told_to_start_a_peer_that_serve_starts() -> None:
+    world = Machines(2, 2, 2)
+    world.dead = {"m2-2"}
+    assert world.told()["summary"]["todo"]["remedy"].startswith(
+        "`atoll serve` on m2 starts m2-2 again by itself"
+    )
+    del world.disks["m2"]["/mnt/disk2"]
+    assert world.told()["summary"]["todo"]["remedy"].startswith(
+        "Give the disk of m2-2 to `atoll serve` on m2 again."
+    )
+
+
+@pytest.mark.parametrize("counts", [(2,), (1, 1)])
+def test_after_the_loss_of_one_of_two_disks_the_command_goes_on_with_the_other(
+    counts: tuple[int, ...],
+) -> None:
+    world = Machines(*counts)
+    lost = "m1-2" if counts == (2,) else "m2-1"
+    world.fail(lost)
+    told = world.told()
+    assert told["verdict"] == "unavailable"
+    assert (
+        f"`atoll recover epoch --data /mnt/disk1 --lost {lost} --accept-data-loss`"
+        in told["summary"]["advice"][0]
+    )
+    assert "node remove" not in str(told) and "start the peers" not in str(told).lower()
+
+
+def test_full_disks_of_one_machine_do_not_stop_writes() -> None:
+    world = Machines(2, 2, 2)
+    world.full = {"m2-1", "m2-2"}
+    assert [one["answer"] for one in world.told()["summary"]["answers"][::2]] == ["Yes", "Only to read"]
+    world.full = {"m2-1", "m3-1"}
+    assert world.told()["summary"]["answers"][0]["answer"] == "Only read"
+
+
+def test_copies_that_did_not_fit_are_a_warning_with_one_remedy() -> None:
+    world = Machines(3, replicas=1)
+    world.epoch = replace(ring_of((3,), 1), wanted_replicas=3, format_level=4)
+    told = world.told()
+    assert short(told)[::3] == ("healthy", ["copies_waiting", "no_failures_tolerated"])
+    assert told["summary"]["advice"] == ["Add a disk. Or free space, then `atoll ring set-replicas 3`."]
+
+
+def test_a_name_is_a_peer_before_it_is_a_machine() -> None:
+    world = Machines(2, 2)
+    assert [one.name for one in world.view.find_all("m2")] == ["m2-1", "m2-2"]
+    assert [one.name for one in world.view.find_all("m2-1")] == ["m2-1"]
+    assert [one.name for one in world.view.find_all("self")] == ["m1-1", "m1-2"]
+    assert [one.name for one in Machines(2, 2, served=False).view.find_all("self")] == ["m1-1"]
+    with pytest.raises(NotFound):
+        world.view.find_all("m3")
+
+
+def test_the_journal_tells_once_of_a_failed_disk_and_of_its_return() -> None:
+    world, entries = Machines(2, 2, 2), []
+    world.me = min(one.id for one in world.epoch.members)
+    other = next(one for one in world.epoch.members if one.id != world.me)
+    path = f"/mnt/disk{other.name[-1]}"
+    world.note = lambda level, kind, code, message: kind == "disk" and entries.append((code, message))  # type: ignore[attr-defined]
+    writer = HealthJournal(world, world.view, world)  # type: ignore[arg-type]
+    world.fail(other.name)
+    for _ in range(2):
+        asyncio.run(writer.check())
+    world.dead = set()
+    world.disk(other.zone, path, "member", other.id)
+    asyncio.run(writer.check())
+    assert entries == [
+        ("disk_failed", f"{path} on {other.zone}: it is failed. Mend {other.name}."),
+        ("disk_in_use", f"{path} on {other.zone} is in use again"),
+    ]
