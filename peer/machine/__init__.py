@@ -8,6 +8,8 @@ whereabouts  which entry of `--join` this machine is, and its addresses
 mounts       where a path lies: mount point, file system, disk
 roster       what a machine remembers of its disks
 looking      reads what one path holds
+rollcall     which of its disks are present, and which are absent
+triage       which paths get a peer, and why the others do not
 naming       the names, ports and options of the machine's peers
 disks        decides what becomes of each path, and readies it
 entering     makes members of new disks, in one epoch

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import os
 from collections.abc import Mapping
@@ -14,7 +15,7 @@ import msgspec
 from peer.base.system import exists, is_dir
 from peer.errors import StartupError
 from peer.machine.mounts import Place, Stamp, is_alone, place_of
-from peer.machine.roster import Record, read_record
+from peer.machine.roster import Claim, Record, read_record
 from peer.machine.settings import MachineConfig
 from peer.runtime.cluster_file import Known, known_cluster
 from peer.runtime.settings import damaged_message, remembered
@@ -22,6 +23,7 @@ from peer.storage import datadir
 from peer.storage.datadir import DataDir, read_cluster_key, read_json
 
 _UNKNOWN = Known("", ())
+_DISK_ERRNOS = (errno.EIO, errno.ENXIO, errno.ENODEV, errno.EUCLEAN, errno.EBADMSG)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,6 +56,31 @@ class Seen:
     rows: Place | None = None
     """Where its rows lie, or would lie, if not in the directory."""
 
+    @property
+    def at(self) -> Place:
+        """The place of a directory that could be read."""
+        assert self.place is not None
+        return self.place
+
+    @property
+    def key(self) -> str:
+        """The member's key in the roster."""
+        return (self.record.key if self.record and self.member else "") or self.member
+
+    @property
+    def claim(self) -> Claim | None:
+        return self.record.claim if self.record else None
+
+    @property
+    def name(self) -> str:
+        """The member's name in the ring."""
+        return str(self.options.get("name") or f"peer-{self.member[:6]}")
+
+    @property
+    def zone(self) -> str:
+        """The member's zone in the ring, which `atoll node set` may have changed; "" if it is not known."""
+        return self.known.zone or str(self.options.get("zone", ""))
+
 
 def look(path: Path, machine: MachineConfig) -> Seen:
     """Changes nothing and raises nothing: what goes wrong is in the result."""
@@ -70,8 +97,7 @@ def look(path: Path, machine: MachineConfig) -> Seen:
             seen = replace(seen, record=record, approved=exists(path / datadir.USE_FILE), in_use=_user(path))
         if seen.exists and exists(path / datadir.PEER_FILE):
             seen = _with_member(seen, path)
-            DataDir.examine(path)
-            return replace(seen, refusal=_other_key(seen, path, machine))
+            return replace(seen, refusal=_other_key(seen, path, machine) or _unfit(seen, path))
         return _with_room(seen, path, machine)
     except PermissionError as error:
         remedy = f"run as the user it belongs to, or `chown -R {os.getuid()} {path}`"
@@ -127,9 +153,8 @@ def _other_key(seen: Seen, path: Path, machine: MachineConfig) -> str:
 
 
 def _is_marked(seen: Seen, path: Path) -> bool:
-    assert seen.place is not None
     try:
-        return not seen.place.stamp.follows(
+        return not seen.at.stamp.follows(
             msgspec.json.decode((path / datadir.FAILED_FILE).read_bytes(), type=Stamp)
         )
     except FileNotFoundError:
@@ -140,22 +165,26 @@ def _is_marked(seen: Seen, path: Path) -> bool:
 
 def _with_room(seen: Seen, path: Path, machine: MachineConfig) -> Seen:
     """`seen`, with what matters about a directory that holds no member."""
-    place = seen.place
-    assert place is not None
-    seen = replace(seen, alone=is_alone(place), rows=place_of(machine.rows) if machine.rows else None)
+    seen = replace(seen, alone=is_alone(seen.at), rows=place_of(machine.rows) if machine.rows else None)
     if not seen.exists and path.is_symlink():
         return replace(
-            seen, refusal=f"{path} is a link to {place.real}, which does not exist; mount or create it"
+            seen, refusal=f"{path} is a link to {seen.at.real}, which does not exist; mount or create it"
         )
-    if seen.exists and exists(path / datadir.CLUSTER_FILE) and not (seen.record and seen.record.claim):
+    if seen.exists and exists(path / datadir.CLUSTER_FILE) and not seen.claim:
         remedy = f"start it once with `atoll peer --data {path}` and the options of its first start"
         return replace(seen, damage=f"a peer has run in {path}, but {datadir.PEER_FILE} is missing; {remedy}")
+    if machine.rows is not None and not is_dir(machine.rows) and (machine.join or exists(machine.rows)):
+        return replace(seen, refusal=f"--rows {machine.rows} is no directory; mount its disk, or create it")
+    return replace(seen, refusal=_unfit(seen, path))
+
+
+def _unfit(seen: Seen, path: Path) -> str:
+    """Why a peer would refuse the directory. Raises StartupError if the disk is the cause."""
     try:
         DataDir.examine(path)
-        if machine.rows is not None and not is_dir(machine.rows) and (machine.join or exists(machine.rows)):
-            raise StartupError(f"--rows {machine.rows} is no directory; mount its disk, or create it")
     except StartupError as error:
-        if isinstance(error.__cause__, OSError) and error.__cause__.errno in datadir.DISK_ERRNOS:
+        broken = isinstance(error.__cause__, OSError) and error.__cause__.errno in _DISK_ERRNOS
+        if broken or (seen.member and os.statvfs(path).f_flag & os.ST_RDONLY):
             raise
-        return replace(seen, refusal=str(error))
-    return seen
+        return str(error)
+    return ""

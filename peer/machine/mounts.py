@@ -15,7 +15,8 @@ from peer.storage.datadir import HARMLESS
 EMPTY_INODES = 64
 EMPTY_BYTES = 64 << 20
 """The most that a file system without files uses. Bytes count only where inodes are not counted, as on btrfs."""
-_AT_FDCWD, _STATX_MOUNT_IDS, _STX_MNT_ID = -100, 0x1000 | 0x4000, 0x90
+_AT_FDCWD, _MNT_ID, _UNIQUE, _STX_MNT_ID = -100, 0x1000, 0x4000, 0x90
+FSTAB = Path("/etc/fstab")
 
 
 class Mount(NamedTuple):
@@ -59,6 +60,8 @@ class Place(NamedTuple):
     """Equal for directories that are known to fail together."""
     total_bytes: int
     stamp: Stamp
+    listed_mount: str = ""
+    """The mount point below which it lies by /etc/fstab."""
 
     def holds(self, other: Place) -> bool:
         """Whether `other` is this directory, or lies in it."""
@@ -72,16 +75,29 @@ def place_of(path: Path) -> Place:
     """Raises OSError."""
     real = Path(os.path.realpath(path))
     there = next(one for one in (real, *real.parents) if exists(one))
-    mount = mount_of(real, parse_mounts(Path("/proc/self/mountinfo").read_bytes()))
+    space = os.statvfs(there)  # before mountinfo is read: it triggers an automount
+    mount = mount_of(real, parse_mounts(Path("/proc/self/mountinfo").read_bytes()), mount_id(there, _MNT_ID))
     if mount is None:  # in a chroot, the mount of its root is not listed
         device = there.stat().st_dev
         mount = Mount(0, f"{os.major(device)}:{os.minor(device)}", Path("/"), Path("/"), "", "")
     pool = f"zfs {mount.source.partition('/')[0]}" if mount.kind == "zfs" else mount.device
-    space = os.statvfs(there)
-    stamp = Stamp(_boot(), mount.device, mount_id(Path("/")), mount_id(there) or mount.number)
+    stamp = Stamp(
+        _boot(),
+        mount.device,
+        mount_id(Path("/"), _MNT_ID | _UNIQUE),
+        mount_id(there, _MNT_ID | _UNIQUE) or mount.number,
+    )
     within = mount.root / real.relative_to(mount.point)
     return Place(
-        real, mount.point, mount.device, within, pool, _whole(pool), space.f_blocks * space.f_frsize, stamp
+        real,
+        mount.point,
+        mount.device,
+        within,
+        pool,
+        _whole(pool),
+        space.f_blocks * space.f_frsize,
+        stamp,
+        _listed_mount(real),
     )
 
 
@@ -95,10 +111,10 @@ def parse_mounts(text: bytes) -> list[Mount]:
     return mounts
 
 
-def mount_of(real: Path, mounts: list[Mount]) -> Mount | None:
-    """The mount that shows `real`: the deepest, and of several at one point the last."""
+def mount_of(real: Path, mounts: list[Mount], number: int = 0) -> Mount | None:
+    """The mount that shows `real`: that with this `number`, else the deepest, and of several there the last."""
     above = [one for one in reversed(mounts) if real.is_relative_to(one.point)]
-    return max(above, key=lambda one: len(one.point.parts), default=None)
+    return max(above, key=lambda one: (one.number == number, len(one.point.parts)), default=None)
 
 
 def is_alone(place: Place) -> bool:
@@ -118,19 +134,28 @@ def is_alone(place: Place) -> bool:
     return (space.f_blocks - space.f_bfree) * space.f_frsize <= EMPTY_BYTES
 
 
-def mount_id(path: Path) -> int:
-    """The number of the mount that holds `path`, by statx(2); 0 if it is not told. Before Linux 6.8, a later mount may
-    get the same number."""
+def mount_id(path: Path, mask: int) -> int:
+    """The number of the mount that holds `path`, by statx(2); 0 if it is not told. A later mount may get the same number,
+    unless it is _UNIQUE (since Linux 6.8)."""
     statx = getattr(ctypes.CDLL(None), "statx", None)
     answer = ctypes.create_string_buffer(256)
-    if statx is None or statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_MOUNT_IDS, answer) != 0:
+    if statx is None or statx(_AT_FDCWD, os.fsencode(path), 0, mask, answer) != 0:
         return 0
-    told = ctypes.c_uint32.from_buffer(answer).value & _STATX_MOUNT_IDS
+    told = ctypes.c_uint32.from_buffer(answer).value & mask
     return ctypes.c_uint64.from_buffer(answer, _STX_MNT_ID).value if told else 0
 
 
 def _unescaped(word: bytes) -> str:
     return os.fsdecode(re.sub(rb"\\([0-3][0-7]{2})", lambda found: bytes([int(found[1], 8)]), word))
+
+
+def _listed_mount(real: Path) -> str:
+    try:
+        lines = [line.split() for line in FSTAB.read_bytes().splitlines()]
+    except OSError:
+        return ""
+    points = [_unescaped(words[1]) for words in lines if len(words) > 2 and not words[0].startswith(b"#")]
+    return max((one for one in points if real.is_relative_to(one)), key=len, default="")
 
 
 def _whole(device: str) -> str:

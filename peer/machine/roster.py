@@ -39,7 +39,8 @@ class Roster(msgspec.Struct, frozen=True):
     cluster: str = ""
     serial: int = 0
     zone: str = ""
-    first_port: int = 0
+    ports: tuple[int, int, int] | None = None
+    """For S3, for the API, and the first one for peers."""
     disks: tuple[Entry, ...] = ()
     mounts: dict[str, str] = {}
     """For each path, the mount point below which it lay."""

@@ -327,7 +327,7 @@ class Machine:
             if task.child is not None and not task.is_ready
         ]
         if not any(peer.is_ready for peer in self._peers.values()):
-            return starting or [disk.problem for disk in self._plan.disks if disk.problem] or ["starting"]
+            return starting or [disk.message for disk in self._plan.disks if disk.problem] or ["starting"]
         self._first_ready_s = self._first_ready_s or time.monotonic()
         if self._started:
             return []
@@ -339,7 +339,7 @@ class Machine:
 
     def _notice_of(self, disk: Disk) -> DiskNotice:
         task = self._entry if disk.state == "new" else self._peers.get(disk.path, Task())
-        problem = "" if task.is_ready or not task.problem else f"{disk.path}: {task.problem}"
+        problem = "" if task.is_ready else task.problem
         return DiskNotice(str(disk.path), disk.state, disk.member, disk.problem or problem, disk.remedy)
 
     # --- the end

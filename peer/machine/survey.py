@@ -37,6 +37,7 @@ class Survey:
         self._children, self._wait = children, wait
         self._looks: dict[Path, Child] = {}
         self._writes: dict[Path, Child] = {}
+        self._earlier: Plan | None = None
         self._looked_s = 0.0
         self._warned: set[str] = set()
         self.renew(config, (), ())
@@ -52,7 +53,10 @@ class Survey:
             found = self._looks[path].value
             if found is not None or path not in running:
                 self.seen[path] = found
-        self.plan = disks.plan(config, self.where, self.seen, self.failed, {*running, *entering})
+        busy = {*running, *entering}
+        self.plan = self._earlier = disks.plan(
+            config, self.where, self.seen, self.failed, busy, self._earlier
+        )
         for disk in self.plan.disks:
             if disk.peer is not None:
                 self.failed.pop(disk.path, None)
@@ -74,7 +78,7 @@ class Survey:
     def publish(self) -> None:
         """Log what is new in the plan, and write it to the disks on which no peer starts now."""
         plan = self.plan
-        problems = [f"{disk.problem}; {disk.remedy}".strip("; ") for disk in plan.disks if disk.problem]
+        problems = [disk.message for disk in plan.disks if disk.problem]
         for text in (*plan.warnings, *problems):
             if text not in self._warned:
                 log.warning("%s", text)

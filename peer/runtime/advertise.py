@@ -87,7 +87,7 @@ async def with_present_address(config: PeerConfig, before: Any, others: Places) 
     if address := await _present(gone, others):
         log.warning("this machine no longer has the address %s; this peer now advertises %s", gone, address)
         return Readdressed(
-            **{item.name: getattr(config, item.name) for item in fields(config)}, present_host=address
+            **{item.name: getattr(config, item.name) for item in fields(PeerConfig)}, present_host=address
         )
     log.warning("this machine no longer has the address %s; give its new address with --advertise", gone)
     return config

@@ -40,18 +40,15 @@ USE_FILE = "use-this-disk"
 
 _OURS = {
     PID_FILE, PEER_FILE, KEY_FILE, ROOT_FILE, CLUSTER_FILE, RETURN_FILE, CA_FILE, "rows", "segments", "ballast",
-    MACHINE_FILE,
 }  # fmt: skip
-HARMLESS = {"lost+found", USE_FILE}
+HARMLESS = {"lost+found", ".zfs", USE_FILE}
 """What an empty directory may hold."""
-DISK_ERRNOS = (errno.EIO, errno.ENXIO, errno.ENODEV, errno.EUCLEAN, errno.EBADMSG, errno.ESTALE)
-"""Errors of a failing disk, or of a damaged file system."""
 _REMEDIES = {
-    errno.ENOSPC: "free some space there, or give another --data",
-    errno.EDQUOT: "free some of this user's space there, or give another --data",
-    errno.EROFS: "mount it writable, or give another --data",
-    errno.EACCES: "run as the user it belongs to, or give another --data",
-    errno.EPERM: "run as the user it belongs to, or give another --data",
+    errno.ENOSPC: "free some space there, or give another directory",
+    errno.EDQUOT: "free some of this user's space there, or give another directory",
+    errno.EROFS: "mount it writable, or give another directory",
+    errno.EACCES: "run as the user it belongs to, or give another directory",
+    errno.EPERM: "run as the user it belongs to, or give another directory",
     errno.EMFILE: "raise the limit of open files (ulimit -n)",
     errno.EIO: "the disk fails: check its health and the kernel's log (dmesg)",
 }
@@ -270,7 +267,7 @@ def _lock(path: Path) -> int:
         except (OSError, ValueError):
             owner = "pid unknown, it is just starting"
         raise StartupError(
-            f"{path} is in use by a running peer ({owner}); stop it, or give another --data"
+            f"{path} is in use by a running peer ({owner}); stop it, or give another directory"
         ) from None
     except BaseException:
         os.close(fd)
@@ -298,7 +295,7 @@ def _check(path: Path) -> list[Concern]:
     if new and names - HARMLESS:
         some = ", ".join(sorted(names)[:3])
         raise StartupError(
-            f"{path} holds files that do not belong to a peer ({some}); give an empty directory as --data"
+            f"{path} holds files that do not belong to a peer ({some}); give an empty directory"
         )
     apart = [path / name for name in ("rows", "segments") if is_dir(path / name)]
     for place in [path, *(one for one in apart if not _same_disk(path, one))]:
@@ -314,11 +311,11 @@ def _check_disk(path: Path, new: bool, concerns: list[Concern]) -> None:
     if system.kind == "network":
         raise StartupError(
             f"{path} is on {system.name}, a network file system: locks, holes and fsync cannot be relied on"
-            " there; give a directory on a local disk as --data"
+            " there; give a directory on a local disk"
         )
     if system.kind == "memory":
         lost = f"{path} is on {system.name}: everything stored is lost when this machine stops"
-        concerns.append(Concern(lost, "give a directory on a disk as --data"))
+        concerns.append(Concern(lost, "give a directory on a disk"))
     if os.statvfs(path).f_flag & os.ST_RDONLY:
         raise StartupError(
             f"{path} is on a file system that is mounted read-only: a peer must write there. If it was not meant to be, the"
@@ -344,7 +341,7 @@ def _check_space(path: Path, new: bool, concerns: list[Concern]) -> None:
     if space.f_files and space.f_favail < MIN_FREE_INODES:
         problems.append(f"only {space.f_favail} inodes free at {path}")
     if new and problems:
-        raise StartupError("; ".join(problems) + "; free some or give another --data")
+        raise StartupError("; ".join(problems) + "; free some or give another directory")
     concerns += [Concern(problem, FREE_SPACE) for problem in problems]
 
 
@@ -364,5 +361,5 @@ def _check_open_files() -> None:
 
 def unusable(path: Path, error: OSError) -> StartupError:
     """The error, with a remedy, for a directory that cannot be used."""
-    remedy = _REMEDIES.get(error.errno or 0, "give a directory on a local disk as --data")
+    remedy = _REMEDIES.get(error.errno or 0, "give a directory on a local disk")
     return StartupError(f"{path} cannot be used as a data directory: {error.strerror or error}; {remedy}")

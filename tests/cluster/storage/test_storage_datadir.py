@@ -208,7 +208,7 @@ def test_the_floor_is_2_percent_of_the_disk_between_64_mib_and_4_gib(total_gib: 
 
 @pytest.mark.parametrize(
     ("number", "remedy"),
-    [(errno.ENOSPC, "free some space"), (errno.EROFS, "writable"), (errno.ELOOP, "--data")],
+    [(errno.ENOSPC, "free some space"), (errno.EROFS, "writable"), (errno.ELOOP, "a local disk")],
 )
 def test_an_unusable_directory_says_what_to_do(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, remedy: str

@@ -1,0 +1,251 @@
+"""Decides which paths of a machine get a peer, and says of the others why not, and what to do. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from peer.errors import StartupError
+from peer.machine.looking import Seen
+from peer.machine.mounts import Place
+from peer.machine.rollcall import LEAST_SIZE, RollCall
+from peer.machine.roster import Entry
+from peer.machine.settings import MachineConfig
+from peer.storage.datadir import USE_FILE
+
+IdleState = Literal["not_mounted", "failed", "waiting", "left"]
+_CHECK = "read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place"
+
+
+class Idle(NamedTuple):
+    """Why a path gets no peer. `problem` calls the path "it"."""
+
+    state: IdleState
+    problem: str
+    remedy: str
+
+
+class Triage:
+    """Each step moves paths from `served` to `idle`."""
+
+    def __init__(self, machine: MachineConfig, roll: RollCall, listed: bool, note: Path | None) -> None:
+        """`listed`: `--join` names this machine. `note` is the machine's note, if there is one."""
+        self._machine, self._roll, self._listed, self._note = machine, roll, listed, note
+        self.served = dict(roll.seen)
+        self.idle: dict[Path, Idle] = {}
+        self.replaces: dict[Path, Entry] = {}
+        self.may_found = False
+        self._bad: list[Path] = []
+
+    def decide(self, failed: Mapping[Path, Seen]) -> None:
+        """Raises StartupError as `disks.plan` says."""
+        roll = self._roll
+        self._refuse_overlaps()
+        self._refuse_strangers()
+        roll.call(self.served)
+        for path, seen in list(self.served.items()):
+            if not seen.member:
+                self._judge_empty(path, seen)
+            elif path not in roll.running:
+                self._judge_member(path, seen, failed.get(path))
+        self._refuse_shared_disks()
+        virgin = self._note is None and not roll.before.disks and not roll.present
+        self.may_found = virgin and not self.idle  # DISK-3
+        if not (self.may_found or self._machine.join or any(seen.member for seen in self.served.values())):
+            self._hold_back()
+        if virgin:
+            self._bad += [path for path, idle in self.idle.items() if idle.state == "not_mounted"]
+        if not self.served and all(idle.state == "waiting" for idle in self.idle.values()):
+            self._bad += self.idle
+        if self._bad and not roll.running:
+            idle = self.idle[self._bad[0]]
+            raise StartupError(f"{about(self._bad[0], idle.problem)}; {idle.remedy}")
+
+    def _set_aside(self, path: Path, state: IdleState, problem: str, remedy: str = "") -> None:
+        if not remedy:  # a message of the form "PATH is ...; remedy"
+            problem, _, remedy = problem.rpartition("; ") if "; " in problem else (problem, "", _CHECK)
+            problem = f"it{problem.removeprefix(str(path))}" if problem.startswith(f"{path} ") else problem
+        self.idle[path] = Idle(state, problem, remedy)
+        del self.served[path]
+
+    def _refuse(self, path: Path, problem: str, remedy: str = "", *, always: bool = False) -> None:
+        """At a path that has served before, the cause is rather a disk than the command line (DISK-5)."""
+        if always or not self._roll.was_used(path):
+            self._bad.append(path)
+        self._set_aside(path, "waiting", problem, remedy)
+
+    def _refuse_overlaps(self) -> None:
+        kept: dict[Path, Place] = {}
+        for path, seen in list(self.served.items()):
+            if (place := seen.place) is None:
+                continue
+            other = next((one for one, at in kept.items() if at.holds(place) or place.holds(at)), None)
+            if other is None:
+                kept[path] = place
+            elif kept[other].holds(place) and place.holds(kept[other]):
+                self._refuse(path, f"it is the same directory as {other}", "give each directory once")
+            else:
+                problem = f"it lies inside {other}" if kept[other].holds(place) else f"it contains {other}"
+                self._refuse(path, problem, "give directories that lie side by side")
+
+    def _refuse_strangers(self) -> None:
+        """Refuse members of other clusters, and copies."""
+        roll = self._roll
+        kept: dict[Path, Seen] = {}
+        for path, seen in [(path, seen) for path, seen in self.served.items() if seen.member]:
+            ours, theirs, entry = roll.before.cluster, seen.known.cluster_id, roll.entry(seen)
+            foreign = [one for one, other in kept.items() if _of_two_clusters(seen, other)]
+            copied = [
+                one for one, other in kept.items()
+                if other.member == seen.member or other.key == seen.key or (entry and entry == roll.entry(other))
+            ]  # fmt: skip
+            if foreign:
+                problem = f"it belongs to another cluster than {foreign[0]}"
+                self._refuse(path, problem, "give only the disks of one cluster", always=not roll.is_certain)
+            elif ours and theirs and ours != theirs:
+                forget = (
+                    f", or remove {self._note} if this machine is to serve that cluster" if self._note else ""
+                )
+                self._refuse(
+                    path,
+                    f"it belongs to cluster {theirs}, and this machine to {ours}",
+                    f"leave it out{forget}",
+                )
+            elif copied:
+                problem = f"it holds the same peer as {copied[0]}, {seen.name}, so one is a copy"
+                self._refuse(path, problem, "leave the older one out, or empty it")
+            else:
+                kept[path] = seen
+
+    def _judge_member(self, path: Path, seen: Seen, at_failure: Seen | None) -> None:
+        retired = self._roll.present[path].retired
+        if retired and seen.known.left:
+            remedy = f"leave it out; or let it join again: {_approval(path)}"
+            self._set_aside(path, "left", f"its peer {seen.name} was removed on request", remedy)
+        elif retired:
+            remedy = "leave it out; or empty it once the cluster is healthy, and it joins as a new disk"
+            self._set_aside(path, "left", f"its peer {seen.name} was replaced by another disk", remedy)
+        elif seen.refusal or seen.in_use:
+            self._refuse(path, seen.refusal or seen.in_use)
+        elif seen.damage:
+            self._set_aside(path, "failed", seen.damage)
+        elif seen.approved:
+            return
+        elif seen.marked or (at_failure is not None and _is_unchanged(seen, at_failure)):  # DISK-4
+            remedy = f"{_CHECK}; to go on with it as it is: {_approval(path)}"
+            self._set_aside(path, "failed", f"its peer {seen.name} has met an I/O error", remedy)
+        elif seen.lost_rows:
+            remedy = f"mount their disk; if that is lost, let the peer copy them from the others: {_approval(path)}"
+            self._set_aside(path, "not_mounted", f"its rows are missing at {seen.lost_rows}", remedy)
+
+    def _judge_empty(self, path: Path, seen: Seen) -> None:
+        roll, rows = self._roll, self._machine.rows
+        dead = roll.missing_at(path)
+        meant = seen.approved or seen.claim is not None
+        if not meant and (mount := roll.unmounted(path, seen.place)):  # DISK-2
+            where = "there" if mount == str(path) else f"at {mount}"
+            self._set_aside(path, "not_mounted", f"no disk is mounted {where}", _mounting(mount))
+        elif seen.damage:
+            self._set_aside(path, "failed", seen.damage)
+        elif seen.refusal or seen.in_use:
+            self._refuse(path, seen.refusal or seen.in_use)
+        elif not seen.exists and self._machine.join:
+            remedy = (
+                f"mount its disk, or create it, which --join never does: `mkdir -p {shlex.quote(str(path))}`"
+            )
+            self._set_aside(path, "not_mounted", "it does not exist", remedy)
+        elif rows and not meant and (mount := roll.unmounted(rows, seen.rows)):
+            self._set_aside(
+                path, "not_mounted", f"no disk is mounted at {mount}, for its rows", _mounting(mount)
+            )
+        elif seen.claim is not None:
+            if seen.claim.replaces in roll.absent:
+                self.replaces[path] = roll.absent[seen.claim.replaces]
+        elif dead is not None and not meant and (doubt := self._doubt(path, seen, dead)):
+            command = _approval(path, create=not seen.exists)
+            remedy = (
+                f"mount the disk of {dead.name}; if that is lost, replace it by this directory: {command}"
+            )
+            self._set_aside(path, "waiting", f"it is empty where {dead.name} was, but {doubt}", remedy)
+        elif dead is not None:
+            self.replaces[path] = dead
+
+    def _doubt(self, path: Path, seen: Seen, dead: Entry) -> str:
+        """Why an empty directory may not be a disk that was put in for `dead`. In a container it is a mount point in
+        any case."""
+        for other, sibling in self._roll.seen.items():
+            if other != path and sibling.place and sibling.place.pool == seen.at.pool:
+                return f"shares its file system with {other}"
+        if not seen.alone:
+            return "its file system holds other files"
+        if seen.at.total_bytes < LEAST_SIZE * dead.total_bytes:
+            return f"has only {seen.at.total_bytes * 100 // dead.total_bytes} % of that disk's size"
+        return ""
+
+    def _refuse_shared_disks(self) -> None:
+        """Refuse a new directory if it could hold a copy of what another on its disk holds. With as many zones as
+        replicas, a machine has one copy at most."""
+        machine, roll = self._machine, self._roll
+        members = {path: roll.seen[path] for path, entry in roll.present.items() if not entry.retired}
+        known = [seen.known for seen in members.values()]
+        replicas = max([machine.given.get("replicas", 3), *(one.replicas for one in known)])
+        zones = max([len(set(machine.join)) + (not self._listed), *(one.zones for one in known)])
+        users = {
+            place.disk: path for path, seen in members.items() for place in (seen.place, seen.rows) if place
+        }
+        for path, seen in [(path, seen) for path, seen in self.served.items() if not seen.member]:
+            disks = [place.disk for place in (seen.place, seen.rows) if place]
+            shared = next((disk for disk in disks if disk in users), None)
+            outer = [
+                one
+                for one, other in roll.seen.items()
+                if seen.rows and other.place and other.at.holds(seen.rows)
+            ]
+            if outer:
+                self._refuse(
+                    path, f"--rows {machine.rows} lies inside {outer[0]}", "give a directory beside the disks"
+                )
+            elif shared is None or machine.trial or zones >= replicas:
+                users |= dict.fromkeys(disks, path)
+            else:
+                what = "it shares a disk" if shared == disks[0] else "its rows would share a disk"
+                remedy = f"give each its own disk, name {replicas} machines with --join, or accept that with --trial"
+                self._refuse(
+                    path, f"{what} with {users[shared]}, so two copies could be lost at once", remedy
+                )
+
+    def _hold_back(self) -> None:
+        """New disks have nobody to join, and may not found."""
+        for path in list(self.served):
+            if self._note is not None:
+                problem = f"it is empty, but {self._note} says that this machine has served a cluster"
+                remedy = "mount its disks, or name another machine with --join; to found a new cluster, remove that file"
+            else:
+                problem = "it is empty, and the cluster may be on a disk that cannot be used now"
+                remedy = "mend the other disks first, or name another machine with --join"
+            self._set_aside(path, "waiting", problem, remedy)
+
+
+def about(path: Path, problem: str) -> str:
+    """The problem, with the path as its subject."""
+    return f"{path}{problem.removeprefix('it')}" if problem.startswith("it ") else f"{path}: {problem}"
+
+
+def _of_two_clusters(one: Seen, other: Seen) -> bool:
+    pairs = ((one.known.cluster_id, other.known.cluster_id), (one.key_digest, other.key_digest))
+    return any(mine and theirs and mine != theirs for mine, theirs in pairs)
+
+
+def _is_unchanged(now: Seen, then: Seen) -> bool:
+    return now.key == then.key and not now.at.stamp.follows(then.at.stamp)
+
+
+def _mounting(point: str) -> str:
+    return f"mount it: `mount {shlex.quote(point)}`"
+
+
+def _approval(path: Path, *, create: bool = False) -> str:
+    first = f"mkdir -p {shlex.quote(str(path))} && " if create else ""
+    return f"`{first}touch {shlex.quote(str(path / USE_FILE))}`"
