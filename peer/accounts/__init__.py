@@ -7,6 +7,7 @@ fresh         caches records of accounts for a few seconds
 tenants       the owners of buckets
 users         the people who can sign in
 keys          access keys, for programs
+applied       what the cluster has applied of the files of `atoll apply`
 sessions      what a user has after signing in
 removal       deletes tenants, and users with their own tenants
 tokens        the keys of sessions and links by their tokens

@@ -147,8 +147,7 @@ class Credentials:
         if (known := self.known(access_key)) is not None:
             return known
         self._holders.pop(access_key, None)
-        parts = key_in(access_key)
-        key = None if parts is None else await self._keys.fresh.get(b"".join(parts))
+        key = await self._keys.cached(access_key)
         if key is None:
             return None
         user, tenant = await self._user(key.user)
@@ -279,8 +278,8 @@ def _wrong(access_key: str = "") -> Denied:
         )
     elif access_key:
         why = (
-            "this cluster does not accept this access key and secret; they may be those of another cluster. The root key"
-            " is in DIR/root.json of the founding peer"
+            "this cluster does not accept this access key and secret; they may be revoked, or those of another"
+            " cluster. The root key is in DIR/root.json of the founding peer"
         )
     else:
         why = "these credentials are not valid here; sign in again"

@@ -1,25 +1,103 @@
-"""Access keys: let programs act for a user, at the HTTP API and at S3."""
+"""Access keys: let programs act for a user, at the HTTP API and at S3.
+
+A peer makes a key's id and secret, or an operator gives them.
+
+GIVEN-1  A given id belongs for good to the first user for whom it is claimed. Only then is the key's record written.
+GIVEN-2  The record of a given key stays as long as its user, also when it is revoked or has expired. So one register
+    decides between giving and revoking, and a revoked key never comes back.
+"""
 
 from __future__ import annotations
 
+import re
 import secrets
 import string
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 from peer.accounts.fresh import Fresh
-from peer.accounts.records import KEY_BYTES, UNLOCK, AccessKey, Grant, key_in
+from peer.accounts.records import GIVEN, KEY_BYTES, REVOKED, UNLOCK, AccessKey, Grant, Reference, key_in
 from peer.accounts.sealing import Sealer
-from peer.accounts.tables import Page, Tables
-from peer.errors import Conflict, Invalid, NotFound
-from peer.replication.env import Env
+from peer.accounts.tables import GIVEN_LEVEL, Page, Tables
+from peer.base.times import SECOND_US
+from peer.errors import AtollError, Conflict, Denied, Invalid, NotFound
+from peer.objects.levels import need
+from peer.objects.names import check_bucket_name
+from peer.replication.replica import Replica
 
 MOST: Final = 100
 """Keys of one user."""
+ROWS_MOST: Final = 100_000
+"""Records of one user, with those of revoked keys."""
 GRANTS_MOST: Final = 50
+PREFIX_BYTES: Final = 1024
 LABEL_CHARACTERS: Final = 100
 SECRET_CHARACTERS: Final = 40
 _LETTERS: Final = string.ascii_letters + string.digits
+ID: Final = re.compile("[A-Za-z0-9][A-Za-z0-9._+@~-]{2,127}")
+"""The ids that can be given. Other characters separate the parts of Authorization headers and of paths."""
+SECRET_LEAST, SECRET_MOST = 8, 256
+
+
+def check_key(label: str, grants: Sequence[Grant] | None, unlock: bool | None) -> None:
+    """Raise Invalid unless a key can have this label and these rights."""
+    if len(label) > LABEL_CHARACTERS or not (label.isprintable() or not label):
+        raise Invalid(f"a label has up to {LABEL_CHARACTERS} printable characters", code="InvalidArgument")
+    if grants is not None and not 1 <= len(grants) <= GRANTS_MOST:
+        raise Invalid(f"a key can have 1 to {GRANTS_MOST} grants", code="InvalidArgument")
+    if grants is None and unlock is False:
+        raise Invalid("a key without grants may always unlock; give it grants", code="InvalidArgument")
+    if grants is not None and unlock and not any(one.write for one in grants):
+        raise Invalid(
+            "a key unlocks only where it may write; give it a grant to write", code="InvalidArgument"
+        )
+    for one in grants or ():
+        if one.bucket:
+            check_bucket_name(one.bucket)
+        if len(one.prefix.encode()) > PREFIX_BYTES:
+            raise Invalid(f"a prefix has at most {PREFIX_BYTES} bytes", code="InvalidArgument")
+        if not (one.read or one.write):
+            raise Invalid("a grant allows something: set read, write or both to true", code="InvalidArgument")
+
+
+def check_given(access_key: str, secret: str) -> None:
+    """Raise Invalid unless a key can be given with this id and secret. The error does not show the secret."""
+    if not ID.fullmatch(access_key):
+        raise Invalid(
+            f"{access_key[:80]!r} cannot be an access key: use 3 to 128 of A-Z a-z 0-9 . _ - + @ ~, and begin with a"
+            " letter or a digit",
+            code="InvalidArgument",
+        )
+    if not (secret.isascii() and secret.isprintable() and secret == secret.strip()):
+        raise Invalid(
+            "a secret key is one line of printable ASCII, without blanks at its ends", code="InvalidArgument"
+        )
+    if not SECRET_LEAST <= len(secret) <= SECRET_MOST:
+        raise Invalid(
+            f"a secret key has {SECRET_LEAST} to {SECRET_MOST} characters; `openssl rand -hex 20` makes a good one",
+            code="InvalidArgument",
+        )
+
+
+class Given(NamedTuple):
+    """An access key as an operator wants it. None leaves a field of an existing key as it is."""
+
+    id: str
+    user: bytes
+    secret: str
+    label: str | None = None
+    lifetime_s: float | None = None
+    """Counted from the key's creation."""
+    rights: tuple[Sequence[Grant] | None, bool | None] | None = None
+    """`grants` and `unlock`, as for `AccessKeys.create`."""
+
+
+class Outcome(NamedTuple):
+    """A given key as it stands, whether it is new, and which fields of an existing one have changed."""
+
+    key: AccessKey
+    is_new: bool
+    changed: list[str]
 
 
 class Issued(NamedTuple):
@@ -32,11 +110,13 @@ class Issued(NamedTuple):
 class AccessKeys:
     """The access keys, as one peer sees and changes them."""
 
-    def __init__(self, env: Env, tables: Tables, sealer: Sealer) -> None:
-        self._env = env
+    def __init__(self, replica: Replica, tables: Tables, sealer: Sealer) -> None:
+        self._replica = replica
+        self._env = replica.env
+        self._tables = tables
         self._table = tables.keys
         self._sealer = sealer
-        self.fresh = Fresh(env, self._table.get)
+        self.fresh = Fresh(self._env, self._read)
 
     async def create(
         self, user: bytes, label: str = "", until_us: int = 0, grants: Sequence[Grant] | None = None, *,
@@ -45,26 +125,12 @@ class AccessKeys:
         """Create an access key. `until_us`: when it expires, 0: never; `grants`: all that it may do, None: everything
         that the user may do; `unlock`: see `AccessKey.unlock`. Raises Invalid, Conflict (TooManyKeys; expired keys count
         until the sweep removes them), Unavailable."""
-        if len(label) > LABEL_CHARACTERS or not (label.isprintable() or not label):
-            raise Invalid(
-                f"a label has up to {LABEL_CHARACTERS} printable characters", code="InvalidArgument"
-            )
-        if grants is not None and not 1 <= len(grants) <= GRANTS_MOST:
-            raise Invalid(f"a key can have 1 to {GRANTS_MOST} grants", code="InvalidArgument")
-        if grants is None and unlock is False:
-            raise Invalid("a key without grants may always unlock; give it grants", code="InvalidArgument")
-        if grants is not None and unlock and not any(one.write for one in grants):
-            raise Invalid(
-                "a key unlocks only where it may write; give it a grant to write", code="InvalidArgument"
-            )
+        check_key(label, grants, unlock)
         if until_us and until_us <= self._env.wall_us():
             raise Invalid(
                 "the key would have expired already; give a time in the future", code="InvalidArgument"
             )
-        if len(await self.of(user)) >= MOST:
-            raise Conflict(
-                f"a user has at most {MOST} access keys; revoke one", code="TooManyKeys", status=409
-            )
+        await self._check_room(user)
         number = secrets.token_bytes(KEY_BYTES)
         secret = "".join(secrets.choice(_LETTERS) for _ in range(SECRET_CHARACTERS))
         key = AccessKey(
@@ -76,32 +142,155 @@ class AccessKeys:
             return await self.create(user, label, until_us, grants, unlock=unlock)
         return Issued(key, secret)
 
+    async def give(
+        self, given: Given, *, replace: bool = False, plan: bool = False, latest_us: int = 0
+    ) -> Outcome:
+        """Make a key with this id and secret. A call that is repeated changes nothing.
+
+        `replace`: change a key that exists and differs, instead of refusing. `plan`: only find the outcome. `latest_us`:
+        when the sender's own key expires; a new key ends then at the latest, and one that lasts longer cannot be changed.
+        """
+        check_given(given.id, given.secret)
+        check_key(given.label or "", *(given.rights or (None, None)))
+        need(self._replica.epoch, GIVEN_LEVEL)
+        await self._check_id(given.id)
+        number = GIVEN + given.id.encode()
+        row, sealed = given.user + number, self._sealer.seal(given.secret.encode(), given.user + number)
+        new = AccessKey(given.user, number, sealed, "", self._env.wall_us(), latest_us)
+
+        def judge(now: AccessKey | None) -> AccessKey | AtollError:
+            if now is not None and now.is_revoked:
+                return _revoked(given.id)
+            wanted = _changed(now or new, given)
+            if now is not None and self.secret_of(now) != given.secret:
+                wanted = wanted._replace(sealed=sealed)
+            if wanted != now and now is not None and not replace:
+                return _taken(given.id, "exists, and differs; `atoll apply` can change it")
+            if wanted != now and latest_us and not 0 < wanted.until_us <= latest_us:
+                return Denied(
+                    "your access key expires, and cannot give a key that expires later; sign in instead"
+                )
+            return wanted
+
+        await self._check_owner(given, await self._tables.given.get(given.id.encode()))
+        before = await self._table.get(row)
+        if isinstance(stands := judge(before), AtollError):
+            raise stands
+        if before is None:
+            await self._check_room(given.user)
+        if not plan and stands != before:
+            claim = Reference(given.user)
+            await self._check_owner(
+                given, await self._tables.given.change(given.id.encode(), lambda now: now or claim)
+            )
+            stands = await self._table.change(row, judge) or stands
+            self.fresh.forget(row)
+        return Outcome(stands, before is None, [] if before is None else _differences(before, stands))
+
     async def of(self, user: bytes) -> list[AccessKey]:
-        """Up to 2 * MOST access keys of a user, including expired ones that the sweep has not removed yet."""
-        return await self._table.all(user, MOST * 2)
+        """The access keys of a user, including expired ones that the sweep has not removed."""
+        return [key for key in await self._table.all(user, ROWS_MOST) if not key.is_revoked]
 
     async def get(self, access_key: str) -> AccessKey:
         """Return an access key by its public id, even if it has expired. Raises NotFound."""
-        parts = key_in(access_key)
-        found = None if parts is None else await self._table.get(b"".join(parts))
+        found = await self._find(access_key, self._read)
         if found is None:
             raise _no_key(access_key)
         return found
 
+    async def cached(self, access_key: str) -> AccessKey | None:
+        """As `get`, but as the key was a few seconds ago (FRESH-1); None if there is none."""
+        return await self._find(access_key, self.fresh.get)
+
     async def page(self, start: bytes = b"", limit: int = 1000) -> Page[AccessKey]:
         """One page of the keys of all users, in the order of the users' ids. It may be short or empty although more
         follow."""
-        return await self._table.page(b"", start, limit)
+        page = await self._table.page(b"", start, limit)
+        return Page([key for key in page.records if not key.is_revoked], page.next)
 
     async def revoke(self, access_key: str) -> None:
-        """Delete an access key of any user. A few seconds later no peer accepts it. Raises NotFound."""
+        """End an access key of any user. A few seconds later no peer accepts it. Raises NotFound."""
         key = await self.get(access_key)
-        await self._table.delete(key.user + key.number)
+        left = (
+            AccessKey(key.user, key.number, b"", "", key.created_us, more={REVOKED: True})
+            if key.is_given
+            else None
+        )
+        await self._table.change(key.user + key.number, lambda _: left)
         self.fresh.forget(key.user + key.number)
 
     def secret_of(self, key: AccessKey) -> str:
         """Return the secret of a key. Raises Corrupt."""
         return self._sealer.open(key.sealed, key.user + key.number).decode()
+
+    async def _read(self, row: bytes) -> AccessKey | None:
+        key = await self._table.get(row)
+        return None if key is None or key.is_revoked else key
+
+    async def _find(
+        self, access_key: str, read: Callable[[bytes], Awaitable[AccessKey | None]]
+    ) -> AccessKey | None:
+        """The ids of AWS have the form of those that peers make, so both kinds are looked for."""
+        if (parts := key_in(access_key)) is not None and (key := await read(b"".join(parts))) is not None:
+            return key
+        owner = await self._tables.given.get(access_key.encode()) if ID.fullmatch(access_key) else None
+        return None if owner is None else await read(owner.id + GIVEN + access_key.encode())
+
+    async def _check_room(self, user: bytes) -> None:
+        if len(await self.of(user)) >= MOST:
+            raise Conflict(
+                f"a user has at most {MOST} access keys; revoke one", code="TooManyKeys", status=409
+            )
+
+    async def _check_id(self, access_key: str) -> None:
+        if access_key == self._replica.epoch.root_access_key:
+            raise _taken(access_key, "is the root key; choose another one")
+        if (parts := key_in(access_key)) is not None and await self._tables.users.get(parts[0]) is not None:
+            raise _taken(access_key, "was made by this cluster, and cannot be given; choose another one")
+
+    async def _check_owner(self, given: Given, owner: Reference | None) -> None:
+        if owner is not None and owner.id != given.user:
+            user = await self._tables.users.get(owner.id)
+            key = await self._table.get(owner.id + GIVEN + given.id.encode())
+            if user is None or (key is not None and key.is_revoked):
+                raise _revoked(given.id)
+            raise _taken(given.id, f"belongs to user {user.name!r}; choose another one")
+
+
+def _changed(key: AccessKey, given: Given) -> AccessKey:
+    if given.label is not None:
+        key = key._replace(label=given.label)
+    if given.lifetime_s is not None:
+        key = key._replace(until_us=key.created_us + round(given.lifetime_s * SECOND_US))
+    if given.rights is not None:
+        grants, unlock = given.rights
+        more = {name: value for name, value in (key.more or {}).items() if name != UNLOCK}
+        more |= {UNLOCK: True} if unlock and grants else {}
+        key = key._replace(grants=None if grants is None else tuple(grants), more=more or None)
+    return key
+
+
+def _differences(old: AccessKey, new: AccessKey) -> list[str]:
+    called = {
+        "sealed": "secret_key",
+        "label": "label",
+        "until_us": "expires",
+        "grants": "grants",
+        "unlock": "unlock",
+    }
+    return [name for field, name in called.items() if getattr(old, field) != getattr(new, field)]
+
+
+def _taken(access_key: str, why: str) -> Conflict:
+    return Conflict(f"access key {access_key} {why}", code="KeyTaken", status=409)
+
+
+def _revoked(access_key: str) -> Conflict:
+    return Conflict(
+        f"access key {access_key} was revoked, or its user deleted, and cannot be given again; choose another one",
+        code="KeyRevoked",
+        status=409,
+    )
 
 
 def _no_key(access_key: str) -> NotFound:

@@ -27,7 +27,11 @@ ROLES: Final = (USER, VIEWER, OPERATOR)
 READ, WRITE = "read", "write"
 UNLOCK: Final = "unlock"
 """The optional field of an access key with grants that may lift legal holds and bypass governance where it may write."""
+REVOKED: Final = "revoked"
+"""The optional field of a given access key that was revoked. Its record stays, so that it cannot be given again."""
 KEY_BYTES: Final = 4
+GIVEN: Final = b"given\0"
+"""How the `number` of a given access key begins. Its public id follows."""
 NO_USER: Final = bytes(ID_BYTES)
 """The id of no user."""
 ROOT_USER: Final = NO_USER
@@ -115,8 +119,19 @@ class AccessKey(NamedTuple):
     more: dict[str, Any] | None = None
 
     @property
+    def is_given(self) -> bool:
+        """Whether an operator has chosen its id and its secret."""
+        return self.number.startswith(GIVEN)
+
+    @property
+    def is_revoked(self) -> bool:
+        return bool(self.more and self.more.get(REVOKED))
+
+    @property
     def id(self) -> str:
-        """The public id: 20 characters, which contain the key of the row."""
+        """The public id: as it was given, or else 20 characters which contain the key of the row."""
+        if self.is_given:
+            return self.number.removeprefix(GIVEN).decode()
         return base64.b32encode(self.user + self.number).decode().rstrip("=")
 
     @property
@@ -232,6 +247,16 @@ class Link(NamedTuple):
     more: dict[str, Any] | None = None
 
 
+class Applied(NamedTuple):
+    """What the cluster has applied of files (`peer.accounts.applied`). Files, names and contents are HMACs."""
+
+    files: tuple[tuple[bytes, int], ...] = ()
+    """Each with its number, the oldest first."""
+    entries: tuple[tuple[bytes, bytes, int], ...] = ()
+    """Name, content, and the number of the newest file that has it."""
+    more: dict[str, Any] | None = None
+
+
 def encode(record: tuple[Any, ...]) -> bytes:
     """The payload of a record's row."""
     return bytes(msgpack.packb((1, *record)))
@@ -251,6 +276,7 @@ _PARTS: Final[dict[type, dict[str, Any]]] = {
     User: {"limits": lambda field: Limits(*field)},
     AccessKey: {"grants": lambda field: tuple(Grant(*one) for one in field)},
     Link: {"recent": lambda field: tuple(Download(*one) for one in field)},
+    Applied: dict.fromkeys(("files", "entries"), lambda field: tuple(map(tuple, field))),
 }
 """Fields that are records or lists of records, and how each is made from its array."""
 
@@ -264,7 +290,7 @@ def _frozen(field: Any, part: Any) -> Any:
 
 
 def key_in(access_key: str) -> tuple[bytes, bytes] | None:
-    """Return (user, number) from an access key's public id; None if the text is no such id."""
+    """Return (user, number) from the public id of an access key that a peer made; None if the text is no such id."""
     if len(access_key) != 20:
         return None
     try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from peer.accounts.applied import AppliedFiles
 from peer.accounts.audit import Audit
 from peer.accounts.counting import Counting
 from peer.accounts.credentials import Credentials
@@ -64,7 +65,8 @@ class Accounts:
         self.sealer = sealer
         self.tenants = Tenants(env, self.tables)
         self.users = Users(env, self.tables, self.tenants, hasher)
-        self.keys = AccessKeys(env, self.tables, sealer)
+        self.keys = AccessKeys(replica, self.tables, sealer)
+        self.applied = AppliedFiles(self.tables, sealer)
         self.sessions = Sessions(
             env, self.tables, idle_s=options.session_idle_s, most_s=options.session_most_s
         )

@@ -40,7 +40,7 @@ PASSES: Final = 24
 AT_ONCE: Final = 8
 SHARDS_A_STEP: Final = 16
 KEY_SHOWN_S: Final = 7 * 86_400
-"""An access key is listed for this long after it has expired."""
+"""An access key is listed for this long after it has expired; a given one until it is revoked (GIVEN-2)."""
 
 R = TypeVar("R", bound=tuple[Any, ...])
 
@@ -71,6 +71,7 @@ def ended(kept_s: float = 0.0) -> Callable[[int, Any], bool]:
 def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
     """Return a rule for each table of accounts, which says when its records are removed."""
     tables, users = accounts.tables, accounts.users
+    expired = ended(KEY_SHOWN_S)
 
     def user_of(key: bytes, record: tuple[Any, ...]) -> tuple[Table[Any], bytes] | None:
         """The table and id of the user whose id is the record's first field; None for what the root key made."""
@@ -92,7 +93,7 @@ def rules(accounts: Accounts, buckets: Buckets) -> Sequence[Rule[Any]]:
         Rule(table=tables.tenants, owner=made_for, remove=partial(delete_tenant, accounts, buckets)),
         Rule(table=tables.names, owner=named),
         Rule(table=tables.emails, owner=user_of),
-        Rule(table=tables.keys, owner=user_of, over=ended(KEY_SHOWN_S)),
+        Rule(table=tables.keys, owner=user_of, over=lambda now_us, key: not key.is_given and expired(now_us, key)),
         Rule(table=tables.links, owner=user_of, over=ended(links.KEPT_S)),
         Rule(table=tables.proofs, owner=user_of, over=ended()),
         Rule(table=tables.tries, over=ended()),

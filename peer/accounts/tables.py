@@ -4,13 +4,15 @@
 | 2 | tenant 8 | Tenant |
 | 3 | user 8 | User |
 | 4 | e-mail address, case-folded | Reference to a user |
-| 5 | user 8, number 4 | AccessKey |
+| 5 | user 8, number 4 or GIVEN and the id | AccessKey |
 | 6 | user 8, hash of the token 16 | Session |
 | 7 | user 8, hash of the token 16 | Link |
 | 11 | time in µs 8, member 8, number 2 | Audited |
 | 12 | kind of name, the name case-folded | Reference to a user or tenant |
 | 13 | user 8, kind, id | Proof |
 | 14 | hash of what is counted 16 | Tries |
+| 17 | the id of a given access key | Reference to its user, for good (GIVEN-1) |
+| 18 | `files` | Applied |
 
 ACCOUNT-1  The first field of a key decides the row's shard. So a scan of one shard finds all records of a kind that
     belong to a user.
@@ -26,6 +28,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from peer.accounts.records import (
     AccessKey,
+    Applied,
     Audited,
     Link,
     Proof,
@@ -49,6 +52,8 @@ SHARDS: Final = 64
 READS_AT_ONCE: Final = 16
 LEVEL: Final = 3
 """The format level that accounts need. Earlier peers know only the root key, and would ignore the rights of users."""
+GIVEN_LEVEL: Final = 4
+"""The format level that given access keys and the notes of applied files need."""
 
 R = TypeVar("R", bound=tuple[Any, ...])
 Change = Callable[[R | None], R | AtollError | None]
@@ -75,13 +80,16 @@ class Page(NamedTuple, Generic[R]):
 class Table(Generic[R]):
     """The records of one kind."""
 
-    def __init__(self, replica: Replica, space: int, kind: type[R], first: int | None = ID_BYTES) -> None:
+    def __init__(
+        self, replica: Replica, space: int, kind: type[R], first: int | None = ID_BYTES, level: int = LEVEL
+    ) -> None:
         """`space`: the kind's number in the module's table. `first`: the length in bytes of the key's first field,
-        which decides the shard; None: the whole key decides it."""
+        which decides the shard; None: the whole key decides it. `level`: the format level that changes need."""
         self._replica = replica
         self._id = space.to_bytes(8, "big")
         self.kind = kind
         self._first = first
+        self._level = level
 
     async def get(self, key: bytes) -> R | None:
         """Return a record; None if there is none. Raises Unavailable, Corrupt."""
@@ -91,8 +99,8 @@ class Table(Generic[R]):
     async def change(self, key: bytes, change: Change[R]) -> R | None:
         """Replace a record by what `change` returns for its present value; None means that there is no record. Return
         the new value. Raises the error that `change` returns, Unavailable, UnknownOutcome, Full, Corrupt, and 501 below
-        LEVEL."""
-        need(self._replica.epoch, LEVEL)
+        the table's level."""
+        need(self._replica.epoch, self._level)
 
         def judge(current: Current) -> Assign | type[Keep] | AtollError:
             """Apply `change` to the register's decoded value; assign the result, unless it is an error or the same."""
@@ -168,3 +176,5 @@ class Tables:
         self.names = Table(replica, 12, Reference, None)
         self.proofs = Table(replica, 13, Proof)
         self.tries = Table(replica, 14, Tries)
+        self.given = Table(replica, 17, Reference, None, GIVEN_LEVEL)
+        self.applied = Table(replica, 18, Applied, None, GIVEN_LEVEL)

@@ -24,6 +24,7 @@ limits        limits of users, tenants and buckets in requests and answers
 users         /v1/users
 tenants       /v1/tenants
 keys          /v1/keys
+applied       /v1/applied
 versions      /v1/buckets/{bucket}/versions
 tags          /v1/buckets/{bucket}/tags
 archives      /v1/archives: many objects as one zip file

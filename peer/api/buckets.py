@@ -1,4 +1,4 @@
-"""/v1/buckets and /v1/buckets/{bucket}. Operators can see the buckets of all tenants here, but not the objects in them."""
+"""/v1/buckets and /v1/buckets/{bucket}. Operators can manage the buckets of all tenants here, but not see their objects."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ async def get_bucket(call: Call, bucket: str) -> Bucket:
 
 
 @route(
-    f"PUT {PATH}", "put_bucket", Action.CreateBucket, what="a bucket", headers=[OPERATION],
+    f"PUT {PATH}", "put_bucket", Action.CreateBucket, what="a bucket", headers=[OPERATION], in_tenant=True,
     answers=[Answer(201, "Created."), Answer(200, "Your tenant has it already; it is unchanged, whatever the body says.")],
     errors=[(409, "BucketAlreadyExists: another tenant has the name.")],
 )  # fmt: skip
@@ -119,7 +119,9 @@ async def create_bucket(call: Call, bucket: str, body: NewBucket) -> Reply[Bucke
     return Reply(entry_of(found), 201 if created else 200)
 
 
-@route(f"PATCH {PATH}", "put_bucket", TITLE.put, by_handler=True, what="the bucket", audit="bucket.change")
+@route(
+    f"PATCH {PATH}", "put_bucket", TITLE.put, by_handler=True, in_tenant=True, what="the bucket", audit="bucket.change"
+)  # fmt: skip
 async def change_bucket(call: Call, bucket: str, body: BucketChange) -> Bucket:
     """Give a bucket of your tenant another `title`. For operators: give any bucket other `limits`, or another `tenant`.
 

@@ -10,9 +10,20 @@ from __future__ import annotations
 import inspect
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import cached_property, partial
-from typing import Any, Final, Generic, NamedTuple, TypeAlias, TypeVar, get_args, get_origin, get_type_hints
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    Generic,
+    NamedTuple,
+    TypeAlias,
+    TypeVar,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 import msgspec
 from aiohttp import web
@@ -20,6 +31,7 @@ from aiohttp import web
 from peer.access.actions import Action
 from peer.api.arguments import Parameter, decode, read_json
 from peer.api.context import Call
+from peer.base.shapes import about
 from peer.errors import Invalid
 
 T_co = TypeVar("T_co", covariant=True)
@@ -104,6 +116,8 @@ class Route:
     _: KW_ONLY
     by_handler: bool = False
     """The handler asks the gate itself, because it knows more of the request."""
+    in_tenant: bool = False
+    """An operator may act as a user of the tenant that the query names. Never for access to objects."""
     id: str = ""
     """With `summary`: replaces what the document derives from the handler."""
     summary: str = ""
@@ -143,6 +157,7 @@ class Route:
         _, *given = inspect.signature(self.handler).parameters.values()
         given = [one for one in given if one.name != "body"]
         query = [Parameter(one, hints[one.name]) for one in given if one.kind is one.KEYWORD_ONLY]
+        query += [_TENANT] if self.in_tenant else []
         path = [hints[one.name] for one in given if one.kind is not one.KEYWORD_ONLY]
         body = hints.get("body")
         later = get_origin(body) is Callable
@@ -166,6 +181,8 @@ class Route:
 
     async def serve(self, call: Call, parts: tuple[Any, ...] = ()) -> web.StreamResponse:
         """Ask the gate, decode the request, run the handler, and encode its result. `parts`: the path's parameters."""
+        if self.in_tenant and _TENANT.name in call.query:
+            await _enter_tenant(call, parts[0])
         if self._asks:
             if not self.action.on_bucket:
                 call.permit = await call.need(self.action)
@@ -192,7 +209,7 @@ class Route:
             call.only(*known)
         given = {}
         for name, text in query.items():
-            if (one := known.get(name)) is not None:
+            if (one := known.get(name)) is not None and one is not _TENANT:
                 given[one.argument] = one.parse(text)
         for one in self._required:
             if one.name not in query:
@@ -213,6 +230,21 @@ class Route:
         return as_json(
             result, status or self.status or (self.answers[0].status if self.answers else 200), headers
         )
+
+
+_TENANT: Final = Parameter(
+    inspect.Parameter("tenant", inspect.Parameter.KEYWORD_ONLY, default=None),
+    Annotated[str | None, about("For operators: act as a user of this tenant.")],
+)
+
+
+async def _enter_tenant(call: Call, bucket: str) -> None:
+    principal = call.principal
+    call.context.gate.check(principal, Action.Operate)
+    tenant = await call.context.accounts.tenants.find(call.query[_TENANT.name])
+    call.act_for(replace(principal, caller=replace(principal.caller, tenant=tenant.id)))
+    if call.method not in ("GET", "HEAD"):
+        call.audit("bucket.change", bucket)
 
 
 DECLARED: Final[list[Route]] = []

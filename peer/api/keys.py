@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, Final, TypeAlias
 
-from msgspec import Meta, Struct, structs
+from msgspec import UNSET, Meta, Struct, UnsetType, structs
 
 from peer.access.actions import Action
 from peer.accounts import records
-from peer.accounts.keys import GRANTS_MOST
+from peer.accounts.keys import GRANTS_MOST, ID, SECRET_LEAST, SECRET_MOST, Given
 from peer.accounts.tables import read_records
 from peer.api.arguments import time_us
 from peer.api.context import Call
@@ -17,9 +17,8 @@ from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
 from peer.errors import Denied, Invalid, NotFound
-from peer.objects.names import check_bucket_name
 
-PREFIX_BYTES: Final = 1024
+LIFETIME_MOST_S: Final = 100 * 366 * 86_400
 Named: TypeAlias = Annotated[str, about("The access key, without its secret.")]
 
 
@@ -37,7 +36,8 @@ class Grant(Struct):
 class AccessKey(Struct):
     """An access key, without its secret."""
 
-    access_key: Annotated[str, about(pattern="^[A-Z2-7]{20}$")]
+    access_key: Annotated[str, about(pattern=f"^{ID.pattern}$")]
+    """20 characters of A-Z and 2-7, unless it was given."""
     user: str
     label: str
     created: Time
@@ -72,6 +72,30 @@ class KeyToCreate(Struct):
     """All that the key allows. Without it: whatever the user may."""
     unlock: bool | None = None
     """Lets a key with grants lift legal holds and bypass governance where it may write. Other keys always may."""
+
+
+class KeyToGive(Struct):
+    user: str
+    secret_key: Annotated[str, about("Printable ASCII.", minLength=SECRET_LEAST, maxLength=SECRET_MOST)]
+    label: Annotated[str, about(maxLength=100)] | None = None
+    lifetime_s: Annotated[float, Meta(ge=1, le=LIFETIME_MOST_S)] | None = None
+    """Counted from the key's creation."""
+    grants: Annotated[list[Grant], Meta(min_length=1, max_length=GRANTS_MOST)] | UnsetType | None = UNSET
+    """All that the key allows. null: whatever the user may, as for a new key without it."""
+    unlock: bool | None = None
+    """With `grants`: lets the key lift legal holds and bypass governance where it may write."""
+    replace: bool = False
+    """Change a key that exists and differs. What the body leaves out stays as it is."""
+    plan: bool = False
+    """Change nothing, and answer what would be."""
+
+
+class GivenKey(AccessKey):
+    """A key that was given."""
+
+    new: bool
+    changed: list[str]
+    """The fields in which a key that existed was changed."""
 
 
 @route("GET /v1/keys", "view_account", Action.Authenticated, errors=[404])
@@ -121,6 +145,38 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
     return IssuedKey(**structs.asdict(_entry(issued.key, owner.name)), secret_key=issued.secret)
 
 
+@route(
+    "PUT /v1/keys/{key}", "change_account", Action.Operate, what="the key",
+    errors=[(409, "KeyTaken: the root key, another user's, or one that differs. KeyRevoked. TooManyKeys.")],
+)  # fmt: skip
+async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
+    """Give a user an access key with this id and secret, as a program has them already. For operators.
+
+    Sent again, it changes nothing. A revoked key cannot be given again. Within 5 s every peer obeys a change.
+    """
+    accounts, sender = call.context.accounts, call.principal.access_key
+    if not body.plan:
+        call.audit("key.create", f"{access_key} of {body.user}")
+    rights = None
+    if body.grants is not UNSET:
+        rights = None if body.grants is None else [_grant(one) for one in body.grants], body.unlock
+    elif body.unlock is not None:
+        raise Invalid("the key: unlock belongs to grants; give them, too", code="InvalidArgument")
+    given = Given(access_key, records.NO_USER, body.secret_key, body.label, body.lifetime_s, rights)
+    try:
+        owner = await accounts.users.find(body.user)
+    except NotFound:
+        await accounts.keys.give(given, plan=True)  # first say what creating the user would not mend
+        raise
+    latest_us = (await accounts.keys.get(sender)).until_us if sender else 0
+    key, is_new, changed = await accounts.keys.give(
+        given._replace(user=owner.id), replace=body.replace, plan=body.plan, latest_us=latest_us
+    )
+    if not body.plan and not is_new:
+        call.audit("key.change", f"{access_key} of {owner.name}")
+    return GivenKey(**structs.asdict(_entry(key, owner.name)), new=is_new, changed=changed)
+
+
 @route("GET /v1/keys/{key}", "view_account", Action.Authenticated)
 async def get_key(call: Call, access_key: Named) -> AccessKey:
     """One access key. Only operators find those of others."""
@@ -163,12 +219,6 @@ async def _find(call: Call, access_key: str) -> tuple[records.AccessKey, str]:
 
 
 def _grant(asked: Grant) -> records.Grant:
-    if asked.bucket:
-        check_bucket_name(asked.bucket)
-    if len(asked.prefix.encode()) > PREFIX_BYTES:
-        raise Invalid(f"a prefix has at most {PREFIX_BYTES} bytes", code="InvalidArgument")
-    if not (asked.read or asked.write):
-        raise Invalid("a grant allows something: set read, write or both to true", code="InvalidArgument")
     return records.Grant(asked.bucket or "", asked.prefix, asked.read, asked.write)
 
 

@@ -27,7 +27,7 @@ MODULES: Final = """
     health
     buckets settings
     objects versions tags uploads forms copies bulk archives shares opening
-    auth users tenants keys targets usage audit console
+    auth users tenants keys applied targets usage audit console
     cluster admin events
     encryption dev
 """.split()  # noqa: SIM905

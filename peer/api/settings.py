@@ -54,18 +54,20 @@ def _declare(setting: Setting[Any]) -> None:
     unset = [(404, f"NoSuchBucket; {missing.code} if the bucket has no {missing.what}.")] if missing else []
     route(
         f"GET {path}", "get_bucket", setting.get, id=f"get{name}", returns=setting.type, errors=unset,
+        in_tenant=True,
     )(get)  # fmt: skip
     route(
         f"PUT {path}", "put_bucket", setting.put, id="encryptBucket" if setting is ENCRYPTION else f"set{name}",
         body=None if own else setting.type, raw=Raw("", {JSON: setting.type}) if own else None,
         returns=buckets.Bucket if setting in OF_ENTRY else setting.type,
-        errors=[(409, setting.conflict)] if setting.conflict else [],
+        errors=[(409, setting.conflict)] if setting.conflict else [], in_tenant=True,
     )(put_own if own else put)  # fmt: skip
     if setting.delete is not None:
         assert missing is not None, "a setting that can be removed can be missing"
         route(
             f"DELETE {path}", "put_bucket", setting.delete, id=f"delete{name}",
             summary=f"Remove the {missing.what}.", answers=[Answer(204, f"The bucket has no {missing.what}.")],
+            in_tenant=True,
         )(delete)  # fmt: skip
 
 

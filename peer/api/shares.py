@@ -10,7 +10,7 @@ from peer.access.actions import Action
 from peer.access.facts import Does
 from peer.accounts.links import ID_CHARACTERS, LinkTarget, id_text
 from peer.accounts.principal import ROOT
-from peer.accounts.records import ROOT_USER, Link, key_in
+from peer.accounts.records import ROOT_USER, Link
 from peer.api.arguments import time_us
 from peer.api.context import Call, links_url
 from peer.api.declare import Later, route
@@ -144,8 +144,7 @@ async def _until(call: Call, asked: NewShare) -> int:
         until_us = time_us(asked.expires, "the share: expires")
     else:
         until_us = 0 if asked.forever else call.context.replica.env.wall_us() + LIFE_S * SECOND_US
-    row = key_in(call.principal.access_key)
-    used = None if row is None else await call.context.accounts.keys.fresh.get(b"".join(row))
+    used = await call.context.accounts.keys.cached(call.principal.access_key)
     ends_us = 0 if used is None else used.until_us
     return min(until_us or ends_us, ends_us) if ends_us else until_us
 

@@ -6,7 +6,7 @@ import json
 
 from msgspec import Struct
 
-from peer.access.policy import check_actions, malformed, names_in
+from peer.access.policy import Policy, check_actions, malformed, names_in
 from peer.access.rules import BLOCK_POLICY, blocks, owner_of, read_policy
 from peer.bucketsettings.setting import Change, Parts
 from peer.errors import Denied, Invalid, NotFound
@@ -23,14 +23,20 @@ async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
     """Return the policy's text, and the ids of its principals as JSON. Under BlockPublicPolicy a public one is refused."""
     text, bucket = wanted.policy, change.bucket.name
     principals = json.dumps({name: await _id_of(change.parts, name) for name in sorted(names_in(text))})
-    policy = read_policy(text, bucket, principals)
-    check_actions(text)
-    for statement in policy.statements:
-        statement.check_applies(bucket)
+    policy = checked(text, bucket, principals)
     _, rights = await change.objects.rights.judging(bucket)
     if policy.is_public and BLOCK_POLICY in blocks(rights):
         raise Denied("the policy is public, and the bucket's BlockPublicPolicy prevents such policies")
     return text, principals
+
+
+def checked(text: str, bucket: str, principals: str | None = None) -> Policy:
+    """Return the policy, or raise Invalid. Without `principals`, every name counts as one."""
+    policy = read_policy(text, bucket, principals or json.dumps({name: name for name in names_in(text)}))
+    check_actions(text)
+    for statement in policy.statements:
+        statement.check_applies(bucket)
+    return policy
 
 
 async def _id_of(parts: Parts, name: str) -> str:

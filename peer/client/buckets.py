@@ -65,17 +65,18 @@ class BucketOperations:
         return read(wire.bucket_path(name), f"bucket {name}", BucketInfo.from_json)
 
     @Operation
-    def create_bucket(self, name: str, *, shards: int | None = None) -> Call[bool]:
+    def create_bucket(self, name: str, *, shards: int | None = None, tenant: str | None = None) -> Call[bool]:
         """Create a bucket. Returns True if it is new, and False if you have it already; it is not changed then. After a
         lost answer, a peer of an earlier version may answer False although the first attempt created it.
 
-        `shards`: into how many shards its keys are divided, for good; None: the peers' default. Raises Conflict if
-        another tenant has a bucket of this name, and Invalid if the name is malformed.
+        `shards`: into how many shards its keys are divided, for good; None: the peers' default. With `tenant`, an
+        operator acts as a user of that tenant. Raises Conflict if another tenant has a bucket of this name, and Invalid
+        if the name is malformed.
         """
         if shards is not None and shards < 1:
             raise Invalid(f"{shards} shards: a bucket has at least one", code="InvalidArgument")
         body = None if shards is None else {"shards": shards}
-        path, what = wire.bucket_path(name), f"create bucket {name}"
+        path, what = wire.bucket_path(name) + wire.query({"tenant": tenant}), f"create bucket {name}"
         request = json_request(
             "PUT", path, what, body, wire.Repeat.SAME_RESULT, silence_s=wire.STREAM_SILENCE_S
         )
@@ -120,11 +121,19 @@ class BucketOperations:
         return Call(request, nothing, ok=(200, 204), trace=gone(path))
 
     @Operation
-    def rename_bucket(self, name: str, title: str) -> Call[BucketInfo]:
+    def rename_bucket(self, name: str, title: str, *, tenant: str | None = None) -> Call[BucketInfo]:
         """Set the title that the console shows for a bucket; "" for none. The bucket's `name` in the API does not
-        change. Raises NotFound, Invalid."""
+        change. `tenant`: as for `create_bucket`. Raises NotFound, Invalid."""
         body = {"title": wire.text("the title", title)}
-        return patch(wire.bucket_path(name), f"rename bucket {name}", body, BucketInfo.from_json)
+        path, query = wire.bucket_path(name), wire.query({"tenant": tenant})
+        return send(
+            "PATCH",
+            path + query,
+            f"rename bucket {name}",
+            body,
+            BucketInfo.from_json,
+            trace=having(path, body),
+        )
 
     @Operation
     def change_bucket(
@@ -141,15 +150,19 @@ class BucketOperations:
         return patch(wire.bucket_path(name), f"change bucket {name}", body, BucketInfo.from_json)
 
     @Operation
-    def bucket_setting(self, name: str, setting: str) -> Call[dict[str, Any]]:
+    def bucket_setting(self, name: str, setting: str, *, tenant: str | None = None) -> Call[dict[str, Any]]:
         """A setting of a bucket, such as "policy", "cors", "tagging" or "public-access-block", in the JSON of the API.
-        Raises NotFound if it is not set, and with the code NoSuchPath if the peer has no such setting."""
-        return _get(name, setting)
+        Raises NotFound if it is not set, and with the code NoSuchPath if the peer has no such setting. `tenant`: as
+        for `create_bucket`."""
+        return _get(name, setting, tenant)
 
     @Operation
-    def set_bucket_setting(self, name: str, setting: str, value: Mapping[str, Any] | None) -> Call[None]:
-        """Replace a setting of a bucket, given as `bucket_setting` returns it; None removes it."""
-        return _set(name, setting, value)
+    def set_bucket_setting(
+        self, name: str, setting: str, value: Mapping[str, Any] | None, *, tenant: str | None = None
+    ) -> Call[None]:
+        """Replace a setting of a bucket, given as `bucket_setting` returns it; None removes it. `tenant`: as for
+        `create_bucket`."""
+        return _set(name, setting, value, tenant)
 
     @Operation
     def lifecycle(self, name: str) -> Call[dict[str, Any]]:
@@ -175,20 +188,20 @@ class BucketOperations:
         return send("PUT", path, what, rules, dict[str, Any], trace=having(path, rules))
 
 
-def _path(name: str, setting: str) -> str:
+def _path(name: str, setting: str, tenant: str | None = None) -> str:
     # Without this check, the removal of the setting "" would delete the bucket.
     if not re.fullmatch("[a-z]+(-[a-z]+)*", setting):
         raise Invalid(f"{setting[:80]!r} is not the name of a setting, such as cors", code="InvalidArgument")
-    return f"{wire.bucket_path(name)}/{setting}"
+    return f"{wire.bucket_path(name)}/{setting}" + wire.query({"tenant": tenant})
 
 
-def _get(name: str, setting: str) -> Call[dict[str, Any]]:
-    return read(_path(name, setting), f"{_CALLED.get(setting, setting)} of {name}", dict[str, Any])
+def _get(name: str, setting: str, tenant: str | None = None) -> Call[dict[str, Any]]:
+    return read(_path(name, setting, tenant), f"{_CALLED.get(setting, setting)} of {name}", dict[str, Any])
 
 
-def _set(name: str, setting: str, value: Mapping[str, Any] | None) -> Call[None]:
+def _set(name: str, setting: str, value: Mapping[str, Any] | None, tenant: str | None = None) -> Call[None]:
     """It has a long timeout, as `_change`."""
-    path, what = _path(name, setting), f"set the {_CALLED.get(setting, setting)} of {name}"
+    path, what = _path(name, setting, tenant), f"set the {_CALLED.get(setting, setting)} of {name}"
     request = json_request(
         "DELETE" if value is None else "PUT", path, what, value, silence_s=wire.STREAM_SILENCE_S
     )

@@ -29,7 +29,7 @@ from peer.client.core import Core
 from peer.client.model import Challenge, format_time, parse_time
 from peer.client.operations import Operation
 from peer.client.wire import Repeat, parse_json
-from peer.errors import Denied, Invalid
+from peer.errors import AtollError, Denied, Invalid
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,6 +194,21 @@ class KeyInfo:
             "unlock": self.unlock,
         }
         return fields if self.secret_key is None else fields | {"secret_key": self.secret_key}
+
+
+@dataclass(frozen=True, slots=True)
+class GivenKey:
+    """The result of `give_access_key`."""
+
+    key: KeyInfo
+    new: bool
+    changed: tuple[str, ...]
+    """The fields in which a key that existed was changed."""
+
+    @classmethod
+    def from_json(cls, entry: Mapping[str, Any]) -> GivenKey:
+        """Make it from the API's answer."""
+        return cls(KeyInfo.from_json(entry), bool(entry.get("new")), tuple(entry.get("changed") or ()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -485,6 +500,62 @@ class AccountOperations:
             unlock=unlock or None,
         )
         return send("POST", "/v1/keys", "create an access key", body, KeyInfo.from_json)
+
+    @Operation
+    def give_access_key(
+        self,
+        access_key: str,
+        secret_key: str,
+        *,
+        user: str,
+        label: str | None = None,
+        lifetime_s: float | None = None,
+        grants: Iterable[Grant] | None = None,
+        unlock: bool = False,
+        replace: bool = False,
+        plan: bool = False,
+    ) -> Steps[GivenKey]:
+        """Give a user an access key that a program has already. For operators. Said twice, it changes nothing.
+
+        `lifetime_s` counts from the key's creation. `grants`: all that the key allows; empty: everything that the user
+        may do. `replace`: change a key that exists and differs; what is None stays as it is. `plan`: only find the
+        result. Raises Conflict for the root key, another user's key, and a revoked one (KeyRevoked).
+        """
+        body = given(
+            user=user, secret_key=secret_key, label=label, lifetime_s=lifetime_s, unlock=unlock or None
+        )
+        body |= {"replace": replace, "plan": plan}
+        if grants is not None:
+            body["grants"] = [grant.to_json() for grant in grants] or None
+        path, what = _path("keys", access_key), f"give access key {access_key}"
+        repeat = Repeat.FREELY if plan else Repeat.ONCE if replace else Repeat.SAME_RESULT
+        try:
+            found: GivenKey = yield send("PUT", path, what, body, GivenKey.from_json, repeat)
+        except Invalid as error:
+            if error.status != 405:
+                raise
+            advice = "upgrade all peers first, then run `atoll ring upgrade`"
+            raise AtollError(
+                f"{what}: this peer cannot; {advice}", code="NotImplemented", status=501
+            ) from None
+        return found
+
+    @Operation
+    def note_applied(
+        self, file: str, entries: Mapping[str, str], *, done: bool = False, newest: bool = False
+    ) -> Call[list[str]]:
+        """Tell the cluster of a file of `atoll apply`, and return those of its entries that are still to be applied. For
+        operators. `file` and the values of `entries` are digests. `done`: these entries were just applied. `newest`: the
+        file is newer than all others, even if it was seen before."""
+        body = {"file": file, "entries": dict(entries), "done": done, "newest": newest}
+        return send(
+            "POST",
+            "/v1/applied",
+            "note what is applied",
+            body,
+            lambda answer: list(answer["due"]),
+            Repeat.SAME_RESULT,
+        )
 
     @Operation
     def revoke_access_key(self, access_key: str) -> Call[None]:

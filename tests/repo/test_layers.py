@@ -146,11 +146,12 @@ ALLOWED: dict[str, tuple[str, ...]] = {
             *FOR_CLIENTS,
         ),
     ),
-    "tools.cli.apply": ("tools", "peer"),  # checks a file by the peers' own rules, before one of them runs
     "tools.cli.serve_command": (
         *("tools", "peer.client", "peer.errors", "peer.base.addresses"),
         *("peer.runtime.settings", "peer.machine.settings", "peer.machine.supervisor"),
     ),
+    # They check a file by the peers' own rules, before a peer runs.
+    **{f"tools.cli.apply_{name}": ("tools", "peer") for name in ("wishes", "settings", "changes")},
     "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",

@@ -52,6 +52,7 @@ FILES = {
     "rules.json": '{"rules": []}',
     "other.json": '{"rules": [{"id": "other"}]}',
     "cors.json": '{"CORSRules": []}',
+    "wishes.toml": '[tenants.box]\nquota = "1GB"',
     "secret": "0123456789abcdef",
     "tree/a": "x",
     "tree/b": "x",
@@ -67,7 +68,7 @@ RECORD = OBJECT | {
     "name": "box", "id": "1", "bucket": "box", "url": "http://link.invalid", "access_key": "k", "upload": "1", "token": "t",
     "created": LONG_AGO, "expires": LONG_AGO, "begun": LONG_AGO, "bytes": 1, "objects": 1, "removed": True, "sealed": 1,
     "tags": {"a": "1"}, "rules": RULES, "versioning": "suspended", "encrypted": True, "change": "a change",
-    "policy": "", "members": [{"url": "http://one.invalid", "s3_url": "http://one.invalid", "alive": True}],
+    "due": [], "policy": "", "members": [{"url": "http://one.invalid", "s3_url": "http://one.invalid", "alive": True}],
 }  # fmt: skip
 LISTS = {
     "buckets": [RECORD | {"name": name} for name in ("box", "bucket", "crate")],

@@ -156,7 +156,7 @@ def policy(name: str, public: str | None, source: str | None, remove: bool) -> N
     if public is not None:
         with client_of(profile, current()) as client:
             address = s3_addresses(client.members(), profile.endpoints)[0]
-    document = _public(name, public) if source is None else _read(source, '{"Statement": [...]}')
+    document = public_policy(name, public) if source is None else _read(source, '{"Statement": [...]}')
     _change(profile, name, "policy", None if remove else {"policy": json.dumps(document)})
     if public is not None:
         what = f"objects of {name} whose keys begin with {public}" if public else f"all objects of {name}"
@@ -257,7 +257,7 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
     \b
       atoll bucket notify photos --to hooks --events put --suffix .jpg
     """
-    named = _events(events)
+    named = events_in(events)
     chosen = click.get_current_context().get_parameter_source("events") is not ParameterSource.DEFAULT
     with connect() as client:
         rules = client.notifications(name)["rules"]
@@ -284,7 +284,7 @@ def notify(name: str, target: str | None, events: str, prefix: str, suffix: str,
     emit(rules, columns, lambda rule: str(rule["id"]))
 
 
-def _events(text: str) -> list[str]:
+def events_in(text: str) -> list[str]:
     """S3's names for the value of --events. Raises UsageError if it has none, or a name that is neither in EVENTS nor
     begins with `s3:`."""
     named = [EVENTS.get(event, event) for event in map(str.strip, text.split(",")) if event]
@@ -376,7 +376,7 @@ def _ask_s3(profile: Profile, name: str, called: str, verb: str, **arguments: ob
     return place.ask(f"{verb}_bucket_{called}", Bucket=name, **arguments)
 
 
-def _public(name: str, prefix: str | None) -> Json:
+def public_policy(name: str, prefix: str | None) -> Json:
     """A policy that lets everybody read the objects of the bucket `name` whose keys begin with `prefix`; None: all. `*`
     and `?` in `prefix` are not escaped, so they act as wildcards."""
     read = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
 import click
 
 from peer.client.model import parse_time
 from peer.client.people import Grant, KeyInfo
+from peer.errors import Denied
 from tools.cli.candidates import objects, users
 from tools.cli.common_options import LIFETIME, connects, current, lists
 from tools.cli.output import Column, Row, clean, emit, emit_one, time_text
-from tools.cli.rules import excludes, needs
-from tools.cli.session import connect, note, split_target
+from tools.cli.rules import Case, excludes, needs
+from tools.cli.session import connect, note, read_secret, split_target
+
+_NAMED = Case("KEY", lambda given: given["given"] is not None)
 
 
 @click.group()
@@ -23,6 +27,7 @@ def key() -> None:
     \b
       atoll key create --label backup --for 365d
       atoll key create --read photos --write photos/incoming/
+      atoll key create loki --secret-file loki.txt --user monitoring
       atoll key list
       atoll key revoke KEY
     """
@@ -31,6 +36,11 @@ def key() -> None:
 @key.command()
 @excludes("--read-only", "--read", "--write")
 @needs("--unlock", "--write")
+@needs("--secret-file", _NAMED)
+@needs(_NAMED, "--secret-file")
+@needs(_NAMED, "--user")
+@click.argument("given", metavar="[KEY]", required=False)
+@click.option("--secret-file", metavar="FILE", help="File with the secret of KEY; `-` reads stdin.")
 @click.option("--label", default="", metavar="TEXT", help="What it is for.")
 @click.option(
     "--for",
@@ -65,6 +75,8 @@ def key() -> None:
 @lists
 @connects
 def create(
+    given: str | None,
+    secret_file: str | None,
     label: str,
     life: float | None,
     read_only: bool,
@@ -77,22 +89,31 @@ def create(
 
     Without --read, --write and --read-only it may do everything that the user may. `-o json` prints the form that
     --credentials-file reads.
+
+    Operators can give a KEY and its secret, so that a program keeps those that it has. --access-key is something else: the
+    key with which this command signs in.
     """
-    grants = [Grant(read=True)] if read_only else list(_grants(read, write))
+    grants = grants_of(read_only, read, write)
     expires = None if life is None else datetime.now(UTC) + timedelta(seconds=life)
-    with connect() as client:
-        made = client.create_access_key(
-            label=label, expires=expires, grants=grants or None, user=user, unlock=unlock
-        )
+    with connect() as client, _explaining_access_key():
+        if given is None:
+            made = client.create_access_key(
+                label=label, expires=expires, grants=grants or None, user=user, unlock=unlock
+            )
+        else:
+            assert secret_file is not None and user is not None
+            made = client.give_access_key(
+                given, read_secret(secret_file), user=user, label=label, lifetime_s=life, grants=grants, unlock=unlock
+            ).key  # fmt: skip
     lines = [
         ("access key", made.access_key),
-        ("secret key", str(made.secret_key)),
+        ("secret key", made.secret_key or "as given"),
         ("user", made.user),
         ("allows", _allowed(made)),
         ("expires", "never" if made.expires is None else time_text(made.expires)),
     ]
     emit_one(made.to_json(), made.access_key, lines)
-    if current().output == "table":
+    if current().output == "table" and given is None:
         note("keep the secret key: it is not shown again")
 
 
@@ -130,12 +151,26 @@ def revoke(keys: tuple[str, ...]) -> None:
             note(clean(f"access key {one} revoked"))
 
 
-def _grants(read: Iterable[str], write: Iterable[str]) -> Iterator[Grant]:
-    """The grants for --read and --write. A place in both becomes one grant."""
-    places = dict.fromkeys((*read, *write))
-    for place in places:
-        bucket, prefix = split_target(place)
-        yield Grant(bucket, prefix, place in set(read), place in set(write))
+@contextmanager
+def _explaining_access_key() -> Iterator[None]:
+    try:
+        yield
+    except Denied as error:
+        if error.code != "InvalidCredentials" or "access_key" not in current().flagged:
+            raise
+        advice = f"`atoll key create {current().access_key} --secret-file FILE --user NAME`"
+        raise Denied(
+            f"{error}. --access-key signs this command in; to create that key, use {advice}"
+        ) from None
+
+
+def grants_of(read_only: bool, read: Sequence[str], write: Sequence[str]) -> list[Grant]:
+    """The grants for these options; none for a key that may do everything. A place in both lists becomes one grant."""
+    if read_only:
+        return [Grant(read=True)]
+    return [
+        Grant(*split_target(place), place in read, place in write) for place in dict.fromkeys((*read, *write))
+    ]
 
 
 def _expires(row: Row) -> str:

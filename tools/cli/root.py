@@ -36,6 +36,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "user": ("tools.cli.users:user", "Users who can sign in."),
     "tenant": ("tools.cli.tenants:tenant", "Tenants, which own buckets."),
     "key": ("tools.cli.keys:key", "Access keys for programs."),
+    "apply": ("tools.cli.apply:apply", "Buckets, users and keys from a file."),
     "target": ("tools.cli.targets:target", "Webhooks that buckets may notify."),
     "ls": ("tools.cli.buckets:ls", "List buckets, or objects."),
     "put": ("tools.cli.put:put", "Store files or a tree."),

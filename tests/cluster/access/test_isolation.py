@@ -121,6 +121,8 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "POST /v1/keys": (Try(OWN, body={"user": "<user>"}),),
     "GET /v1/keys/{key}": (Try(OWN, path="/v1/keys/<access>"),),
     "DELETE /v1/keys/{key}": (Try(OWN, path="/v1/keys/<access>"),),
+    "PUT /v1/keys/{key}": (Try(OPERATORS, body={"user": "<user>", "secret_key": "stolen words"}, path="/v1/keys/<access>"),),
+    "POST /v1/applied": (Try(OPERATORS, body={"file": "", "entries": {}}),),
     "GET /v1/shares": (Try(OWN),),
     "POST /v1/shares": (
         Try(OWN, body={"bucket": "<bucket>", "key": "known"}),
@@ -170,6 +172,8 @@ TABLE: dict[str, tuple[Try, ...]] = {
     ),
     "POST /v1/buckets/{bucket}/delete": (contents(body={"objects": [{"key": "known"}]}),),
 }  # fmt: skip
+for _route in (one for methods in ROUTES.values() for one in methods.values() if one.in_tenant):
+    TABLE[_route.request] += (Try(OPERATORS, "?tenant=<tenant>"),)
 
 
 @dataclass(slots=True)

@@ -10,6 +10,7 @@ import itertools
 import secrets
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 import pytest
@@ -323,6 +324,17 @@ def test_keys_are_made_once_and_revoked_for_sure(s: Stage) -> None:
         s.lose("make_sign_in_link", s.name, then=lambda: s.other.change_user(s.name, end_sessions=True))
         is UNKNOWN
     )
+
+
+@writes("give_access_key", "note_applied")
+def test_a_given_key_is_found_again_and_undoes_no_later_change(s: Stage) -> None:
+    s.other.create_user(s.name)
+    assert s.lose("give_access_key", s.name, "first secret", user=s.name).key.access_key == s.name
+    give = {"user": s.name, "replace": True}
+    theirs = partial(s.other.give_access_key, s.name, "their secret", **give)
+    assert s.lose("give_access_key", s.name, "second secret", **give, then=theirs) is UNKNOWN
+    assert theirs().changed == ()
+    assert s.lose("note_applied", s.name, {s.name: "1"}) == [s.name]
 
 
 @writes("share", "revoke_share")

@@ -34,7 +34,8 @@ LINES = {
     "mv": "box/a box/b | box/a box/b bucket | -r box bucket", "versions": "box/a", "restore": "box/a | -r box",
     "tag": "box/a | box/a --remove", "uploads": "box | box --abort",
     "sync": "./tree box | box ./tree | box bucket | ./empty box --delete", "import": "box --from http://source.invalid",
-    "share create": "box/a | box/", "share revoke": "1", "key create": " | --write box", "key revoke": "k",
+    "share create": "box/a | box/", "share revoke": "1", "key revoke": "k", "apply": "wishes.toml",
+    "key create": " | --write box | k --secret-file secret --user box | !k | !k --secret-file secret",
     "bucket lifecycle": "box | box --set other.json | box --remove",
     "bucket lock": "box | locked | box --mode governance --days 1", "bucket notify": "box | box --to other | box --remove",
     "bucket set": "box --title t | !box", "user set": "box --email a@b.invalid | !box",
@@ -58,7 +59,7 @@ VALUES = {
     "--objects": "200", "--members": "20", "--loss": "0.5", "--peers": "5", "--interval": "2", "--patience": "2",
     "--depth": "2", "--to": "hook", "peer --tls": "auto", "init --tls": "auto", "serve --tls": "auto",
     "doctor --tls": "auto", "bucket cors --set": "cors.json", "--secrets": "tree", "--prefix": "a",
-    "--suffix": "z",
+    "--suffix": "z", "--secret-file": "more/a",
 }  # fmt: skip
 """By default: a number, another choice, the file "secret", the folder "more" or a word."""
 ALWAYS_HOLD = {

@@ -27,6 +27,7 @@ const DID = /** @type {Record<string, string>} */ ({
   "tenant.change": "changed the tenant",
   "tenant.delete": "deleted the tenant",
   "key.create": "made the access key",
+  "key.change": "changed the access key",
   "key.revoke": "revoked the access key",
   "share.create": "shared",
   "share.revoke": "stopped sharing",

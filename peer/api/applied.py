@@ -1,0 +1,39 @@
+"""/v1/applied: what the cluster has applied of the files of `atoll apply`. For operators."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from peer.access.actions import Action
+from peer.accounts.applied import ENTRIES_MOST
+from peer.api.context import Call
+from peer.api.declare import route
+
+BODY_BYTES: Final = 1 << 20
+
+
+class AppliedFile(Struct):
+    file: str
+    """A digest of the whole file."""
+    entries: Annotated[dict[str, str], Meta(max_length=ENTRIES_MOST)]
+    """For some entries of the file, by name: a digest of the content."""
+    done: bool = False
+    """These entries were just applied."""
+    newest: bool = False
+    """The file is newer than all others, even if it was seen before."""
+
+
+class DueEntries(Struct):
+    """What is still to be applied."""
+
+    due: list[str]
+    """The entries whose content differs from the one applied last, unless that came from a newer file."""
+
+
+@route("POST /v1/applied", "change_account", Action.Operate, what="the file", most=BODY_BYTES)
+async def note_applied(call: Call, body: AppliedFile) -> DueEntries:
+    """Note a file of `atoll apply`, so that `atoll serve --apply` applies each of its entries once."""
+    applied = call.context.accounts.applied
+    return DueEntries(await applied.note(body.file, body.entries, done=body.done, newest=body.newest))
