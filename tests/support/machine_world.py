@@ -40,7 +40,9 @@ END_S = 60.0
 class Machine:
     """One `atoll serve`. A test may change `disks`, `options` and `environment` between starts."""
 
-    def __init__(self, place: Path, port: int, disks: int, environment: Mapping[str, str]) -> None:
+    def __init__(
+        self, place: Path, port: int, disks: int, environment: Mapping[str, str], host: str = "127.0.0.1"
+    ) -> None:
         self.place, self.name, self.port = place, place.name, port
         place.mkdir(parents=True, exist_ok=True)
         self.disks = [self.new_disk(number + 1) for number in range(disks)]
@@ -48,9 +50,12 @@ class Machine:
         self.listed = False
         """Whether a config file names the disks, instead of the command line."""
         self.environment = dict(environment)
-        self.url = f"http://127.0.0.1:{port + 1}"
-        self.s3_url = f"http://127.0.0.1:{port}"
-        self.address = f"127.0.0.1:{port + 2}"
+        self.host = host
+        self.within: list[str] = []
+        """The words before its command, as for a network namespace."""
+        self.url = f"http://{host}:{port + 1}"
+        self.s3_url = f"http://{host}:{port}"
+        self.address = f"{host}:{port + 2}"
         """Its entry in --join."""
         self.process: subprocess.Popen[bytes] | None = None
 
@@ -72,7 +77,7 @@ class Machine:
         ]
         with (self.place / "log").open("ab") as log:
             self.process = forked.Popen(
-                [*command, "serve", *map(str, () if self.listed else self.disks), *self.options, *more],
+                [*self.within, *command, "serve", *map(str, () if self.listed else self.disks), *self.options, *more],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.environment, start_new_session=True,
             )  # fmt: skip
         return self
@@ -113,7 +118,7 @@ class Machine:
 
     def call(self, method: str, path: str, body: bytes | None = None, timeout_s: float = 30.0) -> Answer:
         """One request with the root key, on a new connection. Raises OSError if the machine does not answer."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port + 1, timeout=timeout_s)
+        connection = http.client.HTTPConnection(self.host, self.port + 1, timeout=timeout_s)
         try:
             connection.request(method, path, body, {"Authorization": f"Bearer {ACCESS}:{SECRET}"})
             response = connection.getresponse()

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -21,31 +18,11 @@ from tests.support.ailing_world import (
     sentences,
     world_on_a_small_disk,
 )
+from tests.support.loop_disks import THAWS_S, frozen
 from tests.support.waiting import wait_until
 from tools.chaos.machines import NoDisk, small_disk
 
 MIB = 1 << 20
-THAWS_S = 300
-"""A frozen disk thaws after so long, whatever became of the test."""
-
-
-@contextmanager
-def frozen(mounted: Path) -> Iterator[None]:
-    """Freeze the file system for the `with` block. Skip the test if that is not possible."""
-    thaw = f"fsfreeze -u '{mounted}'"
-    watchdog = subprocess.Popen(["sh", "-c", f"sleep {THAWS_S}; {thaw}"], start_new_session=True)
-    try:
-        try:
-            done = subprocess.run(["fsfreeze", "-f", str(mounted)], capture_output=True, text=True)
-        except OSError as error:
-            pytest.skip(f"fsfreeze: {error.strerror}")
-        if done.returncode:
-            pytest.skip(f"a file system cannot be frozen here: {done.stderr.strip()}")
-        yield
-    finally:
-        subprocess.run(["sh", "-c", thaw], capture_output=True)
-        watchdog.kill()
-        watchdog.wait()
 
 
 def test_the_event_loop_reads_rows_on_a_frozen_disk(tmp_path: Path) -> None:

@@ -1,0 +1,104 @@
+"""Disks for tests: ext4 on loop devices, which can be moved, frozen and broken. Without root, the test is skipped."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import struct
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support.waiting import wait_until
+
+DISK_BYTES = 1 << 30
+_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
+THAWS_S = 300
+"""A frozen disk thaws after so long, whatever became of the test."""
+
+
+@contextmanager
+def frozen(mounted: Path) -> Iterator[None]:
+    """Freeze the file system for the `with` block. Skip the test if that is not possible."""
+    thaw = f"fsfreeze -u '{mounted}'"
+    watchdog = subprocess.Popen(["sh", "-c", f"sleep {THAWS_S}; {thaw}"], start_new_session=True)
+    try:
+        try:
+            done = subprocess.run(["fsfreeze", "-f", str(mounted)], capture_output=True, text=True)
+        except OSError as error:
+            pytest.skip(f"fsfreeze: {error.strerror}")
+        if done.returncode:
+            pytest.skip(f"a file system cannot be frozen here: {done.stderr.strip()}")
+        yield
+    finally:
+        subprocess.run(["sh", "-c", thaw], capture_output=True)
+        watchdog.kill()
+        watchdog.wait()
+
+
+class Shelf:
+    """Makes disks as files in `directory`. At the end of its `with` block they are unmounted and removed."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._images: list[Path] = []
+        self._mounted: dict[Path, Path] = {}
+
+    def __enter__(self) -> Shelf:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for point in self._mounted:
+            subprocess.run(["umount", "-l", str(point)], check=False)
+        for image in self._images:
+            image.unlink()
+
+    def new(self, point: Path, size: int = DISK_BYTES) -> None:
+        """Mount an empty disk."""
+        image = self._directory / f"{len(self._images)}.img"
+        with image.open("wb") as file:
+            file.truncate(size)
+        self._images.append(image)
+        try:
+            _run("mkfs.ext4", "-q", "-m", "0", str(image))
+            self.mount(image, point)
+        except (OSError, AssertionError) as why:
+            pytest.skip(f"cannot make a disk here: {why}; mkfs.ext4 comes with: make test-deps")
+
+    def mount(self, image: Path, point: Path) -> None:
+        _run("mount", "-o", "loop", str(image), str(point))
+        self._mounted[point] = image
+
+    def unmount(self, point: Path) -> Path:
+        """Return the disk, once the kernel has dropped what it had cached of it."""
+        wait_until(
+            lambda: not subprocess.run(["umount", str(point)], capture_output=True).returncode, "umount"
+        )
+        image = self._mounted.pop(point)
+        # Mount namespaces that were made meanwhile have copies of the mount. They lose them with the directory.
+        point.rmdir()
+        point.mkdir()
+        wait_until(lambda: not _run("losetup", "--associated", str(image)), "the loop device is free")
+        return image
+
+    def remount(self, point: Path) -> None:
+        self.mount(self.unmount(point), point)
+
+
+def cut_off(point: Path) -> None:
+    """Make all further I/O of this file system fail. What was not synced is lost, as without power."""
+    directory = os.open(point, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        assert os.path.ismount(point)
+        fcntl.ioctl(directory, _SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
+    finally:
+        os.close(directory)
+
+
+def _run(*command: str) -> str:
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0, f"{' '.join(command)}: {done.stderr.strip()}"
+    return done.stdout
