@@ -22,13 +22,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import uvloop
 
 from peer.base import logs
 from peer.base.addresses import address_text
-from peer.base.machine import Board, DiskNotice, Notice, Shared, listen
+from peer.base.machine import SLOTS, Board, DiskNotice, Notice, Shared, listen
 from peer.errors import AtollError, StartupError
 from peer.machine import disks, entering, whereabouts
 from peer.machine.children import Child, Children, Task
@@ -82,6 +82,14 @@ def serve(
         running.stop()
 
 
+class Start(NamedTuple):
+    """What a peer was started with. `slot` is its place on the board."""
+
+    options: PeerConfig
+    seen: Seen | None
+    slot: int
+
+
 class Machine:
     """The supervisor's state: the latest plan of the disks, and the children that carry it out."""
 
@@ -101,9 +109,7 @@ class Machine:
         self._terminal = sys.stderr.isatty()
         self._sockets: tuple[socket.socket, ...] = ()
         self._peers: dict[Path, Task] = {}
-        """The position of a path here is the slot of its peer on the board."""
-        self._options: dict[Path, PeerConfig] = {}
-        self._began_with: dict[Path, Seen | None] = {}
+        self._began: dict[Path, Start] = {}
         self._entry, self._applying = Task(), Task()
         self._entering: list[Path] = []
         self._applied = apply is None
@@ -172,6 +178,9 @@ class Machine:
     def _running(self) -> list[Path]:
         return [path for path, peer in self._peers.items() if peer.child is not None]
 
+    def _ready(self) -> list[PeerConfig]:
+        return [self._began[path].options for path, peer in self._peers.items() if peer.is_ready]
+
     def _reload(self) -> None:
         """SIGHUP: read certificates, the list of directories and the file of `--apply` again, and end all pauses."""
         self._hung_up = False
@@ -207,12 +216,13 @@ class Machine:
 
     def _start(self, disk: Disk) -> None:
         assert disk.peer is not None
-        options = self._options[disk.path] = disk.peer
-        self._began_with[disk.path] = self._survey.seen[disk.path]
+        options = disk.peer
+        slot = min({*range(SLOTS)} - {self._began[path].slot for path in self._running()})
+        self._began[disk.path] = Start(options, self._survey.seen[disk.path], slot)
         if not self._sockets:
             self._sockets = listen(options.host, options.s3_port), listen(options.host, options.api_port)
         s3, api = self._sockets
-        shared = Shared(s3, api, self._board, list(self._peers).index(disk.path))
+        shared = Shared(s3, api, self._board, slot)
         self._peers[disk.path].begin(self._children.fork(partial(_run, disk, self._plan, shared)))
 
     def _enter(self, new: Sequence[Disk], link: socket.socket) -> None:
@@ -238,9 +248,9 @@ class Machine:
     def _follow(self) -> int | None:
         """React to what the children said, and to those that ended. Return an exit code if no disk is left."""
         last = None
-        for slot, (path, peer) in enumerate(self._peers.items()):
+        for path, peer in self._peers.items():
             if (child := peer.ended()) is not None:
-                self._board.clear(slot)
+                self._board.clear(self._began[path].slot)
                 self._peer_ended(path, peer, last := child)
             elif peer.child is not None and peer.is_ready and peer.child.silent_s > WATCHDOG_S:
                 log.error("the peer of %s has not answered for %g s, and is killed", path, WATCHDOG_S)
@@ -264,7 +274,7 @@ class Machine:
         return None if self._entry.child is not None else self._exit_code(last)
 
     def _peer_ended(self, path: Path, peer: Task, child: Child) -> None:
-        if child.code == EXIT_IO_ERROR and (seen := self._began_with[path]) is not None:
+        if child.code == EXIT_IO_ERROR and (seen := self._began[path].seen) is not None:
             self._survey.failed[path] = seen
         if child.code in (0, EXIT_IO_ERROR) and time.monotonic() - peer.began_s > TICK_S:
             self._due = True
@@ -291,7 +301,7 @@ class Machine:
             task.pause()
             log.error("--apply: %s; it is tried again in %g s", task.problem, task.pause_s)
         task.wakes(at_once=False)
-        ready = [self._options[path] for path, peer in self._peers.items() if peer.is_ready]
+        ready = self._ready()
         if (apply := self._apply) is not None and ready and not self._applied and task.may_begin:
             self._applied = True
             task.begin(self._children.job(partial(apply, ready[0])))
@@ -301,7 +311,7 @@ class Machine:
     def _publish(self) -> None:
         """Tell the peers and systemd what the machine waits for, and how its disks are."""
         waits = self._waits()
-        ready = [self._options[path] for path, peer in self._peers.items() if peer.is_ready]
+        ready = self._ready()
         serving = ""
         if ready:
             address = address_text(ready[0].advertised_host, ready[0].api_port)
@@ -326,7 +336,7 @@ class Machine:
             for label, task in tasks.items()
             if task.child is not None and not task.is_ready
         ]
-        if not any(peer.is_ready for peer in self._peers.values()):
+        if not self._ready():
             return starting or [disk.message for disk in self._plan.disks if disk.problem] or ["starting"]
         self._first_ready_s = self._first_ready_s or time.monotonic()
         if self._started:
@@ -352,7 +362,7 @@ class Machine:
 
     def stop(self) -> None:
         """Stop all children: peers in order, unless that takes too long."""
-        drain_s = max((options.drain_s for options in self._options.values()), default=0.0)
+        drain_s = max((one.options.drain_s for one in self._began.values()), default=0.0)
         self._above.stopping(drain_s)
         for child in self._children:
             child.send(signal.SIGTERM)

@@ -9,7 +9,8 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
-from peer.errors import AtollError
+from peer.base.machine import SLOTS
+from peer.errors import AtollError, Invalid
 from peer.machine import disks
 from peer.machine.children import Child, Children
 from peer.machine.disks import Disk, Plan, Seen
@@ -44,6 +45,8 @@ class Survey:
 
     def renew(self, config: MachineConfig, running: Collection[Path], entering: Collection[Path]) -> None:
         """Look at the directories, but those that are `entering` the ring, and plan anew. If that raises, the plan stays."""
+        if len(config.paths) > SLOTS:
+            raise Invalid(f"{len(config.paths)} directories are given; a machine can have {SLOTS}")
         paths = [path for path in config.paths if path not in entering]
         looks = self._look(config, paths)
         self._wait(looks)

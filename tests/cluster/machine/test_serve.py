@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import http.client
 import json
+import resource
 import signal
 import socket
+import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -105,6 +108,50 @@ def test_disks_that_are_added_to_the_file_join_at_sighup_in_one_change(world: Ma
     )
 
 
+def break_disk(machine: Machine, disk: int) -> None:
+    """Let the peer's next commit fail, and write until it has ended."""
+    pid = machine.peer_pid(disk)
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, (1, 1))
+
+    def has_ended() -> bool:
+        with suppress(OSError, http.client.HTTPException):
+            machine.call("PUT", f"/v1/buckets/kept/objects/{time.monotonic_ns()}", b"x")
+        return not is_running(pid)
+
+    wait_until(has_ended, "the peer has met the error")
+
+
+def test_after_an_io_error_a_disk_waits_for_the_operator(world: MachineWorld) -> None:
+    """Goal (DISK-4): the others go on, and `status` names the path and the command."""
+    machine = world.machines[0]
+    pid = machine.peer_pid(0)
+    break_disk(machine, 0)
+    command = f"touch {machine.disks[0]}/use-this-disk"
+    wait_until(lambda: command in " ".join(world.atoll("status").stdout.split()), "status prints the command")
+    assert (world.client().get("kept", "a").read(), machine.peer_pid(0)) == (b"kept", pid)
+    (machine.disks[0] / "use-this-disk").touch()
+    wait_until(lambda: machine.peer_pid(0) != pid, "it is started again")
+    world.wait_healthy()
+
+
+def test_the_exit_code_is_70_when_the_only_disk_has_failed(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, environment={"ATOLL_BUCKETS": "kept"}) as world:
+        machine = world.machines[0]
+        break_disk(machine, 0)
+        assert machine.exit_code() == 70
+        assert machine.start().exit_code() == 70
+
+
+@pytest.mark.full
+def test_a_peer_whose_loop_stands_still_is_killed_and_started_again(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path) as world:
+        machine = world.machines[0]
+        pid = machine.peer_pid(0)
+        machine.signal_peer(0, signal.SIGSTOP)
+        wait_until(lambda: machine.peer_pid(0) != pid, "it is started again", deadline_s=300)
+        world.wait_healthy()
+
+
 def test_systemd_hears_ready_only_when_every_peer_votes_and_the_buckets_exist(tmp_path: Path) -> None:
     """Goal (MACHINE-3); and SIGTERM stops all peers, with exit code 0."""
     with closing(Listener(tmp_path / "notify")) as systemd:
@@ -139,6 +186,7 @@ def test_a_busy_port_is_named_and_nothing_is_written(tmp_path: Path, above: int)
         (["--replicas", "0"], 2, "--replicas 0"),
         (["--encryption-key-file", "missing"], 1, "cannot be read"),
         (["--join", "nas 1:x"], 2, "give HOST or HOST:PEERPORT"),
+        ([f"disk{number}" for number in range(63)], 2, "a machine can have 64"),
         (["--apply", "missing.toml"], 2, "missing.toml"),
     ],
 )
