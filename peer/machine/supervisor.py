@@ -172,7 +172,8 @@ class Machine:
 
     def _look_again(self, config: MachineConfig) -> None:
         self._due = False
-        self._survey.renew(config, self._running(), self._entering)
+        starting = [path for path in self._running() if not self._peers[path].is_ready]
+        self._survey.renew(config, self._running(), [*self._entering, *starting])
         self._carry_out()
 
     def _running(self) -> list[Path]:

@@ -39,24 +39,28 @@ class Survey:
         self._looks: dict[Path, Child] = {}
         self._writes: dict[Path, Child] = {}
         self._earlier: Plan | None = None
+        self._late: set[Child] = set()
         self._looked_s = 0.0
         self._warned: set[str] = set()
         self.renew(config, (), ())
 
-    def renew(self, config: MachineConfig, running: Collection[Path], entering: Collection[Path]) -> None:
-        """Look at the directories, but those that are `entering` the ring, and plan anew. If that raises, the plan stays."""
+    def renew(self, config: MachineConfig, running: Collection[Path], opening: Collection[Path]) -> None:
+        """Look at the directories, and plan anew; if that raises, the plan stays. Those that a child is `opening` are left
+        alone, as a look takes their lock for a moment."""
         if len(config.paths) > SLOTS:
             raise Invalid(f"{len(config.paths)} directories are given; a machine can have {SLOTS}")
-        paths = [path for path in config.paths if path not in entering]
-        looks = self._look(config, paths)
+        paths = [path for path in config.paths if path not in opening]
+        self._look(config, paths)
+        looks = [self._looks[path] for path in paths if self._looks[path] not in self._late]
         self._wait(looks)
-        for look in looks:
+        self._late = {look for look in self._looks.values() if look.code is None}
+        for look in self._late:
             look.send(signal.SIGKILL)  # one that hangs in the kernel ends when the disk answers
         for path in paths:
             found = self._looks[path].value
             if found is not None or path not in running:
                 self.seen[path] = found
-        busy = {*running, *entering}
+        busy = {*running, *opening}
         self.plan = self._earlier = disks.plan(
             config, self.where, self.seen, self.failed, busy, self._earlier
         )
@@ -64,11 +68,10 @@ class Survey:
             if disk.peer is not None:
                 self.failed.pop(disk.path, None)
 
-    def _look(self, config: MachineConfig, paths: Iterable[Path]) -> list[Child]:
+    def _look(self, config: MachineConfig, paths: Iterable[Path]) -> None:
         self._looked_s = time.monotonic()
         free = [path for path in paths if path not in self._looks or self._looks[path].code is not None]
         self._looks |= {path: self._children.job(partial(disks.look, path, config)) for path in free}
-        return [self._looks[path] for path in free]
 
     def has_changed(self) -> bool:
         """Whether a path without a peer looks different now, as after a mount. Never waits."""

@@ -128,7 +128,8 @@ def test_after_an_io_error_a_disk_waits_for_the_operator(world: MachineWorld) ->
     break_disk(machine, 0)
     command = f"touch {machine.disks[0]}/use-this-disk"
     wait_until(lambda: command in " ".join(world.atoll("status").stdout.split()), "status prints the command")
-    assert (world.client().get("kept", "a").read(), machine.peer_pid(0)) == (b"kept", pid)
+    with world.client() as client:
+        assert (client.get("kept", "a").read(), machine.peer_pid(0)) == (b"kept", pid)
     (machine.disks[0] / "use-this-disk").touch()
     wait_until(lambda: machine.peer_pid(0) != pid, "it is started again")
     world.wait_healthy()
