@@ -11,6 +11,7 @@ APPLIED-2  An entry is noted after it was applied. So the start after a crash ap
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Final
 
 from peer.accounts.records import Applied
@@ -41,7 +42,10 @@ class AppliedFiles:
         mark = self._mark(file)
         names = {self._mark(name): name for name in entries}
         contents = {marked: self._mark(entries[name]) for marked, name in names.items()}
-        stands = await self._table.change(ROW, lambda now: _noted(now, mark, contents, done, newest))
+        noted = partial(_noted, file=mark, contents=contents, done=done, newest=newest)
+        stands = await self._table.get(ROW)
+        if noted(stands) != stands:  # most starts only read, and so work with full disks
+            stands = await self._table.change(ROW, noted)
         assert stands is not None, "the row is never deleted"
         return [names[marked] for marked in _due(stands, mark, names)]
 

@@ -23,7 +23,7 @@ from peer.client.people import TenantInfo, UserInfo
 from peer.client.sync import Client
 from peer.errors import AtollError, Conflict, Denied, NotFound, Unavailable, UnknownArgument
 from tools.cli.apply_settings import DOCUMENTS
-from tools.cli.apply_toml import about
+from tools.cli.apply_toml import about, heading
 from tools.cli.apply_wishes import BUCKETS, KEYS, TENANTS, USERS, Wish, Wishes
 from tools.cli.aws_forms import Json
 from tools.cli.output import size_text
@@ -48,10 +48,6 @@ class Change(NamedTuple):
     make: Callable[[], object] | None = None
 
 
-class Unfinished(Conflict):
-    """Another machine may be creating what an entry names."""
-
-
 Tell = Callable[[Wish, Change], None]
 
 
@@ -65,7 +61,8 @@ class Comparison:
     def plan(self, wish: Wish) -> list[Change]:
         """The changes that an entry needs, supposing that the entries before it are applied. Raises what the cluster is
         known to refuse."""
-        return self._retried(wish, lambda: self._changes(wish), Unfinished)
+        with about(f"{self._wishes.source}: {wish.place}"):
+            return self._changes(wish)
 
     def apply(self, wish: Wish, tell: Tell) -> None:
         """Make the changes that an entry needs, and tell each when it is made."""
@@ -76,15 +73,12 @@ class Comparison:
                     change.make()
                 tell(wish, change)
 
-        self._retried(wish, attempt, (Conflict, Unavailable))
-
-    def _retried(self, wish: Wish, attempt: Callable[[], T], passing: Any) -> T:
         with about(f"{self._wishes.source}: {wish.place}"):
             for pause_s in PAUSES_S:
-                with suppress(passing):
+                with suppress(Conflict, Unavailable):
                     return attempt()
                 time.sleep(pause_s)
-            return attempt()
+            attempt()
 
     def _changes(self, wish: Wish) -> list[Change]:
         compare = {TENANTS: self._tenant, USERS: self._user, BUCKETS: self._bucket, KEYS: self._key}[
@@ -111,14 +105,18 @@ class Comparison:
         # The tenant first, because a user is written before its own tenant.
         namesake = _found(client.tenant, wish.name)
         found = _found(client.user, wish.name)
+        for pause_s in PAUSES_S:
+            if found is not None and found.state == NEW:  # another machine may be creating it
+                time.sleep(pause_s)
+                found = _found(client.user, wish.name)
         if found is None:
             needs_own = "tenant" not in wanted and wanted.get("role") != OPERATOR
             if needs_own and self._wishes.find(TENANTS, wish.name) is not None:
                 wanted["tenant"] = self._tenant_name(wish.name)
             elif needs_own and namesake is not None:
                 raise _refusal(
-                    f'there is a tenant of this name already; write tenant = "{namesake.name}" to share its buckets,'
-                    " or name another one"
+                    f"there is a tenant of this name already; add {heading(TENANTS, wish.name)} to share its buckets,"
+                    " or give the user another `tenant`"
                 )
             yield Change(
                 _creation(wanted), partial(client.create_user, wish.name, password=wish.secret, **wanted)
@@ -128,10 +126,9 @@ class Comparison:
             return
         if found.state == NEW:
             if found.email and found.password:  # as after a registration, which anybody may have made
-                raise Unfinished(
+                raise _refusal(
                     f"user {found.name} has not confirmed the address {found.email}; `atoll user enable` or"
-                    " `atoll user delete` decides whether this account is meant",
-                    status=409,
+                    " `atoll user delete` decides whether this account is meant"
                 )
             yield Change("creation finished", partial(client.change_user, wish.name, state=ACTIVE))
         state = {} if found.state == NEW and wish.values.get("enabled") else _state(wish)
@@ -149,7 +146,8 @@ class Comparison:
             if known is None or known.state == NEW or folded(known.tenant) == folded(name):
                 return user.name
         raise NotFound(
-            f"there is no tenant {name!r}; check the name, or add [tenants.{name}]", code="NoSuchTenant"
+            f"there is no tenant {name!r}; check the name, or add {heading(TENANTS, name)}",
+            code="NoSuchTenant",
         )
 
     def _bucket(self, wish: Wish) -> Iterator[Change]:
@@ -175,9 +173,10 @@ class Comparison:
 
         if values.get("public") is False and _is_public_by_short_form(name, present(POLICY.name)):
             yield Change("no longer public", partial(put, POLICY.name, None))
-        # A block that stays would refuse a public policy.
-        late = bool((values.get(BLOCK.name) or {}).get("block_public_policy"))
-        for setting in sorted(DOCUMENTS, key=lambda one: (one == BLOCK.name) == late):
+        # The policy may deny the other changes, and the block may refuse the policy.
+        blocks = (values.get(BLOCK.name) or {}).get("block_public_policy")
+        last = [POLICY.name, BLOCK.name] if blocks else [BLOCK.name, POLICY.name]
+        for setting in [*(one for one in DOCUMENTS if one not in last), *last]:
             if setting in values and _plain(present(setting)) != _plain(wanted := values[setting]):
                 if setting == NOTIFICATIONS.name:
                     self._check_targets(wanted)
@@ -249,7 +248,8 @@ class Comparison:
                 raise
             if self._wishes.find(USERS, user) is None:
                 raise NotFound(
-                    f"there is no user {user!r}; check the name, or add [users.{user}]", code=error.code
+                    f"there is no user {user!r}; check the name, or add {heading(USERS, user)}",
+                    code=error.code,
                 ) from None
             yield Change(_creation({"user": user}), give)
         else:

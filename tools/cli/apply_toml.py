@@ -18,6 +18,7 @@ from peer.errors import AtollError, Invalid
 from tools.cli.session import read_secret
 
 _LOOKALIKES = {
+    "^```": "remove the lines with ```, which belong to the page that this was copied from",
     "[\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb]": 'it has curly quotes; type plain ones, "',
     "[\u00a0\u200b\u202f\ufeff]": "it has a no-break or invisible space; type the line again",
     r'"[A-Za-z]:\\': "write a path with backslashes in single quotes",
@@ -87,6 +88,8 @@ class Table:
             key = written.replace("_", "-")
             if key in self.values:
                 raise Invalid(f"{key} is given twice")
+            if key in ("tenant", "user") and value == "":
+                raise Invalid(f"{key} is empty; give a name")
             if key not in known:
                 raise Invalid(_stranger(kind, name, written, value, known))
             self.values[key] = value

@@ -10,7 +10,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -351,6 +351,32 @@ def test_a_user_applies_buckets_of_the_own_tenant_only(desk: Desk) -> None:
     as_ann = ("--access-key", desk("key"), "--secret-key-file", "secret")
     assert desk.apply('[buckets.one-@]\nexpire = "1d"', *as_ann).lines == ["bucket one-@: lifecycle set"]
     assert desk.apply('[buckets.two-@]\ntenant = "operators"\npublic = true', *as_ann).code == 4
+
+
+def test_a_new_policy_goes_before_its_block_and_after_what_it_denies(desk: Desk) -> None:
+    bucket, arn = "[buckets.one-@]\nshards = 1\n", '"arn:aws:s3:::one-@"'
+    assert desk.apply(f"{bucket}public-access-block.block_public_policy = true").code == 0
+    assert desk.apply(f"{bucket}public-access-block = false\npublic = true").code == 0
+    deny = f'{{ Effect = "Deny", Principal = "*", Action = "s3:PutBucketTagging", Resource = {arn} }}'
+    allow = f'{{ Effect = "Allow", Principal = "*", Action = "s3:ListBucket", Resource = {arn} }}'
+    assert desk.apply(f'{bucket}policy.Statement = [{deny}, {allow}]\ntagging.tags.a = "b"').code == 0
+    refused = desk.apply(f"{bucket}public = false")
+    assert refused.code == 6 and "give the whole `policy`" in refused.err, "the Deny would end, too"
+    desk.root.delete_bucket(desk("one"))
+
+
+def test_a_user_that_a_crash_left_new_is_finished_but_no_unconfirmed_registration(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Method: the answers about an active user are given the state `new`."""
+    monkeypatch.setattr(apply_changes, "PAUSES_S", ())
+    real = Client.user
+    monkeypatch.setattr(Client, "user", lambda client, name: replace(real(client, name), state="new"))
+    desk.root.create_user(desk("ann"), password=SECRET)
+    assert desk.apply("[users.ann-@]").lines == ["user ann-@: creation finished"]
+    desk.root.change_user(desk("ann"), email=f"{desk.mark}@example.org")
+    refused = desk.apply('[users.ann-@]\nrole = "operator"')
+    assert (refused.code, refused.out) == (6, "") and "has not confirmed" in refused.err
 
 
 def test_a_cluster_of_0_8_0_takes_given_keys_after_its_upgrade(

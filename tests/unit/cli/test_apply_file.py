@@ -51,6 +51,8 @@ MISTAKES = {
     "[buckets.my.logs]": 'needs quotes, as in [buckets."my.logs"]',
     "[users.ann.lee]": 'needs quotes, as in [users."ann.lee"]',
     "[keys.ann@example.org]": "this name needs quotes",
+    "```toml\n[buckets.loki]\n```": "remove the lines with ```",
+    '[buckets.loki]\ntenant = ""': "tenant is empty",
     "[buckets.Loki]": "only lower-case letters",
     "[buckets.loki]\nquota = 200GB": "line 2, column 12); a text needs quotes",
     "[buckets.loki]\nquota = \u201c200GB\u201d": "curly quotes",
