@@ -11,11 +11,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from peer.base.system import exists
 from peer.errors import ProtocolError, StartupError
+from peer.machine.admission import admitted, named_apart
 from peer.machine.founding import Candidate, Entry, Founding
 from peer.machine.newcomer import Newcomer
+from peer.machine.roster import NOTE_FILE
 from peer.machine.settings import MachineConfig
-from peer.machine.whereabouts import Whereabouts, first_port
+from peer.machine.whereabouts import FIRST_PEER_PORT, Whereabouts, first_port
 from peer.replication import messages
 from peer.replication.env import Reply
 from peer.rpc.hello import WIRE_LEVEL, Hello
@@ -28,12 +31,10 @@ from peer.runtime.settings import PeerConfig
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, read_cluster_key
 from ring.changes import Arrival
 from ring.epoch import Epoch
-from ring.members import Member
 
 log = logging.getLogger("atoll.machine")
 
-ASK_S = 5.0
-JOIN_PAUSE_S = 0.5
+PORTS_ASKED = 16
 
 
 async def enter(
@@ -64,7 +65,8 @@ async def enter(
                 members=tuple(disk.member for disk in disks), terms=_terms(new[0], key, masters), accepted=accepted,
                 entries=tuple(dict.fromkeys((*((one.advertised_host, one.peer_port) for one in held), *machine.join))),
                 may_found=may_found and not held, keep=partial(_accept, disks),
-                first_epoch=lambda members: join.founding_epoch(new[0], *members, grows=True),
+                first_epoch=lambda members: join.founding_epoch(new[0], *named_apart(members), grows=True),
+                ports_at=partial(_ports_at, machine),
             )  # fmt: skip
             epoch = await _search(env, machine, me, key, disks, held, say)
         elif epoch is None:
@@ -145,50 +147,33 @@ async def _search(
 
     peers = Peers(lambda: hello, key, answer, lambda _: None)
     listener = Listener(lambda: hello, key, {"calls": peers})
-    founding = Founding(env, lambda entry, message: peers.call_address(*entry, message, ASK_S), me, say)
+    if not (held or me.may_found) and machine.state is not None and exists(note := machine.state / NOTE_FILE):
+        log.warning(
+            "the directories are empty, but %s says that this machine has served a cluster, so it only joins; if its"
+            " disks are not mounted, stop it and mount them. To found a new cluster, remove that file", note,
+        )  # fmt: skip
+    founding = Founding(env, peers, me, say)
+    arrivals = [Arrival(disk.member, disk.config.replace) for disk in disks]
+    # `say` names each problem once; the listener would log it with every attempt of every machine.
+    listener_log = logging.getLogger(Listener.__module__)
+    level = listener_log.level
+    listener_log.setLevel(logging.ERROR)
     try:
         if not held:
             await listener.start(disks[0].config.host, first_port(machine))
-        while True:
-            cluster = await founding.cluster()
-            if cluster.epoch is not None and any(cluster.epoch.member(one.id) for one in me.members):
-                return cluster.epoch
-            request = join.request(_arrivals(disks, cluster.epoch, alone=not held))
-            problems: dict[Entry, str] = {}
-            for seed in cluster.seeds:
-                admitted = await join.ask(peers, *seed, request, join.JOIN_CALL_S)
-                if isinstance(admitted, Epoch):
-                    return admitted
-                problems[seed] = f"it does not admit this machine's disks yet ({admitted})"
-                if admitted.code == join.UNDER_WAY:
-                    break
-            founding.wait_for(problems)
-            await env.sleep(JOIN_PAUSE_S)
+        return await admitted(
+            env, founding, peers, arrivals, alone=not held, own_zone="zone" not in machine.given
+        )
     finally:
+        listener_log.setLevel(level)
         await listener.close()
         await peers.close()
 
 
-def _arrivals(disks: Sequence[Newcomer], ring: Epoch | None, *, alone: bool) -> list[Arrival]:
-    """What to ask for. `ring` is None if the seeds admit only one at a time. `alone`: the machine has no member left."""
-    if ring is None:
-        return [Arrival(disks[0].member, disks[0].config.replace)]
-    lost = [one for one in ring.members if alone and all(one.id != disk.config.replace for disk in disks)]
-    arrivals = []
-    for disk in disks:
-        before = next((one for one in lost if _succeeds(disk.member, one)), None)
-        lost = [one for one in lost if one is not before]
-        arrivals.append(Arrival(disk.member, disk.config.replace or (before.id if before else "")))
-    return arrivals
-
-
-def _succeeds(new: Member, old: Member) -> bool:
-    """Whether a machine that has lost all its disks, and so all record of them, had `old` where it now has `new`."""
-    there = (new.host, new.peer_port) == (old.host, old.peer_port) or (new.name, new.zone) == (
-        old.name,
-        old.zone,
-    )
-    return there and 10 * new.weight >= 9 * old.weight
+def _ports_at(machine: MachineConfig, entry: Entry) -> int:
+    """Only after the default port are the following ones surely Atoll's. Otherwise the machine is taken to be like this
+    one."""
+    return max(len(machine.paths), PORTS_ASKED if entry[1] == FIRST_PEER_PORT else 0)
 
 
 async def _install(disks: Sequence[Newcomer], key: bytes, epoch: Epoch, *, encrypts: bool) -> None:

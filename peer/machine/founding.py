@@ -26,21 +26,23 @@ from functools import partial
 from typing import Annotated, Any, NamedTuple
 
 from peer.base.addresses import address_text
-from peer.errors import AtollError, ProtocolError, Refused
+from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.replication import fields as f
 from peer.replication import messages
 from peer.replication.env import Env, Reply, answer_later
 from peer.replication.messages import FAILED, FOUNDING, OK
+from peer.rpc.sockets import NotListening
+from peer.runtime.join import Caller
 from ring.epoch import Epoch
 from ring.members import Member
 
+ASK_S = 5.0
 PAUSE_S = 0.2
 PAUSE_MOST_S = 2.0
 SHOWN_MOST = 8
 
 Entry = tuple[str, int]
-Call = Callable[[Entry, tuple[Any, ...]], Awaitable[Sequence[Any]]]
-"""Sends a message to an address, and returns the reply or raises an AtollError, within a deadline."""
+_QUESTION = (FOUNDING, 0, 0, None)
 
 
 class Offer(NamedTuple):
@@ -76,6 +78,8 @@ class Candidate:
 
     members: tuple[Member, ...]
     entries: tuple[Entry, ...]
+    ports_at: Callable[[Entry], int]
+    """How many ports, from that of an entry on, may be those of its machine's peers."""
     terms: Mapping[str, str]
     """The options in which all founders must agree, by the names under which people know them."""
     may_found: bool
@@ -89,14 +93,17 @@ class Founding:
     """One machine's part in the search. `say` gets what it waits for, when that has changed."""
 
     def __init__(
-        self, env: Env, call: Call, me: Candidate, say: Callable[[str], None], unsafe: frozenset[str] = frozenset()
+        self, env: Env, peers: Caller, me: Candidate, say: Callable[[str], None], unsafe: frozenset[str] = frozenset()
     ) -> None:  # fmt: skip
         """`unsafe` names rules that a simulation switches off."""
         self._env = env
-        self._call = call
+        self._peers = peers
         self._me = me
         self._say = say
         self._unsafe = unsafe
+        self._may_found = me.may_found or "forget_member" in unsafe
+        self._members = [astuple(member) for member in me.members]
+        self._listed = tuple(sorted(address_text(*entry) for entry in me.entries))
         self._accepted = me.accepted
         self._heard: tuple[str, ...] = ()
         self._ticket = 0
@@ -107,10 +114,12 @@ class Founding:
 
     def on_message(self, message: messages.Founding, reply: Reply) -> None:
         """Answer a question, a request for a ticket, or a proposal."""
-        if self._known is not None and self._known.epoch is not None and "forget_member" not in self._unsafe:
+        if self._known is not None and self._known.epoch is not None:
             return reply((OK, self._known.epoch.encode()))
-        if (self._known is not None or not self._me.may_found) and "forget_member" not in self._unsafe:
-            return reply((FAILED, "WasMember", "it has been a member of a cluster, so none is founded"))
+        if self._known is not None or not self._may_found:
+            return reply(
+                (FAILED, "WasMember", "it is no member now, but may have been one, so no cluster is founded")
+            )
         if message.epoch is not None:
             return self._on_proposal(message.ticket, Epoch.decode(message.epoch), reply)
         if message.ticket:
@@ -118,10 +127,8 @@ class Founding:
         return reply((OK, None, self._offer()))
 
     def _offer(self) -> tuple[Any, ...]:
-        me = self._me
-        members = [astuple(member) for member in me.members]
         accepted = self._accepted.encode() if self._accepted is not None else None
-        return members, _texts(me.entries), self._heard, sorted(me.terms.items()), accepted, self._ticket
+        return self._members, self._listed, self._heard, [*self._me.terms.items()], accepted, self._ticket
 
     def _on_proposal(self, ticket: int, epoch: Epoch, reply: Reply) -> None:
         if (not ticket or ticket != self._ticket) and "no_ticket" not in self._unsafe:
@@ -164,11 +171,11 @@ class Founding:
 
     async def _attempt(self) -> Cluster | str:
         """The cluster, or what this machine waits for; "" if that passes by itself."""
-        offers = await self._ask(dict.fromkeys(self._me.entries, (FOUNDING, 0, 0, None)))
+        offers = await self._ask(dict.fromkeys(self._me.entries, _QUESTION))
         if not isinstance(offers, dict):
             return offers
         self._heard = tuple(sorted({offer.address for offer in offers.values()}))
-        if self._known is not None or not self._me.may_found:
+        if self._known is not None or not self._may_found:
             return _waiting(dict.fromkeys(offers, "it is no member of a cluster"))
         own = next((offer for offer in offers.values() if offer.members == self._me.members), None)
         if own is None:
@@ -212,26 +219,33 @@ class Founding:
         return _waiting(problems)
 
     async def _ask_one(self, entry: Entry, message: tuple[Any, ...]) -> Offer | Cluster | str:
+        """If the entry is silent, its first disk may be dead: then a member at one of the next ports counts, too."""
         try:
-            return answer_in(await self._call(entry, message), entry)
+            return _answer_in(await self._peers.call_address(*entry, message, ASK_S), entry)
+        except Unavailable as error:
+            host, first = entry
+            ports = range(first + 1, min(first + self._me.ports_at(entry), 1 << 16))
+            calls = [self._env.spawn(self._member_at((host, port)), "founding") for port in ports]
+            return next(filter(None, await asyncio.gather(*calls)), None) or _why(error, entry)
         except AtollError as error:
-            return _why(error)
+            return _why(error, entry)
+
+    async def _member_at(self, entry: Entry) -> Cluster | None:
+        try:
+            answer = _answer_in(await self._peers.call_address(*entry, _QUESTION, ASK_S), entry)
+        except AtollError:
+            return None
+        return answer if isinstance(answer, Cluster) else None
 
     def _disagreements(self, offers: Mapping[Entry, Offer]) -> str:
         """What keeps these machines from founding together (FOUND-4, FOUND-6); "" if nothing does."""
         problems: dict[Entry, str] = {}
-        names: dict[str, Member] = {}
         machines: dict[str, Offer] = {}
         accepted = next((offer.accepted for offer in offers.values() if offer.accepted), None)
         for entry, offer in offers.items():
-            twice = [one.name for one in offer.members if names.setdefault(one.name, one) != one]
             if machines.setdefault(offer.address, offer).members != offer.members:
                 problems[entry] = (
                     f"another machine advertises {offer.address}, too; give each its own --advertise"
-                )
-            elif twice:
-                problems[entry] = (
-                    f"another machine has a peer named {twice[0]}, too; give each its own --name"
                 )
             elif offer.accepted not in (None, accepted) and "accept_another" not in self._unsafe:
                 problems[entry] = (
@@ -246,14 +260,14 @@ class Founding:
         differing = [
             f"{name} is {theirs[name]} there and {value} here"
             for name, value in self._me.terms.items()
-            if theirs.get(name, value) != value
+            if theirs.get(name, value) != value and "any_terms" not in self._unsafe
         ]
         return f"{', '.join(differing)}; start all machines with the same options" if differing else ""
 
     def _other_list(self, offer: Offer) -> str:
         if offer.heard == self._heard or offer.members == self._me.members or "any_list" in self._unsafe:
             return ""
-        own = _texts(self._me.entries)
+        own = self._listed
         if offer.listed == own and not offer.heard:
             return "it has not reached all machines yet; its log says which"
         if offer.listed == own:
@@ -261,7 +275,7 @@ class Founding:
         return f"--join is {_some(offer.listed)} there and {_some(own)} here; these must be the same machines"
 
 
-def answer_in(reply: Sequence[Any], entry: Entry) -> Offer | Cluster | str:
+def _answer_in(reply: Sequence[Any], entry: Entry) -> Offer | Cluster | str:
     """What a reply to FOUNDING says; text if it is a refusal. Raises ProtocolError."""
     match reply:
         case [status, bytes() as epoch, *_] if status == OK:
@@ -280,19 +294,18 @@ def answer_in(reply: Sequence[Any], entry: Entry) -> Offer | Cluster | str:
     raise ProtocolError("its answer is malformed")
 
 
-def _why(error: AtollError) -> str:
+def _why(error: AtollError, entry: Entry) -> str:
     if isinstance(error, Refused) and error.code == "WrongKey":
         return "it has another cluster key; give all machines the same --cluster-key-file"
-    return str(error)
+    if isinstance(error, NotListening):
+        return "nothing listens there; start `atoll serve` on it"
+    unresolved = f"cannot resolve the peer address {address_text(*entry)}"
+    return str(error).replace(unresolved, "its name does not resolve yet")
 
 
 def _waiting(problems: Mapping[Entry, str]) -> str:
     shown = [f"{address_text(*entry)}: {why}" for entry, why in sorted(problems.items())]
     return f"waiting for {_some(shown, '; and for ')}"
-
-
-def _texts(entries: Sequence[Entry]) -> tuple[str, ...]:
-    return tuple(sorted(address_text(*entry) for entry in entries))
 
 
 def _some(texts: Sequence[str], between: str = ",") -> str:

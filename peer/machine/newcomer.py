@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 from peer.errors import Corrupt, Full, StartupError
@@ -66,7 +67,9 @@ class Newcomer:
                 await durable(self._env, partial(store, self._rows, epoch, writes))
             cluster_file.note_cluster(self.directory, self.member.id, epoch)
             identity_files.write_root_key(self.directory, epoch)
-            identity_files.write_options(self.directory, self.config, self.member.id)
+            name = (epoch.member(self.member.id) or self.member).name
+            config = self.config if name == self.member.name else replace(self.config, name=name)
+            identity_files.write_options(self.directory, config, self.member.id)
         except (OSError, Full) as error:
             raise StartupError(
                 f"{self.config.data} cannot store the ring ({error}); the cluster counts it as a member already. Mend"

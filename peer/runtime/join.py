@@ -15,7 +15,7 @@ import random
 import secrets
 import socket
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from gossip.record import Record
 from peer import __version__
@@ -54,6 +54,23 @@ FOUNDER_KEY = b"founder"
 
 NAMED_MOST = 20
 _OTHER_RING = ("WrongRing", "WrongPartitionPower")
+
+
+class Caller(Protocol):
+    """The part of `Peers` with which a peer asks to join."""
+
+    async def call_address(
+        self, host: str, port: int, message: tuple[Any, ...], deadline_s: float
+    ) -> list[Any]:
+        """Return the reply of whichever peer answers there, or raise an AtollError."""
+
+
+class NotAdmitted(StartupError):
+    """A seed has refused a request to join, with the error code `why`."""
+
+    def __init__(self, message: str, why: str = "") -> None:
+        super().__init__(message)
+        self.why = why
 
 
 def member_of(config: PeerConfig, me: str, capacity_bytes: int) -> Member:
@@ -170,7 +187,7 @@ def request(arrivals: Sequence[Arrival]) -> tuple[Any, ...]:
 
 
 async def ask(
-    peers: Peers, host: str, port: int, message: tuple[Any, ...], within_s: float
+    peers: Caller, host: str, port: int, message: tuple[Any, ...], within_s: float
 ) -> Epoch | AtollError:
     """Send one seed a `request`. Return the epoch in which it admits the members, or why it does not yet. Raises
     StartupError if it refuses them, unless it is only busy or answers with one of _LATER."""
@@ -186,7 +203,7 @@ async def ask(
     if reply[0] != FAILED:
         return Unavailable(f"status {reply[0]}")
     if reply[1] not in _LATER:
-        raise StartupError(f"{seed} refused this peer: {reply[2]}")
+        raise NotAdmitted(f"{seed} refused this peer: {reply[2]}", reply[1])
     return Unavailable(str(reply[2]), code=reply[1])
 
 

@@ -9,6 +9,7 @@ Runs:
     object_day       a long run of whole peers, which heal at the intervals of real ones
     versions         a model of the protocol that keeps several versions of one key
     version_world    random schedules of that model
+    machine_world    machines that found a cluster, with its negative controls
     batch, object_batch    many seeds: totals of faults and safeguards
     result, story, spell   the result of a run, and its events in words
     command          `atoll sim`

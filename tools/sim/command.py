@@ -28,6 +28,9 @@ from tools.sim.chunk_world import ChunkResult, run_chunk_seed
 from tools.sim.chunk_world import hunt as hunt_on_disk
 from tools.sim.controls import CONTROLS, hunt, sound
 from tools.sim.hours import VirtualHours
+from tools.sim.machine_world import CONTROLS as MACHINE_CONTROLS
+from tools.sim.machine_world import ENOUGH_MACHINE_SEEDS, machine_totals, run_machine_seed
+from tools.sim.machine_world import hunt as hunt_machines
 from tools.sim.object_batch import ENOUGH_OBJECT_SEEDS, object_totals
 from tools.sim.object_controls import OBJECT_CONTROLS, ObjectControl
 from tools.sim.object_controls import hunt as hunt_objects
@@ -351,6 +354,42 @@ def versions(
 
 
 @sim.command()
+@_ONE_STORY
+@overrides("--unsafe", "--seeds")
+@click.option(
+    "--seeds", default=500, type=click.IntRange(min=1), show_default=True, help="How many seeds to run."
+)
+@click.option("--seed", type=int, help="Run only this seed; with --seeds, the first one.")
+@click.option("--story", is_flag=True, help="Print all that happened in one run.")
+@click.option(
+    "--unsafe",
+    type=click.Choice(list(MACHINE_CONTROLS)),
+    help="Leave this rule out, and try seeds from --seed on until the judge notices.",
+)
+@click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core.")
+@click.pass_context
+def founding(
+    ctx: click.Context, seeds: int, seed: int | None, story: bool, unsafe: str | None, jobs: int
+) -> None:
+    """Machines found a cluster while they crash and lose their volumes; there must never be two."""
+    stdout, stderr = _consoles()
+    first = seed or 0
+    if story:
+        _print_all(run_machine_seed(first, frozenset([unsafe] if unsafe else []), story=True), stdout)
+    if unsafe is not None:
+        sys.exit(0 if _machine_control(unsafe, stdout, first) else 1)
+    if seed is not None and ctx.get_parameter_source("seeds") is UNSAID:
+        seeds = 1
+    started = time.monotonic()
+    count = jobs or min(os.cpu_count() or 1, seeds)
+    batch = run_seeds(range(first, first + seeds), run_machine_seed, frozenset[str](), count)
+    totals = _run(batch, seeds, machine_totals(), stderr)
+    _report(totals, time.monotonic() - started, stdout)
+    enough = totals.seeds >= ENOUGH_MACHINE_SEEDS
+    _end(totals, "founding", lambda seed: run_machine_seed(seed, story=True), enough, stdout)
+
+
+@sim.command()
 def controls() -> None:
     """Remove each safeguard in turn; the simulator's checks must notice every one.
 
@@ -360,6 +399,7 @@ def controls() -> None:
     results = [_control(name, 0, 0, stdout) for name in CONTROLS]
     results += [_object_control(control, stdout) for control in OBJECT_CONTROLS.values()]
     results += [_version_control(control, stdout) for control in VERSION_CONTROLS.values()]
+    results += [_machine_control(name, stdout) for name in MACHINE_CONTROLS]
     results += [_disk_control(name, breaks, stdout) for name, breaks in DISK_CONTROLS.items()]
     sys.exit(0 if all(results) else 1)
 
@@ -380,6 +420,11 @@ def _version_control(control: VersionControl, stdout: Console, first: int = 0) -
     fails without it and passes with it."""
     again = partial(control.run, unsafe=False)
     return _print_control(control.name, control.breaks, hunt_versions(control, first), again, stdout)
+
+
+def _machine_control(name: str, stdout: Console, first: int = 0) -> bool:
+    """As `_version_control`, for a rule of the founding."""
+    return _print_control(name, MACHINE_CONTROLS[name], hunt_machines(name, first), run_machine_seed, stdout)
 
 
 def _disk_control(name: str, breaks: str, stdout: Console) -> bool:

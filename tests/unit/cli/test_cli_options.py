@@ -44,7 +44,7 @@ LINES = {
     "repair throttle": "scrub 1", "recover export": "new --data tree", "recover epoch": "--data tree --lost a",
     "bench": " | --endpoint https://one.invalid | list --start 1", "chaos": " | --figures", "sim gossip": " | --stall 2",
     "completion": "bash", "sim registers": " | --story", "sim objects": " | --story", "sim versions": " | --story",
-    "login": "ann", "logout": "--profile in", "audit": " | --since 30d",
+    "sim founding": " | --story", "login": "ann", "logout": "--profile in", "audit": " | --since 30d",
     "profile add": "new --endpoint http://new.invalid", "bucket setting": "box tagging",
 }  # fmt: skip
 """The modes of commands, separated by `|`; by default one, with "box" for each required argument. After `!`: one that is

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 from typing import Any
 
-from peer.replication.messages import FAILED, OK, Join
-from peer.runtime.join import JOIN_LEVEL, admit
-from ring.changes import aborted, completed, drained, joined, returned
+from peer.replication.messages import FAILED, OK, Join, decode
+from peer.runtime.join import JOIN_LEVEL, admit, request
+from ring.changes import Arrival, aborted, completed, drained, joined, returned
 from ring.epoch import Epoch
 from tests.support.replication_world import Peer, World, member, ring_of, simulate
 
@@ -178,3 +178,22 @@ def test_a_ring_change_waiting_for_a_dead_peer_continues_with_its_replacement() 
         assert new is not None and new.zone == "zone-9"
 
     simulate(scenario, 4, founded=False)
+
+
+def test_several_disks_join_and_replace_in_one_change() -> None:
+    """Goal: one living member among those to replace refuses the whole request. A repeated request changes nothing."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer) -> None:
+        await a.put(b"data")
+        before, answers = a.replica.epoch, list[Any]()
+        message = decode(request([Arrival(member(7)), Arrival(member(8), "p3"), Arrival(member(9))]))
+        assert isinstance(message, Join)
+        c.crash()
+        for there in (True, False, False):
+            around: Any = Surroundings(there=there)
+            await admit(a.replica, a.replica.epoch, around, around, message, answers.append)
+        assert answers[0][:2] == (FAILED, "StillAlive") and answers[1] == answers[2]
+        epoch = Epoch.decode(answers[1][1])
+        assert epoch.number == before.number + 1 and ids(epoch) == [member(n).id for n in (1, 2, 7, 8, 9)]
+
+    simulate(scenario)

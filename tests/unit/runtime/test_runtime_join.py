@@ -13,7 +13,7 @@ import pytest
 
 from peer.base import logs
 from peer.errors import Refused, StartupError, Unavailable
-from peer.replication.messages import OK
+from peer.replication.messages import FAILED, OK
 from peer.runtime import join
 from peer.runtime.join import JOIN_FOR_S, SEED_CALL_S, LeftOut, check_membership
 from peer.runtime.peer import Peer
@@ -187,5 +187,19 @@ def test_a_busy_seed_ends_neither_a_join_nor_a_restart(tmp_path: Path) -> None:
         assert isinstance(error, Unavailable) and "no more connections now" in str(error)
         assert alone.asked.count(PLACES[0][1]) > 1
         await join.check_seeds(config, RING.cluster_id, alone)
+
+    simulate(scenario, 0, founded=False)
+
+
+def test_a_peer_waits_for_its_turn_as_long_as_a_change_is_under_way(tmp_path: Path) -> None:
+    """Goal: a move of data may take days. Once the seed falls silent, the deadline holds again."""
+
+    async def scenario(world: World) -> None:
+        seed: Any = Others({PLACES[0][1]: (FAILED, "ChangeUnderWay", "wait")})
+        asyncio.get_running_loop().call_later(4 * JOIN_FOR_S, seed.answers.clear)
+        elapsed_s, error = await took(
+            join.join(PeerConfig(data=tmp_path, join=(PLACES[0],)), member(30), seed)
+        )
+        assert isinstance(error, Unavailable) and 4 * JOIN_FOR_S < elapsed_s <= 5 * JOIN_FOR_S + 1
 
     simulate(scenario, 0, founded=False)

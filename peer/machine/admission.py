@@ -1,0 +1,89 @@
+"""Gets a machine's new disks into an epoch: the first one, or one in which a seed admits them all. It has no clock, socket
+or disk of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from gossip.record import NAME_BYTES
+from peer.machine.founding import Entry, Founding
+from peer.replication.env import Env
+from peer.runtime import join
+from ring.changes import Arrival
+from ring.epoch import Epoch
+from ring.members import Member
+
+PAUSE_S = 0.5
+_ID_DIGITS = 4
+
+
+async def admitted(
+    env: Env, founding: Founding, peers: join.Caller, disks: Sequence[Arrival], *, alone: bool, own_zone: bool
+) -> Epoch:  # fmt: skip
+    """Wait, without a limit, for an epoch that has some of these disks. Raises StartupError if a seed refuses them.
+
+    `Arrival.instead` is the name or id of the member that a disk is to replace, if that is still in the ring. `alone`:
+    the machine has no member left. `own_zone`: no other machine is known to have its zone.
+    """
+    guess = alone
+    while True:
+        ring, seeds = await founding.cluster()
+        if ring is not None and any(ring.member(disk.member.id) for disk in disks):
+            return ring
+        asked = disks[:1] if ring is None else arrivals(disks, ring, guess=guess, own_zone=own_zone)
+        problems: dict[Entry, str] = {}
+        try:
+            for seed in seeds:
+                answer = await join.ask(peers, *seed, join.request(asked), join.JOIN_CALL_S)
+                if isinstance(answer, Epoch):
+                    return answer
+                problems[seed] = f"it does not admit this machine's disks yet ({answer})"
+                if answer.code == join.UNDER_WAY:
+                    break
+        except join.NotAdmitted as error:
+            if error.why == "StillAlive" and guess:
+                guess = False
+            elif error.why == "NoSuchNode" and ring is None:
+                disks = [Arrival(disks[0].member), *disks[1:]]
+            elif error.why != "NoSuchNode":  # else it was removed just now, as the next ring will show
+                raise
+        founding.wait_for(problems)
+        await env.sleep(PAUSE_S)
+
+
+def arrivals(disks: Sequence[Arrival], ring: Epoch, *, guess: bool, own_zone: bool) -> list[Arrival]:
+    """What to ask of `ring`. A disk whose name is taken gets another one.
+
+    With `guess`, a disk also replaces the member that had its address, or in `own_zone` its name, if it has nine tenths
+    of that one's size: a machine that has lost all its disks has no record of them.
+    """
+    free = list(ring.members)
+    found = []
+    for new, named, _ in sorted(disks, key=lambda disk: not disk.instead):
+        old = next((one for one in free if named in (one.id, one.name)), None) if named else None
+        if guess and not named:
+            old = next((one for one in free if _succeeds(new, one, own_zone)), None)
+        free = [one for one in free if one is not old]
+        found.append(Arrival(new, old.id if old else ""))
+    gone = {one.instead for one in found}
+    taken = {one.name for one in ring.everybody if one.id not in gone}
+    return [one._replace(member=_named_apart(one.member, taken)) for one in found]
+
+
+def named_apart(members: Sequence[Member]) -> list[Member]:
+    """The members, all with different names. Machines with one zone or host name give their disks the same ones."""
+    return [_named_apart(one, {other.name for other in members[:at]}) for at, one in enumerate(members)]
+
+
+def _named_apart(member: Member, taken: Collection[str]) -> Member:
+    if member.name not in taken:
+        return member
+    stem = member.name.encode()[: NAME_BYTES - 1 - _ID_DIGITS].decode(errors="ignore")
+    return replace(member, name=f"{stem}-{member.id[:_ID_DIGITS]}")
+
+
+def _succeeds(new: Member, old: Member, own_zone: bool) -> bool:
+    there = (new.host, new.peer_port) == (old.host, old.peer_port)
+    named = own_zone and (new.name, new.zone) == (old.name, old.zone)
+    return (there or named) and 10 * new.weight >= 9 * old.weight
