@@ -16,7 +16,7 @@ from peer.api.declare import route
 from peer.api.paging import PAGE_MOST, After, Limit, Next, next_of, start_of
 from peer.base.shapes import Time, about
 from peer.base.times import iso_time
-from peer.errors import Denied, Invalid, NotFound
+from peer.errors import Conflict, Denied, Invalid, NotFound
 
 LIFETIME_MOST_S: Final = 100 * 366 * 86_400
 Named: TypeAlias = Annotated[str, about("The access key, without its secret.")]
@@ -163,11 +163,13 @@ async def give_key(call: Call, access_key: Named, body: KeyToGive) -> GivenKey:
     elif body.unlock is not None:
         raise Invalid("the key: unlock belongs to grants; give them, too", code="InvalidArgument")
     given = Given(access_key, records.NO_USER, body.secret_key, body.label, body.lifetime_s, rights)
-    try:
-        owner = await accounts.users.find(body.user)
-    except NotFound:
-        await accounts.keys.give(given, plan=True)  # first say what creating the user would not mend
-        raise
+    if await accounts.users.of_login(body.user) is None:
+        try:
+            await accounts.keys.give(given, plan=True)  # first say what creating the user would not mend
+        except Conflict:
+            if await accounts.users.of_login(body.user) is None:  # else both were created just now
+                raise
+    owner = await accounts.users.find(body.user)
     latest_us = (await accounts.keys.get(sender)).until_us if sender else 0
     key, is_new, changed = await accounts.keys.give(
         given._replace(user=owner.id), replace=body.replace, plan=body.plan, latest_us=latest_us

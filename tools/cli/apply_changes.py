@@ -75,9 +75,12 @@ class Comparison:
 
         with about(f"{self._wishes.source}: {wish.place}"):
             for pause_s in PAUSES_S:
-                with suppress(Conflict, Unavailable):
+                try:
                     return attempt()
-                time.sleep(pause_s)
+                except (Conflict, Unavailable):
+                    time.sleep(pause_s)
+                except Denied:  # perhaps by the policy or block that another machine has just set
+                    break
             attempt()
 
     def _changes(self, wish: Wish) -> list[Change]:

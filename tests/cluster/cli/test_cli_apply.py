@@ -267,6 +267,21 @@ def test_several_machines_apply_one_file_at_once(desk: Desk, cluster: ClusterWor
     assert len(desk.root.users(search=desk.mark)) == len(desk.root.access_keys(user=desk("ann"))) == 1
 
 
+def test_a_machine_that_is_overtaken_is_not_stopped_by_the_other_s_block(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text = "[buckets.one-@]\nshards = 1\npublic = true\npublic-access-block.block_public_policy = true"
+    put = desk.root.set_bucket_setting
+
+    def overtaken(*arguments: Any, **named: Any) -> None:
+        assert desk.apply(text).code == 0
+        put(*arguments, **named)
+
+    monkeypatch.setattr(desk.root, "set_bucket_setting", overtaken)
+    desk.start(text)
+    assert desk.agrees(text)
+
+
 def test_a_start_undoes_nothing_by_a_crash_a_new_secret_or_an_old_file(
     desk: Desk, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
