@@ -21,7 +21,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from peer.base.system import exists
-from peer.errors import StartupError
+from peer.errors import Invalid
 from peer.machine import roster
 from peer.machine.looking import Seen, look
 from peer.machine.mounts import place_of
@@ -81,12 +81,12 @@ def plan(
     """Decide from the looks and the machine's note; no disk is read. None in `seen`: the look did not end.
 
     `failed` has what was seen before a peer met an I/O error. The looks at `running` paths may be older than the
-    `earlier` plan. Unless peers are running, raises StartupError for bad input at a path that has not served before,
-    and if every disk needs the operator.
+    `earlier` plan. Unless peers are running, raises for bad input at a path that has not served before, and if every
+    disk needs the operator: StartupError if the cause may pass by itself, otherwise Invalid.
     """
     for path, count in Counter(machine.paths).items():
         if count > 1:
-            raise StartupError(f"{path} is given twice; give each directory once")
+            raise Invalid(f"{path} is given twice; give each directory once", code="InvalidArgument")
     looks = {path: seen.get(path) or Seen(damage=f"{path} does not answer") for path in machine.paths}
     note = roster.read_note(machine.state)
     roll = RollCall(looks, running, [one for one in (earlier and earlier.roster, note) if one])

@@ -87,9 +87,10 @@ def look(path: Path, machine: MachineConfig) -> Seen:
     seen = Seen()
     try:
         seen = Seen(place=place_of(path), exists=exists(path))
-        if seen.exists and not is_dir(path):
+        there = next(one for one in (path, *path.parents) if exists(one))
+        if not is_dir(there):
             return replace(
-                seen, refusal=f"{path} is a file; give a directory, such as the mount point of a disk"
+                seen, refusal=f"{there} is a file; give a directory, such as the mount point of a disk"
             )
         if seen.exists:
             os.listdir(path)  # so that a lack of rights is not taken for damage

@@ -132,7 +132,10 @@ class Naming:
 
     def _order(self, path: Path) -> tuple[int, list[int], Path]:
         earlier = self._earlier(path)
-        return earlier[1] if earlier else 1 << 16, _numbers_in(path) or [1000], path
+        return earlier[1] if earlier else 1 << 16, self._number(path) or [1000], path
+
+    def _number(self, path: Path) -> list[int]:
+        return numbers_in(path.name, self._served[path].at.mount.name)
 
     def _choose_names(self) -> dict[Path, str]:
         label = self._machine.given.get("name", "")
@@ -140,7 +143,7 @@ class Naming:
         for path in sorted(self._served.keys() - names.keys(), key=self._order):
             taken = {*(one.name for one in self._roll.living), *names.values()}
             whole = label and len(self._roll.seen) == 1 and label not in taken
-            names[path] = label if whole else new_name(label or self.zone, path, taken)
+            names[path] = label if whole else new_name(label or self.zone, self._number(path), taken)
         return names
 
     def warnings(self) -> Iterator[str]:
@@ -162,17 +165,15 @@ class Naming:
                 )
 
 
-def new_name(machine: str, path: Path, taken: Collection[str]) -> str:
-    """MACHINE-diskN, with the number at the end of the path if that is free, and otherwise the lowest free one."""
-    names = (
-        f"{_short(machine)}-disk{number}" for number in itertools.chain(_numbers_in(path), itertools.count(1))
-    )
+def new_name(machine: str, wanted: list[int], taken: Collection[str]) -> str:
+    """MACHINE-diskN, with a `wanted` number if that is free, and otherwise the lowest free one."""
+    names = (f"{_short(machine)}-disk{number}" for number in itertools.chain(wanted, itertools.count(1)))
     return next(name for name in names if name not in taken)
 
 
-def _numbers_in(path: Path) -> list[int]:
-    """The number with which the directory's name ends, or else that of its parent; empty if there is none."""
-    found = (re.search(r"(?<![0-9])[0-9]{1,3}$", part) for part in (path.name, path.parent.name))
+def numbers_in(*names: str) -> list[int]:
+    """The first number with which one of the names ends; empty if there is none."""
+    found = (re.search(r"(?<![0-9])[0-9]{1,3}$", part) for part in names)
     return [int(one[0]) for one in found if one][:1]
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from peer.errors import StartupError
+from peer.errors import Invalid, StartupError
 from peer.machine.looking import Seen
 from peer.machine.mounts import Place
 from peer.machine.rollcall import LEAST_SIZE, RollCall
@@ -37,10 +37,13 @@ class Triage:
         self.idle: dict[Path, Idle] = {}
         self.replaces: dict[Path, Entry] = {}
         self.may_found = False
+        self._refused: set[Path] = set()
+        self._doubted: list[Path] = []
         self._bad: list[Path] = []
+        """The paths that keep the machine from starting."""
 
     def decide(self, failed: Mapping[Path, Seen]) -> None:
-        """Raises StartupError as `disks.plan` says."""
+        """Raises as `disks.plan` says."""
         roll = self._roll
         self._refuse_overlaps()
         self._refuse_strangers()
@@ -60,18 +63,21 @@ class Triage:
         if not self.served and all(idle.state == "waiting" for idle in self.idle.values()):
             self._bad += self.idle
         if self._bad and not roll.running:
-            idle = self.idle[self._bad[0]]
-            raise StartupError(f"{about(self._bad[0], idle.problem)}; {idle.remedy}")
+            path = self._bad[0]
+            message = f"{about(path, self.idle[path].problem)}; {self.idle[path].remedy}"
+            lasts = path in self._refused and not roll.seen[path].in_use
+            raise Invalid(message, code="InvalidArgument") if lasts else StartupError(message)
 
     def _set_aside(self, path: Path, state: IdleState, problem: str, remedy: str = "") -> None:
         if not remedy:  # a message of the form "PATH is ...; remedy"
             problem, _, remedy = problem.rpartition("; ") if "; " in problem else (problem, "", _CHECK)
             problem = f"it{problem.removeprefix(str(path))}" if problem.startswith(f"{path} ") else problem
         self.idle[path] = Idle(state, problem, remedy)
-        del self.served[path]
+        self.served.pop(path, None)
 
     def _refuse(self, path: Path, problem: str, remedy: str = "", *, always: bool = False) -> None:
         """At a path that has served before, the cause is rather a disk than the command line (DISK-5)."""
+        self._refused.add(path)
         if always or not self._roll.was_used(path):
             self._bad.append(path)
         self._set_aside(path, "waiting", problem, remedy)
@@ -168,6 +174,7 @@ class Triage:
             remedy = (
                 f"mount the disk of {dead.name}; if that is lost, replace it by this directory: {command}"
             )
+            self._doubted.append(path)
             self._set_aside(path, "waiting", f"it is empty where {dead.name} was, but {doubt}", remedy)
         elif dead is not None:
             self.replaces[path] = dead
@@ -218,7 +225,7 @@ class Triage:
 
     def _hold_back(self) -> None:
         """New disks have nobody to join, and may not found."""
-        for path in list(self.served):
+        for path in (*self.served, *self._doubted):
             if self._note is not None:
                 problem = f"it is empty, but {self._note} says that this machine has served a cluster"
                 remedy = "mount its disks, or name another machine with --join; to found a new cluster, remove that file"

@@ -1,0 +1,113 @@
+"""A machine whose disks exist only in memory, for `disks.plan`. It does what the supervisor, `prepare` and `enter` would."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from peer.machine import disks
+from peer.machine.disks import Disk, Plan, Seen
+from peer.machine.mounts import Place, Stamp
+from peer.machine.roster import NOTE_FILE
+from peer.machine.settings import MachineConfig
+from peer.machine.whereabouts import Whereabouts
+from peer.runtime.cluster_file import Known
+
+TB = 10**12
+_numbers = itertools.count(1)
+
+
+def at(number: int) -> Path:
+    return Path(f"/mnt/disk{number}")
+
+
+@dataclass
+class Medium:
+    """A file system. `seen` is what a look finds on it, but for the place."""
+
+    size: int = 4 * TB
+    seen: Seen = field(default_factory=lambda: Seen(alone=True))
+    device: str = field(default_factory=lambda: f"8:{next(_numbers)}")
+    mount_id: int = 1
+    hangs: bool = False
+
+    def set(self, **found: Any) -> Medium:
+        self.seen = replace(self.seen, **found)
+        return self
+
+
+def made_by_peer(cluster: str = "ours", zone: str = "old-host", **options: Any) -> Medium:
+    """A disk with the directory of an `atoll peer`."""
+    member = f"{next(_numbers):06x}{0:010x}"
+    return Medium().set(member=member, options=options, known=Known(cluster, (), zone))
+
+
+class Box:
+    """`mounted` has the disks; any other path is an empty directory on the system's disk."""
+
+    def __init__(self, count: int, name: str = "nas-1", cluster: str = "ours", **machine: Any) -> None:
+        self.paths = [at(number + 1) for number in range(count)]
+        self.mounted = {path: Medium() for path in self.paths}
+        self.machine, self.cluster = machine, cluster
+        self.where = Whereabouts("", "", name, bool(machine.get("join")))
+        self.failed: dict[Path, Seen] = {}
+        self.writes = 0
+
+    def look(self, path: Path) -> Seen | None:
+        point = next((one for one in (path, *path.parents) if one in self.mounted), Path("/"))
+        medium = self.mounted.get(point) or Medium(TB // 10, Seen(), "259:1")
+        device, stamp = medium.device, Stamp("boot", medium.device, 1, medium.mount_id)
+        place = Place(path, point, device, "/" / path.relative_to(point), device, device, medium.size, stamp)
+        return None if medium.hangs else replace(medium.seen, place=place)
+
+    def plan(self, running: Collection[Path] = (), earlier: Plan | None = None, **given: Any) -> Plan:
+        machine = MachineConfig(paths=tuple(self.paths), given=given, **self.machine)
+        seen = {path: self.look(path) for path in self.paths}
+        return disks.plan(machine, self.where, seen, self.failed, running, earlier)
+
+    def start(self, **given: Any) -> Plan:
+        """Carry out plans until no disk is new. Return the first."""
+        first = plan = self.plan(**given)
+        while True:
+            for disk in plan.disks:
+                if disk.peer is not None:
+                    self._run(disk, plan)
+            if all(disk.state != "new" for disk in plan.disks):
+                return first
+            plan = self.plan([disk.path for disk in plan.disks if disk.state == "member"], plan, **given)
+
+    def _run(self, disk: Disk, plan: Plan) -> None:
+        assert disk.peer is not None
+        medium = self.mounted[disk.path]
+        self.writes += medium.seen.record != disk.record
+        options = {name: value for name, value in disk.peer.to_json().items() if value is not None}
+        medium.set(record=disk.record, options=options, approved=False, marked=False)
+        self.failed.pop(disk.path, None)
+        if disk.state == "new":
+            medium.set(member=f"{next(_numbers):016x}", known=Known(self.cluster, (), disk.peer.zone))
+        elif plan.machine.state is not None:
+            (plan.machine.state / NOTE_FILE).write_bytes(msgspec.json.encode(plan.roster))
+
+    def swap(self, one: Path, other: Path) -> None:
+        taken = {to: self.mounted.pop(path, None) for path, to in {one: other, other: one}.items()}
+        self.mounted |= {path: medium for path, medium in taken.items() if medium is not None}
+
+
+def started(count: int, **machine: Any) -> Box:
+    box = Box(count, **machine)
+    box.start()
+    return box
+
+
+def states(plan: Plan) -> list[str]:
+    return [disk.state for disk in plan.disks]
+
+
+def peers(plan: Plan) -> list[tuple[str, int]]:
+    """The name and the peer port of each disk that has a peer."""
+    return [(disk.peer.name, disk.peer.peer_port) for disk in plan.disks if disk.peer]
