@@ -115,8 +115,14 @@ def test_an_unreadable_disk_is_named_and_its_sibling_starts(
 
 
 @pytest.mark.parametrize(
-    ("file", "state"), [("peer.json", "failed"), ("cluster.key", "failed"), ("machine.json", "member"), ("cluster.json", "member")]
-)  # fmt: skip
+    ("file", "state"),
+    [
+        ("peer.json", "failed"),
+        ("cluster.key", "failed"),
+        ("machine.json", "member"),
+        ("cluster.json", "member"),
+    ],
+)
 @pytest.mark.parametrize("content", [b"", b"[]", b"\xff\0"])
 def test_a_damaged_file_concerns_only_its_disk(tmp_path: Path, file: str, state: str, content: bytes) -> None:
     before = served(tmp_path / "a", tmp_path / "b")

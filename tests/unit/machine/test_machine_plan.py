@@ -182,7 +182,8 @@ def test_a_doubtful_empty_directory_replaces_only_after_the_command(doubt: str) 
     )
     seen = {path: box.look(path) for path in box.paths}
     if "shares" in doubt:
-        assert (ours := seen[at(2)]) and (theirs := seen[at(1)])
+        ours, theirs = seen[at(2)], seen[at(1)]
+        assert ours and theirs
         seen[at(2)] = replace(ours, place=ours.at._replace(pool=theirs.at.pool))
     waiting = disks.plan(box.plan().machine, box.where, seen, {}).disks[1]
     assert waiting.state == "waiting" and doubt in waiting.problem
