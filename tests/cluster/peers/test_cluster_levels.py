@@ -7,10 +7,12 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from peer.replication.agreement.levels import READS
+import pytest
+
+from peer.replication.agreement.levels import READS, needs
 from tests.support.cluster_steps import is_refused
 from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import earlier_code, replace_code, runs
+from tests.support.earlier import BEFORE_SERVE, RELEASED, earlier_code, replace_code, runs
 from tests.support.waiting import wait_until
 
 
@@ -20,11 +22,18 @@ def database_format(world: ClusterWorld, peer: int) -> int:
         return int(connection.execute("pragma user_version").fetchone()[0])
 
 
-def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: Path) -> None:
-    """Goal: in a ring of format level 1, peers of the earlier and the current version can join each other. The upgrade is
+@pytest.mark.parametrize(
+    ("commit", "level"),
+    [(RELEASED, 1), pytest.param(BEFORE_SERVE, 3, marks=pytest.mark.full)],
+    ids=["0.2.0", "0.8.0"],
+)
+def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(
+    tmp_path: Path, commit: str, level: int
+) -> None:
+    """Goal: in a ring of a lower level, peers of the earlier and the current version can join each other. The upgrade is
     refused while a member runs the earlier version. After it no peer of the earlier version can start, neither as a new
     member nor on its former directory."""
-    earlier = earlier_code(tmp_path / "earlier")
+    earlier = earlier_code(tmp_path / "earlier", commit)
     world = ClusterWorld(tmp_path / "peers", 4, options=["--partition-power", "8"])
     with closing(world):
         for peer, code in ((0, earlier), (1, None)):  # the current version joins the earlier one
@@ -38,10 +47,10 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: P
         world.wait_ready(2)
         wait_until(lambda: world.json_of("/v1/cluster")["verdict"] == "healthy", "healthy", 60.0)
         shown = world.json_of("/v1/cluster")
-        assert (shown["format_level"], shown["upgrade_to"]) == (1, None)
+        assert (shown["format_level"], shown["upgrade_to"]) == (level, None)
         refused = world.atoll("ring", "upgrade", "--yes")
         assert refused.returncode == 6 and "peer-3 (version " in refused.stderr
-        assert "peer-1" not in refused.stderr and world.json_of("/v1/cluster")["format_level"] == 1
+        assert "peer-1" not in refused.stderr and world.json_of("/v1/cluster")["format_level"] == level
 
         replace_code(world, 2, None)
         wait_until(lambda: world.json_of("/v1/cluster")["upgrade_to"] == READS, "an upgrade is possible")
@@ -49,7 +58,7 @@ def test_an_earlier_version_can_join_only_until_the_ring_is_upgraded(tmp_path: P
         assert "`atoll ring upgrade`" in world.atoll("ring", "show").stdout
         planned = json.loads(world.atoll("ring", "upgrade", "--plan", "-o", "json").stdout)
         assert (planned["applied"], planned["copies"]) == (False, 0)
-        assert [database_format(world, peer) for peer in range(3)] == [3, 3, 3]
+        assert [database_format(world, peer) for peer in range(3)] == [needs(level).database] * 3
         assert world.atoll("ring", "upgrade", "--yes").returncode == 0
         for peer in range(3):
             wait_until(lambda peer=peer: database_format(world, peer) == 6, "its database is upgraded")  # type: ignore[misc]
