@@ -23,6 +23,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
+from math import inf
 from typing import Any, Final
 
 import msgpack
@@ -193,6 +194,18 @@ class Lifecycle:
             )
             for rule in self.rules
         )
+
+    def next_change_us(self, key: bytes, head: Head, now_us: int) -> float:
+        """The next time after `now_us` at which the age of this version may let it expire, or the version that it has
+        replaced; infinite if there is none. `expiry` judges the dates of rules."""
+        times = (
+            self._after(head.modified_us, days)
+            for rule in self.rules
+            if rule.covers(key)
+            for days in (rule.days, rule.old_days)
+            if days is not None
+        )
+        return min((at_us for at_us in times if at_us > now_us), default=inf)
 
     def abortion(self, key: bytes, begun_us: int) -> tuple[int, str] | None:
         """Return when an unfinished upload that was begun at `begun_us` expires, and the id of the rule that expires it

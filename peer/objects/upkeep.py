@@ -11,6 +11,8 @@ UPKEEP-2  Old versions are judged by a listing of all versions of their key. Thi
     that were removed, which would count as newer ones.
 UPKEEP-3  Rows of deleted buckets are deleted. A bucket counts as deleted if its id is missing in a listing of all
     buckets that began after the rows were found. Rows are kept while any part of that listing fails.
+UPKEEP-4  A bucket's rows are not read again while all that the last visit depended on is the same (`Visited`), and
+    nothing in them can have expired since. The same holds for the gates of a partition behind which no row was left.
 
 If two peers both consider themselves the first living owner, they do the same work twice, which changes nothing.
 """
@@ -21,11 +23,13 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import starmap
-from typing import Final, NamedTuple, assert_never
+from math import inf
+from typing import Any, Final, NamedTuple, assert_never
 
 import msgpack
+from blake3 import blake3
 
-from peer.errors import Corrupt
+from peer.errors import AtollError, Corrupt
 from peer.objects.bucketkeys import keys_space, made_us
 from peer.objects.buckets import is_changing
 from peer.objects.completion import is_stale
@@ -68,6 +72,7 @@ from peer.replication.keys import (
     PREFIX_BYTES,
     UPLOAD,
     Space,
+    partition_in,
     prefix_end,
     shard_prefix,
 )
@@ -109,6 +114,14 @@ class ExaminedBucket(NamedTuple):
     rules: Lifecycle
 
 
+class Visited(NamedTuple):
+    """A visit of a bucket that has left nothing to do before `due_us`."""
+
+    mark: bytes
+    """A hash of the bucket's settings, the shards for which this peer was responsible, and their partitions' digests."""
+    due_us: float
+
+
 class Upkeep(PassWorker):
     """Does one peer's part of the work. `pass_every_s`: from the end of one pass to the beginning of the next; `day_s`: the
     length of a day in lifecycle rules."""
@@ -134,7 +147,14 @@ class Upkeep(PassWorker):
         self._list_after: str | None = self._at.done
         """The name after which the next page of buckets begins; None once all are listed."""
         self._visit: ExaminedBucket | None = None
-        self._kept_s = self.env.now()
+        self._kept_s, self._kept_rows = self.env.now(), 0
+        self._digests = replica.register_dataset.digests
+        self._visited: dict[bytes, Visited] = {}  # by the bucket's id (UPKEEP-4)
+        self._listed: set[bytes] = set()  # the ids of the buckets that this pass has met
+        self._mark: bytes | None = None  # of the present visit, unless it has begun in the middle
+        self._mine: set[bytes] = set()  # the shards that the mark covers
+        self._due_us = inf  # when the rows that it has read so far have to be read again
+        self._no_strays: dict[int, bytes] = {}  # partition -> its mark when no row was behind a closed gate
         self._plain = 0
         """How many plain versions this pass has found in encrypted buckets, and not encrypted yet."""
         self._partition = 0 if self._at == PassPosition() else 1 << 16
@@ -145,6 +165,21 @@ class Upkeep(PassWorker):
         self.detail = dict.fromkeys(
             ("passes", "rows", "expired", "tidied", "strays", "encrypted", "plain"), 0
         )
+
+    def summary(self) -> tuple[Any, Any]:
+        """What need not be read again (UPKEEP-4)."""
+        return self._visited, self._no_strays
+
+    def resume(self, summary: tuple[Any, Any]) -> None:
+        """Go on from the `summary` of the last process."""
+        visited, self._no_strays = summary
+        self._visited = {id: Visited(*one) for id, one in visited.items()}
+
+    def start(self) -> None:
+        """Begin a pass that reads everything."""
+        self._visited.clear()
+        self._no_strays.clear()
+        super().start()
 
     async def step(self) -> bool:
         """If a pass is due, do its next step, and return whether to go on at once. A pass searches for rows of deleted
@@ -160,13 +195,17 @@ class Upkeep(PassWorker):
         if visit is None:
             await self._end()
             return False
+        mark, self._mark = self._mark, None  # it stays so if this step raises
         jobs, row = self._examine(visit)
         await self._replica.throttle.each(jobs, self._do, AT_ONCE)
+        self._mark = mark
         if row:
             self._at = self._at._replace(row=row)
         else:
             self._at, self._visit = PassPosition(visit.bucket.name), None
-        if self.env.now() >= self._kept_s + KEEP_EVERY_S:
+            if mark is not None:
+                self._visited[visit.bucket.id] = Visited(mark, self._due_us)
+        if self.env.now() >= self._kept_s + KEEP_EVERY_S and self.detail["rows"] != self._kept_rows:
             await self._keep()
         return True
 
@@ -178,12 +217,14 @@ class Upkeep(PassWorker):
         self.detail["plain"], self._plain = self._plain, 0
         self._partition, self._list_after = 0, ""
         self._strays.clear()
+        self._visited = {id: one for id, one in self._visited.items() if id in self._listed}
+        self._listed.clear()
         self._at = PassPosition()
         await self._keep()
 
     async def _keep(self) -> None:
         """Store the position of the pass durably. A failed commit raises no error."""
-        self._kept_s = self.env.now()
+        self._kept_s, self._kept_rows = self.env.now(), self.detail["rows"]
         await self.keep_position(self._rows, _WALK, self._at)
 
     # --- the buckets
@@ -198,6 +239,7 @@ class Upkeep(PassWorker):
                 found, self._list_after = await self._objects.buckets.page(self._list_after, BUCKETS_A_PAGE)
                 self._buckets.extend(found)
                 ids = {bucket.id for bucket in found}
+                self._listed |= ids
                 for row in [row for row in self._strays if _bucket_of(row) in ids]:
                     del self._strays[row]
                 continue
@@ -208,16 +250,40 @@ class Upkeep(PassWorker):
         return self._visit
 
     async def _open(self, bucket: Bucket) -> None:
-        """Read a bucket's lifecycle rules and set `_visit`. If the bucket is being deleted or its settings are
-        changing, leave `_visit` unset. This peer then tries to finish that change, if it is responsible for the
-        bucket's record. Raises Corrupt if the rules cannot be decoded; the pass then skips the whole bucket."""
+        """Read a bucket's lifecycle rules and set `_visit`, unless it needs none (UPKEEP-4). If the bucket is being
+        deleted or its settings are changing, leave `_visit` unset. This peer then tries to finish that change, if it is
+        responsible for the bucket's record. Raises Corrupt if the rules cannot be decoded; the pass then skips the whole
+        bucket."""
         if bucket.state == DELETING or is_changing(bucket):
             if self._own.is_mine(bucket_names(self._power).row_key(bucket.name.encode())):
                 await self._objects.buckets.find(bucket.name, fresh=True)
             return
         content = await self._objects.settings.of(bucket, SETTING)
         rules = Lifecycle(()) if content is None else Lifecycle.decode(content, self._day_s)
-        self._visit = ExaminedBucket(bucket, rules)
+        mark, last = self._mark_of(bucket, content), self._visited.get(bucket.id)
+        if last is None or last.mark != mark or last.due_us <= self.env.wall_us():
+            self._visited.pop(bucket.id, None)
+            self._visit, self._due_us = ExaminedBucket(bucket, rules), inf
+            self._mark = None if _bucket_of(self._at.row) == bucket.id else mark
+
+    def _mark_of(self, bucket: Bucket, rules: bytes | None) -> bytes | None:
+        """`Visited.mark` as it is now; None while a digest is missing."""
+        mine = [row for row in self._shards(bucket) if self._own.is_mine(row)]
+        self._mine = {row[-2:] for row in mine}
+        rows = self._digests.mark(map(partition_in, mine))
+        settings = [self._replica.tag, bucket.versioning, bucket.key_number, rules, self._day_s]
+        return None if rows is None else blake3(rows + msgpack.packb(settings)).digest(8)
+
+    def _shards(self, bucket: Bucket) -> Iterator[bytes]:
+        return (self._shard(bucket, GATE, shard) for shard in range(bucket.shards))
+
+    def _again(self, at_us: float = 0.0) -> None:
+        """Have the present bucket visited again from this time on, even if nothing changes."""
+        self._due_us = min(self._due_us, at_us)
+
+    def _failed(self, error: AtollError) -> None:
+        self._again()
+        super()._failed(error)
 
     # --- rows of a bucket
 
@@ -236,6 +302,8 @@ class Upkeep(PassWorker):
                 passed = self._judge(visit, page, jobs)
                 if len(page) == ROWS_A_PAGE:
                     return jobs, max(page[-1][0] + b"\0", passed)
+            elif row[PREFIX_BYTES - 2 : PREFIX_BYTES] in self._mine:
+                self._again()  # it was this peer's when the mark was taken
             shard = int.from_bytes(row[PREFIX_BYTES - 2 : PREFIX_BYTES], "big")
             after = [table for table in tables if table > row[0]]
             if not after and shard + 1 == bucket.shards:
@@ -256,7 +324,9 @@ class Upkeep(PassWorker):
         for row, stored in page:
             if row >= passed and (payload := intact_payload(row, stored)) is not None:
                 try:
-                    passed, job = self._job_for(visit, read_row(row, payload), now_us)
+                    found = read_row(row, payload)
+                    passed, job = self._job_for(visit, found, now_us)
+                    self._again(self._due_of(visit.rules, found, job is not None, now_us))
                 except Corrupt as error:  # most likely written by a newer version
                     self._failed(error)
                     continue
@@ -286,6 +356,24 @@ class Upkeep(PassWorker):
             case _:
                 assert_never(found)
         return row, partial(self._encrypt, bucket, key, head) if is_plain(bucket, head) else None
+
+    @staticmethod
+    def _due_of(rules: Lifecycle, found: KeyRow, has_job: bool, now_us: int) -> float:
+        """From when a row has to be judged again, even if it stays as it is. The job of an old version says that itself."""
+        match found:
+            case HistoryRow(head=head):
+                return rules.next_change_us(found.key, head, now_us)
+            case _ if has_job:
+                return 0.0
+            case HeadRow(head=head):
+                expiry = rules.expiry(found.key, head)
+                return min(expiry[0] if expiry else inf, rules.next_change_us(found.key, head, now_us))
+            case UploadRow() if found.record().state == COMPLETING:
+                return 0.0
+            case UploadRow():
+                abortion = rules.abortion(found.key, counter_of(found.upload))
+                return abortion[0] if abortion else inf
+        return inf
 
     def _is_left(self, found: UploadRow | PartRow) -> bool:
         """Whether this peer's rows show a completion that was given up, or a part without its upload."""
@@ -327,6 +415,7 @@ class Upkeep(PassWorker):
     async def _encrypt(self, bucket: Bucket, key: bytes, head: Head) -> None:
         """Encrypt a version that the bucket held before it was encrypted. If that raises, the version stays counted in
         `_plain`."""
+        self._again()
         self._plain += 1
         self.detail["plain"] = max(self.detail["plain"], self._plain)
         if await self._objects.rewriting.encrypt(bucket, key, head.version):
@@ -357,15 +446,20 @@ class Upkeep(PassWorker):
         delete marker that was the key's only version. The first error, such as a Conflict, is raised and leaves the
         rest to the next pass."""
         bucket, rules = visit
-        judge, after, more = VersionsOfKey(rules, key, self.env.wall_us()), "", True
+        now_us = self.env.wall_us()
+        judge, after, more = VersionsOfKey(rules, key, now_us), "", True
         while more:
             lister = VersionLister(
                 self._replica, bucket, self._objects.current, prefix=key, delimiter=b"", limit=VERSIONS_A_PAGE
             )
             page = await lister.of_key(key, after)
             for version in page.entries:
-                if judge.expired(version.head) and not Lock.of(version.head.more).refusal(self.env.wall_us()):
+                lock = Lock.of(version.head.more)
+                self._again(rules.next_change_us(key, version.head, now_us))
+                if judge.expired(version.head) and not lock.refusal(self.env.wall_us()):
                     await self._remove(bucket, key, Conditions(judged=version.head, old=True))
+                elif lock.until_us > now_us:
+                    self._again(lock.until_us)
             after, more = ("", False) if page.next is None else (page.next[1], True)
         if (marker := judge.useless()) is not None:
             await self._remove(bucket, key, Conditions(judged=marker))
@@ -374,6 +468,7 @@ class Upkeep(PassWorker):
         """Delete the version that `expired` has judged. Raises Conflict or NotFound if it has changed or was removed
         since."""
         assert expired.judged is not None
+        self._again()
         await self._objects.delete(bucket.name, key, expired, version=expired.judged.version)
         self._did("expired")
 
@@ -397,7 +492,11 @@ class Upkeep(PassWorker):
         for partition in partitions:
             place = bytes((GATE,)) + partition.to_bytes(2, "big")
             if partition < 1 << self._replica.epoch.partition_power and self._own.is_mine(place):
-                self._note(self._behind_closed_gates(place), STRAYS_MOST)
+                mark, before = self._digests.mark([partition]), len(self._strays)
+                if mark is None or self._no_strays.get(partition) != mark:
+                    self._note(self._behind_closed_gates(place), STRAYS_MOST)
+                    if mark is not None and len(self._strays) == before < STRAYS_MOST:
+                        self._no_strays[partition] = mark
 
     def _note(self, rows: Iterator[tuple[bytes, int]], most: int) -> None:
         """Add pairs (row key, `gate` for its deletion) to `_strays`, until that has `most` entries in all."""

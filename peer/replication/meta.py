@@ -38,6 +38,7 @@ _WHAT = {
     b"joint/": "how far a change of the ring has come",
     b"floors/": "which tombstones were purged",
     b"adopting": "whether its segments are being read for chunks",
+    b"segments/newest": "the highest id of a segment",
     b"scrub": "how far everything was checked",
     b"garbage/walk": "how far garbage was looked for",
     b"upkeep/walk": "how far its buckets were looked after",

@@ -10,6 +10,8 @@ WORK-2  If a step fails, `last_error` says why, and the step is retried after pa
 WORK-3  A paused worker takes no steps. The pause survives a restart, as does a limit set with `Workers.limit`.
 WORK-4  Clients have priority (`throttle`). Together the workers move at most `bytes_per_s`. While clients keep the peer
     busy, each worker works half of the time and does half as many things at once.
+WORK-5  While nothing changes and nothing is due, no worker but scrub writes, or reads rows of objects or chunks. So the
+    disk can spin down.
 """
 
 from __future__ import annotations
@@ -107,6 +109,7 @@ class Worker(ABC):
         self.detail: dict[str, int] = {}
         self._wake: asyncio.Future[Any] | None = None
         self._woken = False
+        self._position = b""  # as last stored
         self._rate = 0.0
         self._rated_s = self._did_s = env.now()
         self._busy_since_s = env.now()  # when `_rate` began to build up
@@ -186,11 +189,13 @@ class Worker(ABC):
         self._rated_s = now
 
     async def keep_position(self, rows: RowStore, key: bytes, position: Any) -> None:
-        """Store the position of a pass durably, under `key` in the table `meta`. If the commit fails, no error is
-        raised: a restarted peer repeats a part of the pass."""
-        write = meta.write(key, bytes(msgpack.packb(position)))
+        """Store the position of a pass durably, under `key` in the table `meta`, unless it is stored already. If the
+        commit fails, no error is raised: a restarted peer repeats a part of the pass."""
+        value = bytes(msgpack.packb(position))
         with suppress(AtollError):
-            await durable(self.env, partial(rows.commit, [write]))
+            if value != self._position:
+                await durable(self.env, partial(rows.commit, [meta.write(key, value)]))
+                self._position = value
 
     async def rest(self, for_s: float) -> None:
         """Wait until `wake` is called, at most `for_s` seconds. Returns at once if `wake` was called since the last

@@ -13,6 +13,8 @@ selftest        tests the installed packages
 examine         checks a machine and a data directory without a start: `atoll doctor`
 duplicate       refuses to start a copy of a running peer's directory
 segment_check   compares the rows of chunks with the files
+census          does that for a large disk while the peer serves
+summary         keeps what was computed from the rows from a stop to the next start
 chunk_trial     stores and reads a small and a large chunk
 identity_files  the files with the cluster key, the options and the root key
 cluster_file    the file with the last known addresses of the other peers

@@ -48,6 +48,7 @@ from peer.rpc.peers import Peers
 from peer.rpc.stats import Stats
 from peer.runtime import join, preflight, rejoin
 from peer.runtime.bulkservice import BulkService
+from peer.runtime.census import Census
 from peer.runtime.changes import Changes
 from peer.runtime.cluster_file import address_book
 from peer.runtime.dispatch import answer
@@ -178,7 +179,10 @@ class Assembly:
         self.chunks = Chunks(
             self.env, self.replica, self.store, self.bulk, self.client_pool, self.replica_pool
         )
-        storage = Storage(self.rows, self.disk, self.client_pool)
+        self.census = Census(self.env, self.rows, self.files, self.store, self.replica.identity.boot)
+        storage = Storage(
+            self.rows, self.disk, self.client_pool, lambda: self.files.stats["live_bytes"], lambda: not self.files.counting
+        )  # fmt: skip
         options = HealingOptions(
             garbage_after_s=config.garbage_after_s,
             scrub_every_s=config.scrub_every_s,

@@ -22,7 +22,7 @@ from peer.replication.agreement.epochs import store
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.env import durable
 from peer.replication.healing.departure import Removed
-from peer.runtime import advertise, join, rejoin, tls_options
+from peer.runtime import advertise, join, rejoin, summary, tls_options
 from peer.runtime.assembly import Assembly
 from peer.runtime.chunk_trial import try_chunks
 from peer.runtime.cluster_file import joined_at
@@ -62,6 +62,7 @@ class Peer:
         self._directory = directory
         self._loop = loop
         self._adopting = False
+        self._ran = False
         self._built = False  # until then the constructor itself reports a damaged database
         self._parts = Assembly(config, directory, loop, self._end, self._damaged, shared)
         self._built = True
@@ -90,8 +91,8 @@ class Peer:
         if before is not None:
             parts.book.ring(joined_at(before, self.me))
             await self._refuse_copy(before, here, was_at)
-        self._adopting = await open_segments(
-            parts.env, parts.files, self._directory.segments_path, parts.rows, parts.store
+        self._adopting, marked = await open_segments(
+            parts, self._directory.segments_path, self._directory.rows_path
         )
         await try_chunks(self._directory.segments_path)
         await parts.listener.start(config.host, config.peer_port)
@@ -99,6 +100,8 @@ class Peer:
             await self._check_membership(before)
         await self._enter_ring()
         await self._replica.begin()
+        if not marked:
+            await parts.census.keep_newest()
         if config.found and not is_initialised(config.data) and parts.keys.masters.fingerprints:
             await self._replica.identity.confirm(lambda: self._replica.epoch)
             await parts.keys.set_policy(True)
@@ -184,7 +187,9 @@ class Peer:
         """Start the peer's background tasks."""
         parts, directory = self._parts, self._directory
         spawn = parts.env.spawn
+        self._ran = True
         spawn(self._confirm(), "identity")
+        spawn(parts.census.run(self._replica.throttle), "census")
         housekeeping = do_housekeeping(directory, parts.rows, parts.files, parts.sources.pools, self._full)
         spawn(housekeeping, "housekeeping")
         spawn(parts.vitals.watch(), "vitals")
@@ -320,3 +325,5 @@ class Peer:
         await asyncio.to_thread(parts.disk.close)
         await asyncio.to_thread(parts.files.close)
         parts.rows.close()
+        if self._ran and self.fatal is None:
+            await asyncio.to_thread(summary.write, parts, self._directory.rows_path)

@@ -1,4 +1,8 @@
-"""Compares the rows of chunks with the segment files when a peer starts, before it answers anything."""
+"""Compares the rows of chunks with the segment files when a peer starts.
+
+A few rows are compared before the peer answers anything, and so are all if the disk is in doubt. Otherwise a `summary` of
+the last process says that nothing has changed, or a `census` compares them while the peer serves.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +12,13 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from peer.replication.chunks.rows import ROWS_A_PAGE, named_extents
-from peer.replication.chunks.store import ChunkStore
-from peer.replication.env import Env, RowStore, durable
+from peer.replication.env import RowStore, durable
 from peer.replication.healing.adoption import is_adopting
-from peer.storage.chunkfiles import ChunkFiles
+from peer.runtime import summary
+from peer.runtime.assembly import Assembly
 from peer.storage.records import Extent
 
 log = logging.getLogger(__name__)
@@ -22,18 +26,43 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-async def open_segments(
-    env: Env, files: ChunkFiles, segments: Path, rows: RowStore, holder: ChunkStore
-) -> bool:
-    """Open the segments and compare them with the rows. No chunk is read. A chunk whose segment is missing or too short
+class Opened(NamedTuple):
+    """What a start has found."""
+
+    adopting: bool
+    """There may be chunks without rows (`peer.replication.healing.adoption`)."""
+    marked: bool
+    """Rows mark chunks as lost."""
+
+
+async def open_segments(parts: Assembly, segments: Path, database: Path) -> Opened:
+    """Open the segments, and give the parts what the last process had computed, if that is still true. Raises
+    StartupError, or Full if the result cannot be written."""
+    files, rows, census = parts.files, parts.rows, parts.census
+    kept = await in_thread(partial(summary.take, database, rows.sequence))
+    adopting = is_adopting(rows) or await in_thread(partial(_other_disk, rows, segments))
+    newest, marked = census.newest(), False
+    if adopting or newest is None or len(rows.scan("chunks", b"", b"\xff" * 35, ROWS_A_PAGE)) < ROWS_A_PAGE:
+        marked = await _compare(parts, adopting)
+    else:
+        report = await in_thread(partial(files.open, (), lambda *_: None, newest=newest))
+        if kept is None or kept.segments is None or not files.counted(kept.segments):
+            census.begin()
+        log.info("segments: %d%s", report.segments, "; their chunks are being counted" * files.counting)
+    if kept is not None:
+        summary.resume(parts, kept, chunks=not (files.counting or parts.store.damaged))
+    return Opened(adopting, marked)
+
+
+async def _compare(parts: Assembly, adopting: bool) -> bool:
+    """Open the segments and compare them with all rows. No chunk is read. A chunk whose segment is missing or too short
     is durably marked as lost, and no longer counts as a copy. The mark is removed from one whose bytes are there again.
 
     Segments that the last process left open are cut and sealed, and the housekeeping thread is started.
 
-    Return whether there may be chunks without rows (`peer.replication.healing.adoption`). Raises StartupError, or Full
-    if the result cannot be written.
+    Return whether any chunk is marked as lost now.
     """
-    adopting = is_adopting(rows) or await in_thread(partial(_other_disk, rows, segments))
+    env, files, rows, holder = parts.env, parts.files, parts.rows, parts.store
     lost: list[tuple[bytes, Extent]] = []
     # Chunks that were lost at an earlier start. The extent is set when `named` meets them.
     before: dict[bytes, Extent | None] = {}
@@ -63,10 +92,12 @@ async def open_segments(
     log.info(
         "segments: %d, chunks: %d, lost: %d, there again: %d", report.segments, report.named, report.lost, len(again)
     )  # fmt: skip
+    if lost:
+        await parts.census.forget_newest()
     for some, keep in ((lost, holder.lost), (again, holder.found_again)):
         for at in range(0, len(some), 1000):
             await durable(env, partial(keep, some[at : at + 1000]))
-    return adopting
+    return report.lost > 0
 
 
 def _other_disk(rows: RowStore, segments: Path) -> bool:

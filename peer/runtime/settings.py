@@ -147,9 +147,10 @@ class PeerConfig:
     """How long deleted bytes may then stay in the segment to which new chunks are written."""
     evict_after_s: float = 900.0
     """The other peers remove a peer from the ring after it has been dead for this time; 0: never."""
-    scrub_every_s: float = 86_400.0
+    scrub_every_s: float = 30 * 86_400.0
     """The interval at which the peer reads and verifies all of its chunks, if `scrub_bytes_per_s` allows it."""
-    scrub_bytes_per_s: int = 20 << 20
+    scrub_bytes_per_s: int | None = None
+    """None: as fast as it takes to end in a tenth of that time (`peer.replication.healing.scrub`)."""
     upkeep_every_s: float = 3600.0
     """The pause between two searches for objects, and for records of accounts, that have expired."""
     lifecycle_day_s: float = 86_400.0
@@ -212,11 +213,14 @@ class PeerConfig:
         """The options that a restart needs, for DIR/peer.json, with absolute paths. The options in _SECRET are left
         out, as are `data` and what only founding or joining uses."""
         kept = {item.name: getattr(self, item.name) for item in fields(self) if item.name in REMEMBERED}
-        return {
+        return {_DEFAULTS: 2} | {
             name: str(value.absolute()) if isinstance(value, Path) else value for name, value in kept.items()
         }
 
 
+_DEFAULTS = "defaults"
+_FORMER_DEFAULTS = {"scrub_every_s": 86_400.0, "scrub_bytes_per_s": 20 << 20}
+"""Up to 0.8.0 a peer wrote these to DIR/peer.json although nobody had chosen them, and no key _DEFAULTS."""
 _ONCE = {"data", "found", "join", "replace", "cluster_key_file", "replicas", "partition_power", "chunk_bytes"}
 _SECRET = {"root_access_key", "root_secret_key", "smtp_password", "first_user", "first_user_password"}
 REMEMBERED = frozenset(item.name for item in fields(PeerConfig)) - _ONCE - _SECRET
@@ -253,6 +257,8 @@ def remembered(data: Path) -> dict[str, Any]:
     if not isinstance(kept, dict):
         raise StartupError(damaged_message(path))
     found = {name: value for name, value in kept.items() if name in REMEMBERED and value is not None}
+    if _DEFAULTS not in kept:
+        found = {name: value for name, value in found.items() if value != _FORMER_DEFAULTS.get(name)}
     for name, value in found.items():
         if not _is_kind(value, _KINDS[name]):
             raise StartupError(damaged_message(path, f": {name} is {ascii(value)[:80]}"))
@@ -430,6 +436,8 @@ def _limit_problems(config: PeerConfig) -> list[str]:
     found = []
     for name, (option, least, most, unit) in (LIMITS | HEALING | ACCOUNTS).items():
         value = getattr(config, name)
+        if value is None and name == "scrub_bytes_per_s":
+            continue
         if not (isinstance(value, int | float) and least <= value <= most):
             found.append(f"{option} {value}{unit}: between {least:g} and {most:.10g}{unit}")
     return found

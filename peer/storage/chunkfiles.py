@@ -16,7 +16,8 @@ import os
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
@@ -124,6 +125,7 @@ class ChunkFiles:
         on_lost: Callable[[bytes, Extent, str], None],
         *,
         adopting: bool = False,
+        newest: int | None = None,
     ) -> OpenReport:
         """Compare the segments with the rows and start the housekeeping thread, before the peer answers its first
         request. Blocks, but reads no chunk.
@@ -133,6 +135,8 @@ class ChunkFiles:
         records that no row names stay until `adopted` is called for their segment. Unsealed segments are cut off after
         the last byte written, and sealed. Raises StartupError if the segments cannot be opened or the file system
         cannot hold them.
+
+        With `newest`, the highest id that a row may name, the rows are reported later: by `count`, then `counted`.
         """
         try:
             self._files.probe()
@@ -145,6 +149,8 @@ class ChunkFiles:
         machine = self._machine
         for segment, end in found:
             machine.found(segment, end, adopting=adopting)
+        if newest is not None:
+            machine.count_later(newest, sum(self._files.allocated(segment) for segment, _ in found))
         count = lost = 0
         for name, extent in named:
             why = machine.found_named(extent)
@@ -157,6 +163,37 @@ class ChunkFiles:
         self._thread = threading.Thread(target=self._housekeep, name="chunk-housekeeping", daemon=True)
         self._thread.start()
         return OpenReport(len(found), count, lost)
+
+    def count(self, extent: Extent) -> str | None:
+        """Count an extent that a row of an earlier start names. If its bytes cannot be there, return why instead."""
+        with self._lock:
+            return self._machine.found_named(extent)
+
+    def lacks(self, extent: Extent) -> bool:
+        """Whether the extent's segment is missing or ends too early."""
+        with self._lock:
+            return self._machine.lacks(extent) is not None
+
+    def counted(self, summary: Mapping[int, Sequence[int]] | None = None) -> bool:
+        """As `Segments.counted`."""
+        with self._lock:
+            self._work.notify_all()
+            return self._machine.counted(summary)
+
+    def summary(self) -> dict[int, tuple[int, int, int]] | None:
+        """As `Segments.summary`."""
+        with self._lock:
+            return self._machine.summary()
+
+    @property
+    def counting(self) -> bool:
+        """Whether rows are still to be reported by `count`."""
+        return self._machine.counting
+
+    @property
+    def newest(self) -> int:
+        """The highest id of a segment so far."""
+        return self._machine.newest
 
     def close(self) -> None:
         """End the housekeeping thread and close the files. Extents that still wait to be punched stay on disk. No call
@@ -373,6 +410,23 @@ class ChunkFiles:
         the record is not there, or the system call fails; then use `read`. Opening the segment's file may still wait
         for the disk. Raises NotFound and Corrupt, as `read`."""
         return self._read(extent, name, buffer, direct=False, cached=True)
+
+    @contextmanager
+    def lent(self, extent: Extent) -> Iterator[tuple[int, int, int]]:
+        """Lend (descriptor, offset, length) of a record's payload, which whoever reads it must verify. Raises NotFound
+        as `read`, and OSError."""
+        with self._lock:
+            if not self._machine.pin(extent):
+                raise NotFound(f"{extent} was released")
+        try:
+            with self._files.readable(extent.segment) as fd:
+                yield fd, extent.offset + HEADER_BYTES, extent.length
+        finally:
+            with self._lock:
+                if self._machine.unpin(extent):
+                    self._work.notify_all()
+        self._counts["reads"] += 1
+        self._counts["read_bytes"] += extent.length
 
     def _read(self, extent: Extent, name: bytes, buffer: Buffer, direct: bool, cached: bool) -> int | None:
         """Do the work of `read`, or with `cached` that of `read_cached`."""

@@ -33,7 +33,7 @@ SEG-11  Nothing is allocated or created below the free-space floor or beyond the
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 
@@ -190,6 +190,8 @@ class Segments:
         self._maybe_empty: set[int] = set()  # may have become removable since `operations`
         self._free_bytes = 0
         self._held = 0  # bytes of records that are named, or may be soon
+        self.counting = False  # rows of earlier starts are still to be reported by `found_named`
+        self._uncounted = 0  # an estimate of the bytes that they name
         self._create_failed = False
         self.create_failures = 0  # since the start
 
@@ -207,14 +209,45 @@ class Segments:
         """Count a row that names `extent`, at start-up. If the extent's bytes cannot be there, return the reason and do
         not count it."""
         self.newest = max(self.newest, extent.segment)  # SEG-9, even when the file is gone
+        why = self.lacks(extent)
+        if why is None:
+            self.all[extent.segment].count(extent)
+            self._held += extent.record_bytes
+            self._uncounted = max(0, self._uncounted - extent.record_bytes)
+        return why
+
+    def lacks(self, extent: Extent) -> str | None:
+        """Why the bytes of an extent that a row names cannot be there; None if they can."""
         held = self.all.get(extent.segment)
         if held is None:
             return f"segment {extent.segment} is missing"
         if extent.offset % PAGE_BYTES or extent.end > held.end:
             return f"segment {extent.segment} ends at {held.end}, before the record's end {extent.end}"
-        held.count(extent)
-        self._held += extent.record_bytes
         return None
+
+    def count_later(self, newest: int, about_bytes: int) -> None:
+        """Let `found_named` go on while chunks come and go, until `counted`. No segment is removed meanwhile. No row names a
+        segment above `newest`."""
+        self.newest = max(self.newest, newest)  # SEG-9
+        self.counting, self._uncounted = True, about_bytes
+
+    def counted(self, counts: Mapping[int, Sequence[int]] | None = None) -> bool:
+        """End `count_later`: after the last `found_named`, or in place of all of them with an earlier start's `summary`.
+        If a segment in that is missing or too short, return False and change nothing."""
+        counts = counts or {}
+        if any(at not in self.all or self.all[at].end < end for at, (_, _, end) in counts.items()):
+            return False
+        for at, (count, size, _) in counts.items():
+            self.all[at].live_count, self.all[at].live_bytes = count, size
+            self._held += size
+        self.counting, self._uncounted = False, 0
+        self._maybe_empty.update(self.all)
+        return True
+
+    def summary(self) -> dict[int, tuple[int, int, int]] | None:
+        """Count and bytes of the named extents, and the end, of each segment that has any; None while they are counted."""
+        homes = (home for home in self.all.values() if home.live_count)
+        return None if self.counting else {s.id: (s.live_count, s.live_bytes, s.end) for s in homes}
 
     # --- space ---
 
@@ -231,8 +264,9 @@ class Segments:
         if self._free_bytes < limits.floor + free:
             what = "is below" if self._free_bytes < limits.floor else "leaves no room for a segment above"
             return f"{self._free_bytes >> 20} MiB free {what} the floor of {limits.floor >> 20} MiB"
-        if limits.capacity is not None and self._held + need > limits.capacity:
-            return f"{self._held >> 20} MiB held, of a capacity of {limits.capacity >> 20} MiB (--capacity)"
+        held = self._held + self._uncounted
+        if limits.capacity is not None and held + need > limits.capacity:
+            return f"{held >> 20} MiB held, of a capacity of {limits.capacity >> 20} MiB (--capacity)"
         return None
 
     # --- appending ---
@@ -493,7 +527,7 @@ class Segments:
         return SegmentsStats(
             segments=len(homes),
             live_count=sum(s.live_count for s in homes),
-            live_bytes=sum(s.live_bytes for s in homes),
+            live_bytes=sum(s.live_bytes for s in homes) + self._uncounted,
             dying_count=sum(len(s.dying) for s in homes),
             dying_bytes=sum(s.dying_bytes for s in homes),
             pinned=sum(len(s.pins) for s in homes),
@@ -576,6 +610,7 @@ class Segments:
         return (
             home.phase is Phase.SEALED
             and home.adopted
+            and not self.counting
             and home.id != self.newest  # SEG-8, SEG-9
             and not (home.live_count or home.stages or home.pins or home.punching or home.not_empty)
         )

@@ -67,7 +67,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "peer.replication.registers": replication("registers"),
     "peer.replication.chunks": replication("chunks"),
     "peer.replication.copying": replication("copying", "registers"),
-    "peer.replication.garbage": replication("garbage", "registers", "chunks"),
+    "peer.replication.garbage": replication("garbage", "registers", "chunks", "copying"),
     "peer.replication.replica": replication("agreement", "registers", "copying", "garbage"),
     "peer.replication.ownrows": (*BELOW_REPLICATION, "peer.replication"),
     "peer.replication.healing": (*BELOW_REPLICATION, "peer.replication"),

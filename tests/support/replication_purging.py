@@ -22,9 +22,16 @@ def purging(
     workers = {}
     for peer in peers:
         replica = peer.replica
-        drop = replica.register_dataset.digests.drop
+        digests = replica.register_dataset.digests
         purge = Purge(
-            peer.env, peer.rows, replica, replica.acceptor, drop, age_s=age_s, early_s=early_s, unsafe=unsafe
+            peer.env,
+            peer.rows,
+            replica,
+            replica.acceptor,
+            digests,
+            age_s=age_s,
+            early_s=early_s,
+            unsafe=unsafe,
         )
         replica.serve(messages.PurgePromise, purge.on_promise)
         replica.serve(messages.Purge, purge.on_purge)

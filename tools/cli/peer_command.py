@@ -149,9 +149,9 @@ _OPTIONS: tuple[tuple[str, dict[str, Any]], ...] = (
     ),
     (
         "--scrub-every",
-        _text("TIME", "Read and verify all stored data once in this time, if --scrub-rate allows.  [24h]"),
+        _text("TIME", "Read and verify all stored data once in this time, if --scrub-rate allows.  [30d]"),
     ),
-    ("--scrub-rate", _text("SIZE", "Bytes per second for that, at most.  [20MiB]")),
+    ("--scrub-rate", _text("SIZE", "Bytes per second for that, at most.  [enough to end in time]")),
     ("--upkeep-every", _text("TIME", "Time between two searches for expired objects.  [1h]")),
     ("--session-idle", _text("TIME", "Users sign in again after so long without a request.  [7d]")),
     ("--session-life", _text("TIME", "Users sign in again after this time in any case.  [30d]")),

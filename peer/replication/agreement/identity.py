@@ -20,6 +20,8 @@ ID-6  Every running peer reports its start, and all it has seen of others, to ea
 ID-7  A peer that is a member of neither of the last two rings is forgotten, as it votes on nothing. So the table does
     not grow with every peer that ever joined. It is two rings because a joining peer may be known before its ring is,
     and because an aborted change that is made anew has the same new member.
+ID-8  Storing what a peer has seen is a commit, which it reports in turn. So that idle peers come to rest, a peer whose own
+    disk is idle stores the sequences of others only if one of them has grown by more than one.
 
 One gap remains. A peer counts itself towards the majority. So in a ring of three an old copy passes if the only peer
 that knows of a later start is down while the copy starts. To ask for two other peers instead would keep two restarted
@@ -45,7 +47,7 @@ GRACE_S = 1.0  # how long `confirm` waits for all answers
 ASK_S = 2.0  # how long a report waits for answers
 RETRY_S = 0.25  # average pause between two attempts of `confirm`
 REPORT_EVERY_S = 5.0
-PERSIST_EVERY_S = 60.0  # new starts are stored at once, higher commit sequences this often
+PERSIST_EVERY_S = 60.0  # new starts are stored at once, higher commit sequences at most this often
 MEMBERS_KEPT = 4096  # the most peers whose starts are kept
 OTHERS_ASKED = 16  # members asked besides the voters: any of them may know that this is an old copy
 _BOOT = b"boot"
@@ -100,6 +102,9 @@ class Identity:
         for member, *seen in msgpack.unpackb(meta.load(rows, _SEEN) or b"\x90"):
             self._note(member, *seen)
         self._starts_durable = self._starts_noted
+        self._stored = self._known()
+        self._stored_at = rows.sequence  # of the commit that stored it
+        self._was_busy = False
 
     async def begin(self) -> None:
         """Make this start's boot counter durable. Call this before anything is sent. Raises AtollError if the disk does not
@@ -257,6 +262,7 @@ class Identity:
             """Unless the commit failed, count its starts as durable. Then call `done`."""
             if error is None:
                 self._starts_durable = max(self._starts_durable, starts)
+                self._stored, self._stored_at = table, self._rows.sequence
             done(error)
 
         self._rows.commit([meta.write(_SEEN, bytes(msgpack.packb(table)))], committed)
@@ -264,14 +270,27 @@ class Identity:
     async def report(self, voters: Callable[[], list[str]]) -> None:
         """Run until this peer proves to be an old copy: about every REPORT_EVERY_S, report its commit sequence to the
         voters that do not know the latest one. So they also notice if the data is later replaced by an older copy of
-        the same boot. Every PERSIST_EVERY_S, store what this peer has seen of others."""
+        the same boot. Every PERSIST_EVERY_S, store what this peer has seen of others, if that is worth a write."""
         while not self.amnesiac:
             await self._env.sleep(REPORT_EVERY_S * (0.8 + 0.4 * self._env.rng.random()))
             await self.report_to(
                 [voter for voter in voters() if self._reported.get(voter) != self._rows.sequence]
             )
-            if self._env.now() - self._persisted_s > PERSIST_EVERY_S and self._seen:
-                self._persist(lambda _: None)
+            if self._env.now() - self._persisted_s > PERSIST_EVERY_S:
+                self._persist_news()
+
+    def _persist_news(self) -> None:
+        """Store what this peer has seen of others, as far as ID-8 asks. Its own disk counts as busy for two periods after
+        a commit, because the other owners of that write may report it just after the first."""
+        self._persisted_s = self._env.now()
+        busy, known = self._rows.sequence != self._stored_at, self._known()
+        lately, self._was_busy = busy or self._was_busy, busy
+        stored = {(member, boot, nonce): sequence for member, boot, sequence, nonce in self._stored}
+        grown = any(seen > stored.get((member, boot, nonce), -2) + 1 for member, boot, seen, nonce in known)
+        if grown or (lately and known != self._stored):
+            self._persist(lambda _: None)
+        else:
+            self._stored_at = self._rows.sequence
 
     async def report_start(self, voters: list[str]) -> None:
         """Report this start to those of the voters that have not answered a BOOTS message of this process (ID-6)."""

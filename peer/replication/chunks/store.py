@@ -132,9 +132,17 @@ class ChunkStore:
         self.on_change: Callable[[bytes], None] = lambda key: None
         """Called with a chunk's key when the chunk is stored again, quarantined or deleted, or when references to it
         are deleted. `lost` and `found_again` do not call it."""
+        self.before_change: Callable[[bytes], None] = lambda key: None
+        """Called with a chunk's key before a commit is queued that replaces or deletes its row. Raises as a read."""
+        self.beside_chunk: Callable[[Extent], list[Write]] = lambda extent: []
+        """Returns further writes for the commit of a row that names this new extent. Raises as a read."""
+        self.is_gone: Callable[[Extent], bool] | None = None
+        """Whether an extent's bytes cannot be there, so that its chunk is lost. None: the rows say that themselves."""
         self.damaged = 0
         """The number of chunks whose bytes are lost or quarantined on this peer and have not been stored again."""
         self.counts = dict.fromkeys(_COUNTS, 0)
+        self.changes = 0
+        """Grows with each commit that adds or deletes references, or adds a chunk."""
         self._env = env
         self._rows = rows
         self._disk = disk
@@ -197,12 +205,14 @@ class ChunkStore:
         refused: AtollError | None = self._no_room(instead_of, extent.length)
         try:
             (state, old), new = self._row(name), self._is_new(key + attempt)
+            if state not in (0, LIVE):
+                self.before_change(key)
+            writes: list[Any] = [] if state == LIVE else self.beside_chunk(extent)
         except (Corrupt, Unavailable) as error:
             refused = error
         if refused is not None:
             self._disk.abandon(extent)
             return done(refused)
-        writes: list[Any] = []
         duplicate = state == LIVE
         if not duplicate:
             writes.append(("chunks", key, encode_chunk_row(key, LIVE, extent)))
@@ -300,6 +310,7 @@ class ChunkStore:
 
         def committed(error: AtollError | None) -> None:
             """Stop counting the references as pending, call `on_reference` for the new durable ones, then `done`."""
+            self.changes += 1
             for key, new in references.items():
                 chunk = key[:NAME_END]
                 self._pending[chunk] -= 1
@@ -438,7 +449,9 @@ class ChunkStore:
         row = self._rows.get("chunks", key)
         if row is not None:
             with contextlib.suppress(Corrupt):
-                return decode_chunk_row(key, row)
+                state, extent = decode_chunk_row(key, row)
+                is_gone = self.is_gone
+                return LOST if is_gone is not None and is_gone(extent) else state, extent
         return 0, None
 
     # --- references
@@ -498,6 +511,7 @@ class ChunkStore:
         def committed(error: AtollError | None) -> None:
             """Unless the commit failed, count the deletions and call `on_change` for each. Then call `done`."""
             if error is None:
+                self.changes += 1
                 self.counts["dropped"] += len(there)
                 for key in there:
                     self.on_change(key[:NAME_END])
@@ -552,6 +566,7 @@ class ChunkStore:
         that row says. `done` gets the number of bytes released, 0 for a lost chunk or a damaged row, or None if the
         commit fails."""
         name = chunk[2:]
+        self.before_change(chunk)
         if not self._unchecked:
             self._committing[name] = []
 
@@ -581,6 +596,7 @@ class ChunkStore:
         be read."""
         if name in self._committing or self.find(name) != extent:
             return done()
+        self.before_change(self.key_of(name))
         self.counts["quarantined"] += 1
         log.warning("chunk %s is damaged on this disk; another owner's copy is fetched", name.hex())
         # until this is durable, puts must wait, or they would count the damaged bytes as a copy (CHUNK-2)
@@ -611,6 +627,7 @@ class ChunkStore:
         def committed(error: AtollError | None) -> None:
             """If a lost chunk is live again, update `damaged` and call `on_change`. Then call `done` and the waiting
             calls."""
+            self.changes += 1
             if error is None and state == LOST:
                 self.damaged -= 1
                 self.on_change(key)

@@ -17,7 +17,7 @@ from __future__ import annotations
 import sys
 import zlib
 from array import array
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from blake3 import blake3
 
@@ -120,6 +120,30 @@ class Digests:
         if not known.root:
             known.root = blake3(self.leaves(partition)).digest(8)
         return known.root
+
+    def mark(self, partitions: Iterable[int]) -> bytes | None:
+        """A hash of what these partitions hold, without reading a row; None unless all their digests are ready. Workers
+        skip rows that have the same mark as when they last read them."""
+        found = blake3()
+        for partition in partitions:
+            if not self.ready(partition):
+                return None
+            found.update(partition.to_bytes(2, "big") + self.root(partition))
+        return found.digest(8)
+
+    def summary(self, partitions: Iterable[int]) -> dict[int, tuple[bytes, int]]:
+        """The leaves and the number of counted rows, for those of these partitions that are ready."""
+        return {at: (self.leaves(at), self._known[at].rows) for at in partitions if self.ready(at)}
+
+    def resume(self, summary: Mapping[int, tuple[bytes, int]]) -> None:
+        """Take over a `summary` of the rows as they are now."""
+        for partition, (leaves, rows) in summary.items():
+            self.drop(partition)
+            known = self._known[partition] = _Partition(None)
+            known.leaves = array("Q", leaves)
+            if sys.byteorder == "little":
+                known.leaves.byteswap()
+            self._count(known, rows)
 
     def drop(self, partition: int) -> None:
         """Forget a partition's digest, if it has one: because this peer no longer owns the partition, or because the

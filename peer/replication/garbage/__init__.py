@@ -3,10 +3,11 @@
 Start at `garbage`: its docstring says what may be deleted, and why no race deletes more.
 
 garbage         the worker: drops references, walks over all rows to find what was missed
+survey          tells whether any register in the cluster has changed, so that the walk can rest
 orphans         deletes the chunks that no reference names: the only place where a chunk's intact bytes are deleted
 attempts        issues an attempt for each put, and knows which of its own are still open
 attempt_state   decides whether an attempt is dead, so that its references may go
 purge           deletes the tombstones of registers, once all owners agree
 
-May import `registers` and `chunks` besides the base of `peer.replication`. `healing.service` runs the workers.
+May import `registers`, `chunks` and `copying` besides the base of `peer.replication`. `healing.service` runs the workers.
 """

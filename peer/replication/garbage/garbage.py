@@ -12,6 +12,10 @@ The coordinator that replaced a head tells the owners at once which references t
 memory, so a crash, an owner out of reach or a full queue can lose entries. The **walk** finds what was missed: it reads
 all references and all chunks of this peer, again and again. Its position is durable.
 
+GARBAGE-3  A pass of the walk is left out only if the last one doubted no reference and no chunk, and nothing on which it
+    depends has changed since it began: the epoch, this peer's references and chunks, and the registers of every living
+    owner (`survey`).
+
 These races are safe:
 
 - A put of equal bytes asks for a reference while the chunk is being deleted. The request waits for the commit of the
@@ -52,6 +56,7 @@ from peer.replication.env import Cluster, Env, Reply, RowStore
 from peer.replication.garbage.attempt_state import AttemptStates, Pair
 from peer.replication.garbage.attempts import ATTEMPT_BYTES
 from peer.replication.garbage.orphans import Orphans, live_sets
+from peer.replication.garbage.survey import survey
 from peer.replication.messages import DROP, OK
 from peer.replication.quorum import Round
 from peer.replication.workers import Worker
@@ -63,6 +68,7 @@ PAGE_ROWS = 1_000
 PAGE_EVERY_S = 0.5
 UNSURE_S = 60.0
 """The pause after a pass of the walk in which an owner of heads did not answer."""
+RESUME_S = 300.0
 KEYS_A_STEP = 512
 KEYS_A_MESSAGE = 256
 CHECKED_A_STEP = 64
@@ -128,6 +134,10 @@ class Garbage(Worker):
         self._table, self._cursor = position
         self._page_at_s = env.now()
         self._unsure = False
+        self._requested = False  # by `start`: the next pass is not left out
+        self._began: tuple[bytes, int] | None = None
+        """The survey and `ChunkStore.changes` when the last pass began; None if that pass has doubted something."""
+        self._stored = position != (0, b"")  # whether the stored position is within a pass
         self._forgotten = 0
         self._about_silent = ""
         """The last error about coordinators that do not answer."""
@@ -211,8 +221,23 @@ class Garbage(Worker):
 
     def start(self) -> None:
         """Make the walk's next page due now, and wake the worker. Between two passes, this begins the next one."""
-        self._page_at_s = self.env.now()
+        self._page_at_s, self._requested = self.env.now(), True
         self.wake()
+
+    def forget(self) -> None:
+        """Do not leave out the next pass of the walk."""
+        self._began = None
+
+    def summary(self) -> bytes | None:
+        """The survey with which the next pass of the walk could be left out, if any."""
+        whole = (self._table, self._cursor) == (0, b"")
+        return self._began[0] if whole and self._began and self._began[1] == self._store.changes else None
+
+    def resume(self, summary: bytes | None) -> None:
+        """Go on from the `summary` of the last process. The first pass then waits, as other members may be starting, too."""
+        if summary is not None:
+            self._began = summary, self._store.changes
+            self._page_at_s = self.env.now() + min(self.pass_every_s, RESUME_S)
 
     def oldest_s(self) -> float | None:
         """Seconds for which the oldest dead attempt has waited for the deletion of its references; None if none
@@ -358,8 +383,15 @@ class Garbage(Worker):
         if now < self._page_at_s:
             return False
         self._page_at_s = now + PAGE_EVERY_S
+        if (self._table, self._cursor) == (0, b"") and await self._is_needless():
+            self.detail["passes"] += 1
+            self._page_at_s = now + self.pass_every_s
+            return False
+        self._stored = self._stored or bool(self._cursor)
+        began, self._began = self._began, None  # an error counts as a doubt
         page = self._rows.scan(_TABLES[self._table], self._cursor, _END, PAGE_ROWS)
-        await self._check_page([(bytes(key), row) for key, row in page])
+        if not await self._check_page([(bytes(key), row) for key, row in page]):
+            self._began = began
         self.detail["walked"] += len(page)
         if len(page) == PAGE_ROWS:
             self._cursor = page[-1][0] + b"\0"
@@ -371,19 +403,30 @@ class Garbage(Worker):
                     self.pass_every_s, UNSURE_S if self._unsure else self.pass_every_s
                 )
                 self._unsure = False
-        await self.keep_position(self._rows, _WALK, [self._table, self._cursor])
+        if self._cursor or self._stored:  # a pass of one page a table is not worth a write
+            self._stored = (self._table, self._cursor) != (0, b"")
+            await self.keep_position(self._rows, _WALK, [self._table, self._cursor])
         return False
 
-    async def _check_page(self, page: Sequence[tuple[bytes, bytes]]) -> None:
+    async def _is_needless(self) -> bool:
+        """Whether the pass that is due can be left out (GARBAGE-3). If not, note on what it begins."""
+        requested, self._requested = self._requested, False
+        if all(self._rows.last(table) is None for table in _TABLES):
+            return True
+        found = await survey(self.env, self._cluster)
+        before, self._began = self._began, None if found is None else (found, self._store.changes)
+        return before is not None and before == self._began and not requested
+
+    async def _check_page(self, page: Sequence[tuple[bytes, bytes]]) -> bool:
         """Queue what may be garbage in a page of the walk; it is checked again before it is deleted. A chunk is queued
         if it has no reference or this peer does not own it. A reference is queued if one owner of its head says that
         its attempt is not named. If that owner does not answer, the next pass comes within UNSURE_S of this one's end.
-        Scrub handles damaged references."""
+        Scrub handles damaged references. Return whether anything was doubted."""
         if self._table == 1:
-            for chunk, _ in page:
-                if not self.orphans.owns(chunk) or not self._store.referenced(chunk):
-                    self.check(chunk)
-            return
+            orphans = [key for key, _ in page if not (self.orphans.owns(key) and self._store.referenced(key))]
+            for chunk in orphans:
+                self.check(chunk)
+            return bool(orphans)
         found = [(key, self._store.back_of(key)) for key, _ in page]
         known = [(key, back) for key, back in found if back is not None]  # scrub repairs damaged rows
         named = await self._states.named([(back, key[NAME_END:]) for key, back in known])
@@ -391,3 +434,4 @@ class Garbage(Worker):
             if answer is False:
                 self.check_reference(key, back)
             self._unsure = self._unsure or answer is None
+        return not all(named)

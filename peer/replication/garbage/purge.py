@@ -10,12 +10,13 @@ Listings have to skip tombstones. So a partition with more than `CROWDED` of the
 PURGE-1  If one owner has a floor, all owners had agreed to it. So every owner may adopt it at any later time, also one
     that has joined since: it holds only what it merged from those owners. The floor is sent again until all owners have
     it.
+PURGE-2  A partition is not searched again while its digest is the same as at a search that found no tombstone.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -24,6 +25,7 @@ from typing import Any
 from peer.errors import AtollError, Corrupt
 from peer.replication import messages
 from peer.replication.ballot import NONE, ceiling
+from peer.replication.copying.digests import Digests
 from peer.replication.env import Cluster, Env, Reply, RowStore, answer_later
 from peer.replication.keys import ranges_of
 from peer.replication.messages import COPY_DIGESTS, FAILED, OK, PURGE, PURGE_PROMISE, REGISTERS, status_of
@@ -66,14 +68,14 @@ class Purge(Worker):
     coordinators of the others.
 
     A tombstone stays for at least `age_s`, or `early_s` in a crowded partition, unless an operator starts a pass
-    (`start`). `on_purged(partition)` is called after each commit that purges a partition, also a failed one.
+    (`start`). `digests` are those of the registers.
     """
 
     name = "tombstones"
     every_s = 1.0
 
     def __init__(
-        self, env: Env, rows: RowStore, cluster: Cluster, acceptor: Acceptor, on_purged: Callable[[int], None], *,
+        self, env: Env, rows: RowStore, cluster: Cluster, acceptor: Acceptor, digests: Digests, *,
         age_s: float = AGE_S, early_s: float = EARLY_S, unsafe: frozenset[str] = frozenset(),
     ) -> None:  # fmt: skip
         """Begin the waits for the first passes. `unsafe` names safeguards that a simulation switches off."""
@@ -81,7 +83,8 @@ class Purge(Worker):
         self._rows = rows
         self._cluster = cluster
         self._acceptor = acceptor
-        self._on_purged = on_purged
+        self._digests = digests
+        self._clean: dict[int, bytes] = {}  # partition -> its mark when it had no tombstone (PURGE-2)
         self._most_will_do = "purge_by_most" in unsafe
         self._next = _Wait(age_s, env.now(), self._ballot_now())
         self._next_early = _Wait(early_s, env.now(), self._ballot_now())
@@ -93,6 +96,14 @@ class Purge(Worker):
         self._reported: dict[int, tuple[bytes, tuple[str, ...]]] = {}
         """By partition: its floor, and the owners, if all of them have adopted it."""
         self.detail = dict.fromkeys(("purged", "partitions", "waiting", "passes"), 0)
+
+    def summary(self) -> tuple[Any, Any]:
+        """Which partitions have no tombstones, and which floors all owners have."""
+        return self._clean, self._reported
+
+    def resume(self, summary: tuple[Any, Any]) -> None:
+        """Go on from the `summary` of the last process."""
+        self._clean, self._reported = summary
 
     def _ballot_now(self) -> bytes:
         """The greatest ballot whose counter is the present wall-clock time."""
@@ -131,6 +142,10 @@ class Purge(Worker):
         agree: dict[tuple[tuple[str, ...], bytes], list[int]] = {}
         again: dict[tuple[str, ...], list[tuple[int, bytes]]] = {}
         for partition in some:
+            for _ in self._digests.build(
+                partition
+            ):  # for PURGE-2; without other owners nothing else builds it
+                await self.env.sleep(0)
             if self._early and not await self._is_crowded(partition):
                 continue
             owners, known = epoch.table.owners(partition), self._acceptor.floors.floor_of(partition)
@@ -247,6 +262,9 @@ class Purge(Worker):
     def _tombstones(self, partition: int) -> Iterator[list[tuple[bytes, bytes]]]:
         """Yield the tombstones of a partition as lists of (row key, ballot), one list, possibly empty, for each
         ROWS_A_SLICE rows. Damaged rows are left out. The caller must let other tasks run in between."""
+        mark, clean = self._digests.mark([partition]), True
+        if mark is not None and self._clean.get(partition) == mark:
+            return
         for start, end in ranges_of(partition):
             while start:
                 page = self._rows.scan("rows", start, end, ROWS_A_SLICE)
@@ -255,8 +273,11 @@ class Purge(Worker):
                     if row[KIND_SLICE] >= TOMBSTONES:
                         with suppress(Corrupt):
                             found.append((key, decode_row(key, row).ballot))
+                clean = clean and not found
                 yield found
                 start = page[-1][0] + b"\0" if len(page) == ROWS_A_SLICE else b""
+        if clean and mark is not None:
+            self._clean[partition] = mark
 
     # --- answers of an owner
 
@@ -315,11 +336,12 @@ class Purge(Worker):
 
     async def _remove(self, partition: int, floor: bytes, keys: list[tuple[bytes, bytes]]) -> None:
         """Delete these tombstones, each (row key, ballot), and adopt the floor, in one commit. Tombstones that were
-        replaced meanwhile stay. Raises the error if the commit fails. `on_purged` is called in either case."""
+        replaced meanwhile stay. Raises the error if the commit fails. The digest is dropped in either case."""
         done = self.env.future()
         removed = self._acceptor.purge(partition, floor, keys, done.set_result)
         error = await done
-        self._on_purged(partition)
+        if removed:
+            self._digests.drop(partition)
         if error is not None:
             raise error
         self.detail["purged"] += removed

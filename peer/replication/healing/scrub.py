@@ -10,7 +10,10 @@ rows        Each register's row, and the inline bytes beside it, are checked aga
 references  Each is checked against its checksum. A damaged one is taken from another owner, or dropped if all owners
             answered and none has it.
 segments    Records that no row names are deleted. A crash between the removal of a row and the punching of its bytes leaves
-            such records, and so does a lost database.
+            such records, and so does a lost database. Before that the digests are built anew, because a row that has
+            vanished from the disk shows in no other way.
+
+A pass is one stretch of work, so that the disk can rest until the next.
 
 Damaged bytes are deleted only when a good copy has taken their place (CHUNK-5).
 """
@@ -44,8 +47,11 @@ from peer.storage.records import Extent
 
 log = logging.getLogger(__name__)
 
-BYTES_PER_S = 20_000_000  # default limit of the rate
-EVERY_S = 86_400.0  # default time from the start of one pass to the next
+EVERY_S = 30 * 86_400.0  # default time from the start of one pass to the next
+BYTES_PER_S, BUSY_PART = 20 << 20, 0.1
+"""Without a given rate a pass reads so many bytes a second, or more if it would take more than this part of its period."""
+KEEP_EVERY_S = 10.0  # how often the position is made durable
+NEWEST = 3  # segments that are searched for records without a row after a start
 CHUNKS_A_STEP = 16
 ROWS_A_STEP = 256
 SETTLED_A_STEP = 16
@@ -74,7 +80,7 @@ class Scrub(Worker):
 
     def __init__(
         self, replica: Replica, storage: Storage, store: ChunkStore, dataset: ChunkDataset,
-        unreferenced: Callable[[bytes], None], *, every_s: float = EVERY_S, bytes_per_s: float = BYTES_PER_S,
+        unreferenced: Callable[[bytes], None], *, every_s: float = EVERY_S, bytes_per_s: float | None = None,
     ) -> None:  # fmt: skip
         """Load the stored position. Without one, the first pass is due at once, or after `every_s` on an empty disk."""
         env, rows = replica.env, storage.rows
@@ -88,6 +94,12 @@ class Scrub(Worker):
         self._unreferenced = unreferenced
         self.pass_every_s = every_s
         self.bytes_per_s = bytes_per_s
+        self.on_pass: Callable[[], None] = lambda: None
+        """Called at the end of each pass."""
+        self._held_bytes, self._counted = storage.held_bytes, storage.counted
+        self._rebuilt = 0  # partitions whose digests this pass has built anew
+        self._kept_s = float("-inf")
+        self._started = False
         self._bad_registers = replica.acceptor.bad
         self._settle_not_before_s = 0.0
         self._bad_others: dict[tuple[str, bytes], None] = {}
@@ -100,6 +112,7 @@ class Scrub(Worker):
         nothing = (0, b"", env.wall_us() if fresh else 0)
         position: tuple[int, bytes, int] = msgpack.unpackb(stored) if stored else nothing
         self._phase, self._cursor, self._began_us = position
+        self._new = fresh and not stored
         self._requested = False  # by `start`: the next pass does not wait for its time
         self._not_before_s = env.now()
         self.detail = dict.fromkeys(
@@ -111,6 +124,11 @@ class Scrub(Worker):
     def _between_passes(self) -> bool:
         """Whether no pass is in progress."""
         return self._phase == 0 and not self._cursor
+
+    @property
+    def _limit(self) -> float:
+        """Bytes a second."""
+        return self.bytes_per_s or max(BYTES_PER_S, self._held_bytes() / (BUSY_PART * self.pass_every_s))
 
     def rest_s(self) -> float:
         """How long to rest: between passes `self.every_s`, which is a few seconds; during a pass, as long as the limit
@@ -134,7 +152,7 @@ class Scrub(Worker):
         """The limit that slows this worker now, in words: that of bytes a second, else that of items; "" if neither
         does."""
         if self.env.now() < self._not_before_s:
-            return f"its limit of {self.bytes_per_s / 1e6:,.0f} MB a second"
+            return f"its limit of {self._limit / 1e6:,.0f} MB a second"
         return super().slowed_by()
 
     def start(self) -> None:
@@ -148,6 +166,10 @@ class Scrub(Worker):
         Return whether the next step may follow at once."""
         if self._bad_registers and self.env.now() >= self._settle_not_before_s:
             await self._repair_registers()
+        if not self._counted():
+            return False
+        if not self._started:
+            await self._begin()
         if self.env.now() < self._not_before_s:
             return False
         if self._between_passes:
@@ -158,20 +180,56 @@ class Scrub(Worker):
             self._cursor = b"\0"  # below all keys; the pass has begun, even if its first page fails
         phase = _PHASES[self._phase]
         if phase == "segments":
+            if await self._rebuild_digests():
+                return True
             await self._delete_strays()
+            self._rebuilt = 0
+            self.on_pass()
             page: list[tuple[Any, bytes]] = []
         else:
             page = self._rows.scan(phase, self._cursor, _ENDS[phase], self._page_rows(phase))
             began_s, size = self.env.now(), await self._check_page(phase, page)
-            self._not_before_s = began_s + size / self.bytes_per_s
+            self._not_before_s = began_s + size / self._limit
             self.did(len(page), size)
         if phase != "segments" and len(page) == self._page_rows(phase):
             self._cursor = page[-1][0] + b"\0"
         else:
             self._phase, self._cursor = (self._phase + 1) % len(_PHASES), b""
             self.detail["passes"] += self._phase == 0
-        await self.keep_position(self._rows, _KEY, [self._phase, self._cursor, self._began_us])
+        if not self._cursor or self.env.now() >= self._kept_s + KEEP_EVERY_S:
+            self._kept_s = self.env.now()
+            await self._keep()
         return self.env.now() >= self._not_before_s
+
+    async def _keep(self) -> None:
+        await self.keep_position(self._rows, _KEY, [self._phase, self._cursor, self._began_us])
+
+    async def _begin(self) -> None:
+        """On a new disk, store from when the first pass is timed. Otherwise erase what the last process had deleted in its
+        open segments: that must not wait for the next pass."""
+        if self._new:
+            await self._keep()
+        else:
+            await self._delete_strays(NEWEST)
+        self._started = True
+
+    async def _rebuild_digests(self) -> bool:
+        """Build the digests of the next partitions anew, where there are any. Return whether partitions are left."""
+        replica, until_s = self._replica, self.env.now() + 0.05
+        while self._rebuilt < 1 << replica.epoch.partition_power:
+            if self.env.now() > until_s:
+                return True
+            partition = self._rebuilt
+            for dataset in (replica.register_dataset, self._dataset):
+                before, sequence = dataset.digests.mark([partition]), self._rows.sequence
+                if before is not None:
+                    dataset.digests.drop(partition)
+                    await replica.copies.build(dataset, [partition])
+                    wrong = sequence == self._rows.sequence and dataset.digests.mark([partition]) != before
+                    if wrong and replica.acceptor.sums is not None:
+                        replica.acceptor.sums.drop(partition)
+            self._rebuilt += 1
+        return False
 
     @staticmethod
     def _page_rows(phase: str) -> int:
@@ -319,6 +377,11 @@ class Scrub(Worker):
             log.warning("row %s of %s is damaged on this disk; it will be repaired", key.hex(), table)
 
     @property
+    def knows_damage(self) -> bool:
+        """Whether a damaged row is noted. Reads nothing."""
+        return bool(self._bad_registers or self._bad_others)
+
+    @property
     def damaged_rows(self) -> int:
         """How many rows are known to be damaged and not yet repaired; at most BAD_MOST registers and as many other
         rows. Reads up to LOOKED_AT_ONCE of the noted rows of chunks and references again, and forgets those that are
@@ -369,15 +432,16 @@ class Scrub(Worker):
 
     # --- segments
 
-    async def _delete_strays(self) -> None:
+    async def _delete_strays(self, newest: int = 0) -> None:
         """Have records that no row names punched (`_reclaim`), in each adopted segment of an earlier start in which
-        they take more than SLACK_BYTES. A segment that cannot be read is skipped, and sets `last_error`."""
+        they take more than SLACK_BYTES. A segment that cannot be read is skipped, and sets `last_error`. With
+        `newest`, only so many segments count."""
         wasting = self.env.future()
         self._disk.waste(wasting.set_result)
         waste = await wasting
         if isinstance(waste, AtollError):
             raise waste
-        for segment in sorted(s for s, size in waste.items() if size > SLACK_BYTES):
+        for segment in [s for s in sorted(waste)[-newest:] if waste[s] > SLACK_BYTES]:
             result = await self._with_buffer(partial(self._reclaim, segment))
             if isinstance(result, AtollError):
                 self.last_error = str(result)

@@ -18,7 +18,7 @@ from peer.replication.healing.departure import Departure, Removed
 from peer.replication.healing.eviction import Eviction
 from peer.replication.healing.handoff import Handoff
 from peer.replication.healing.recovery import Recovery
-from peer.replication.healing.scrub import BYTES_PER_S, EVERY_S, Scrub
+from peer.replication.healing.scrub import EVERY_S, Scrub
 from peer.replication.healing.storage import Storage
 from peer.replication.healing.transition import Transition
 from peer.replication.messages import CHUNKS
@@ -41,7 +41,7 @@ class HealingOptions:
     garbage_every_s: float = PASS_EVERY_S  # time between two walks over all references and chunks
     tombstone_age_s: float = AGE_S  # how long tombstones are kept at least
     scrub_every_s: float = EVERY_S
-    scrub_bytes_per_s: float = BYTES_PER_S
+    scrub_bytes_per_s: float | None = None
     evict_after_s: float = EVICT_AFTER_S  # a member dead for this long is removed from the ring; 0: never
     unsafe: frozenset[str] = frozenset()
 
@@ -77,7 +77,7 @@ class Healing:
             grace_s=options.garbage_after_s, pass_every_s=options.garbage_every_s,
         )  # fmt: skip
         self.purge = Purge(
-            env, rows, replica, replica.acceptor, replica.register_dataset.digests.drop,
+            env, rows, replica, replica.acceptor, replica.register_dataset.digests,
             age_s=options.tombstone_age_s, unsafe=unsafe,
         )  # fmt: skip
 
@@ -99,6 +99,7 @@ class Healing:
         self.eviction = Eviction(replica, seen, options.evict_after_s)
 
         chunks.on_bad_copy = self._bad_copy
+        self.scrub.on_pass = self.garbage.forget
         self._serve()
 
     def _serve(self) -> None:
@@ -214,7 +215,7 @@ class Healing:
         """What the cluster's view shows of this peer's workers and data."""
         digests, dropped_at_s = self._replica.register_dataset.digests, self._chunks.hints.dropped_at_s
         return {
-            "behind": self.behind,
+            "behind": self.behind or not self._storage.counted(),
             "recovering": self._replica.recovering,
             "merging": self.transition.queue(),
             "fetching": max(self.anti_entropy.fetching, int(self.recovery.unfinished)),

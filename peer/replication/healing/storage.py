@@ -65,3 +65,7 @@ class Storage:
     rows: RowStore
     disk: Disk
     pool: BufferPool
+    held_bytes: Callable[[], int] = lambda: 0
+    """The bytes of all chunks."""
+    counted: Callable[[], bool] = lambda: True
+    """Whether the rows of all chunks were compared with the segments since the start."""

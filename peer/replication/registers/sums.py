@@ -134,6 +134,19 @@ class Sums:
             total for totals in groups for label, total in totals.items() if len(label) == label_bytes
         )
 
+    def summary(self) -> dict[int, Totals]:
+        """The sums of the partitions that are fully counted."""
+        return {at: one.held for at, one in self._known.items() if one.cursor is None}
+
+    def resume(self, summary: Mapping[int, Mapping[bytes, Sequence[int]]]) -> None:
+        """Take over a `summary` of the rows as they are now."""
+        for partition in summary.keys() & self._owners.keys():
+            self.drop(partition)
+            known = self._known[partition] = _Partition(self._group(partition), None)
+            for label, (size, count) in summary[partition].items():
+                self._count(known, Weight((label,), size, count), 1)
+            del self.todo[partition]
+
     def held(self, partition: int) -> Totals:
         """The sums of one partition, as far as it is counted; empty if counting has not begun."""
         known = self._known.get(partition)

@@ -11,6 +11,7 @@ from peer.errors import Unavailable
 from peer.replication.chunks.rows import chunk_key, chunk_partition
 from peer.replication.healing.scrub import Scrub
 from peer.replication.healing.storage import Storage
+from peer.replication.keys import partition_in
 from peer.replication.messages import ABSTAIN, CHUNKS, NO_GATE, READ, REFERENCES
 from peer.replication.workers import Workers
 from tests.support.replication_chunks import LARGE, SMALL, Store, name_of, simulate_stores
@@ -52,7 +53,7 @@ def test_a_damaged_chunk_is_quarantined_and_replaced_from_another_owner() -> Non
         await until(lambda: scrub.detail["bad_chunks"] == 1, 100)
         assert a.chunks.store.damaged == 1 and a.chunks.store.find(name) is None
         world.join_up()
-        await until(lambda: a.holds(name), 100)
+        await until(lambda: a.holds(name) and scrub.detail["rebuilt"], 100)
         assert a.chunks.store.damaged == 0 and scrub.detail["rebuilt"] == 1
         assert a.files.states(name) == ["unnamed", "named"]
 
@@ -294,5 +295,50 @@ def test_a_pass_whose_first_read_fails_is_retried_after_a_back_off(monkeypatch: 
             scrub = scrubbing(Collected(a, walks=False), every_s=3600)
             await until(lambda: scrub.last_error == "busy")
         await until(lambda: scrub.detail["passes"] == 1, 100)
+
+    simulate_stores(scenario)
+
+
+@pytest.mark.parametrize(
+    ("held", "given", "days"), [(16e12, None, 3.0), (1e11, None, 0.055), (16e12, 20e6, 9.26)]
+)
+def test_the_rate_lets_a_pass_end_in_a_tenth_of_30_days_unless_one_is_given(
+    held: float, given: float | None, days: float
+) -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        one, storage = Collected(a, walks=False), Storage(a.rows, a.files, a.pool, lambda: int(held))
+        scrub = Scrub(a.peer.replica, storage, a.chunks.store, one.dataset, print, bytes_per_s=given)
+        assert scrub.pass_every_s == 30 * 86_400
+        assert held / scrub._limit / 86_400 == pytest.approx(days, rel=0.01)
+
+    simulate_stores(scenario)
+
+
+def test_a_restart_before_the_first_pass_does_not_begin_it() -> None:
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        scrubbing(Collected(a, walks=False))
+        await a.put(SMALL)
+        again = scrubbing(Collected(a, walks=False))
+        await asyncio.sleep(EVERY_S / 2)
+        assert again.done == 0
+        await until(lambda: again.done, EVERY_S)
+
+    simulate_stores(scenario)
+
+
+def test_a_pass_shows_a_row_that_has_vanished_to_anti_entropy() -> None:
+    """Goal (P7): digests outlive restarts, so a pass must build them anew."""
+
+    async def scenario(world: World, a: Store, b: Store, c: Store) -> None:
+        await a.peer.put(b"value")
+        await until(lambda: world.holding(b"value") == 3)
+        await asyncio.sleep(1)
+        dataset, partitions = a.peer.replica.register_dataset, [partition_in(KEY)]
+        await a.peer.replica.copies.build(dataset, partitions)
+        before = dataset.digests.mark(partitions)
+        del a.peer.disk.tables["rows"][KEY]
+        scrub = scrubbing(Collected(a, walks=False))
+        await until(lambda: scrub.detail["passes"] == 1)
+        assert dataset.digests.mark(partitions) not in (None, before)
 
     simulate_stores(scenario)

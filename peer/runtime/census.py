@@ -1,0 +1,139 @@
+"""Counts the chunks of a large disk into their segments while the peer serves, so that a start need not read their rows.
+
+CENSUS-1  Each row of an earlier start is counted once: by the scan, or just before a commit that changes it.
+CENSUS-2  A chunk whose bytes cannot be there counts as lost from the start on, whether its row was read or not. The row
+    stays as it is, so the chunk counts again at a start that finds its segment.
+CENSUS-3  A segment's id is not issued again (SEG-9), even if its file is missing: a row of `meta` has the highest id, from
+    the commit that first names the segment. That row is believed only if the last start wrote it, as earlier versions
+    do not.
+CENSUS-4  Until all is counted, no segment is removed, scrub waits, and `status` does not count this peer's copies.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from functools import partial
+
+import msgpack
+
+from peer.errors import AtollError, Corrupt
+from peer.replication import meta
+from peer.replication.chunks.rows import LIVE, decode_chunk_row
+from peer.replication.chunks.store import ChunkStore
+from peer.replication.env import Env, RowStore, Write, durable
+from peer.replication.throttle import Throttle
+from peer.storage.chunkfiles import ChunkFiles
+from peer.storage.records import Extent
+
+log = logging.getLogger(__name__)
+
+ROWS_A_STEP = 500
+AGAIN_S = 5.0
+
+_NEWEST = b"segments/newest"
+_END = b"\xff" * 35
+
+
+class Census:
+    """The count of one start, whose number is `boot`."""
+
+    def __init__(self, env: Env, rows: RowStore, files: ChunkFiles, store: ChunkStore, boot: int) -> None:
+        self._env = env
+        self._rows = rows
+        self._files = files
+        self._store = store
+        self._boot = boot
+        self._cursor: bytes | None = None  # None: nothing is left to count
+        self._ahead: set[bytes] = set()  # rows that are counted although the scan has not reached them
+        self._earlier = 0  # the highest id of a segment of an earlier start
+        self._kept = 0  # the id that is known to be durable
+        self._lost = 0
+
+    # --- the highest id (CENSUS-3)
+
+    def newest(self) -> int | None:
+        """The highest id of a segment that a row may name; None if only the rows can tell."""
+        boot, newest = self._stored()
+        return newest if boot == self._boot - 1 else None
+
+    async def keep_newest(self) -> None:
+        """Keep that id in the rows from now on. Call it once this start is durable, and only if no row marks a chunk as
+        lost: a start has to read such rows, to see whether their bytes are there again."""
+        self._store.beside_chunk = self._beside
+        with suppress(AtollError):  # then the next start reads the rows
+            await durable(self._env, partial(self._rows.commit, [self._write()]))
+
+    async def forget_newest(self) -> None:
+        """Have the next start read the rows. Call it before a row marks a chunk as lost."""
+        await durable(self._env, partial(self._rows.commit, [meta.remove(_NEWEST)]))
+
+    def _beside(self, extent: Extent) -> list[Write]:
+        if extent.segment > self._kept:
+            self._kept = self._stored()[1]
+        return [self._write()] if extent.segment > self._kept else []
+
+    def _stored(self) -> tuple[int, int]:
+        stored = meta.load(self._rows, _NEWEST)
+        boot, newest = msgpack.unpackb(stored) if stored else (-1, 0)
+        return boot, newest
+
+    def _write(self) -> Write:
+        return meta.write(_NEWEST, bytes(msgpack.packb([self._boot, self._files.newest])))
+
+    # --- counting
+
+    def begin(self) -> None:
+        """Call this if the segments were opened without their rows, before the peer answers anything."""
+        self._cursor, self._earlier = b"", self._files.newest
+        self._store.is_gone = self._files.lacks
+        self._store.before_change = self._count_ahead
+
+    async def run(self, throttle: Throttle) -> None:
+        """Count what is left to count."""
+        while self._cursor is not None:
+            began_s = self._env.now()
+            try:
+                self.step()
+            except AtollError as error:
+                log.warning("cannot count the chunks now: %s", error)
+                await self._env.sleep(AGAIN_S)
+            await throttle.give_way(self._env.now() - began_s)
+            await self._env.sleep(0)
+
+    def step(self) -> None:
+        """Count the next rows."""
+        assert self._cursor is not None
+        page = self._rows.scan("chunks", self._cursor, _END, ROWS_A_STEP)
+        for key, row in page:
+            if key not in self._ahead:
+                self._count(key, row)
+        self._cursor = page[-1][0] + b"\0" if len(page) == ROWS_A_STEP else None
+        self._ahead = {key for key in self._ahead if self._cursor is not None and key >= self._cursor}
+        if self._cursor is None:
+            self._files.counted()
+            if not self._lost:
+                self._store.is_gone = None
+            log.info("chunks: %d, lost: %d", self._files.stats["live_count"], self._lost)
+
+    def _count_ahead(self, key: bytes) -> None:
+        if self._cursor is not None and key >= self._cursor and key not in self._ahead:
+            row = self._rows.get("chunks", key)
+            if row is not None:
+                self._ahead.add(key)
+                self._count(key, row)
+
+    def _count(self, key: bytes, row: bytes) -> None:
+        try:
+            state, extent = decode_chunk_row(key, row)
+        except Corrupt:
+            return  # scrub repairs it
+        if extent.segment > self._earlier:
+            return  # it was counted when it was stored
+        why = self._files.count(extent)
+        if why is not None:
+            self._lost += 1
+            if self._lost <= 10:
+                log.error("the bytes of chunk %s are gone: %s", key[2:].hex(), why)
+        if why is not None or state != LIVE:
+            self._store.found_damaged()

@@ -1,0 +1,96 @@
+"""What a peer has computed from its rows, kept in a file from a clean stop to the next start, which then reads no rows.
+
+SUMMARY-1  A summary is used only by the version that wrote it, and only if the database is the same file, unchanged, and
+    at the same commit. Otherwise everything is computed anew, in the background.
+SUMMARY-2  What it says of chunks is used only if every segment with chunks is there, and long enough.
+SUMMARY-3  A peer that knows of damage, or whose ring is changing, writes none.
+"""
+
+from __future__ import annotations
+
+import logging
+import zlib
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgpack
+
+from peer import __version__
+from peer.runtime.assembly import Assembly
+from peer.storage.durable import write_file
+
+log = logging.getLogger(__name__)
+
+FILE = "summary"
+LEAST_BYTES = 1 << 20
+"""A smaller database is read in no time."""
+
+
+class Summary(NamedTuple):
+    """Each field is what one part's `summary` returns, and its `resume` takes."""
+
+    segments: Any
+    references: Any
+    walk: Any
+    registers: Any
+    sums: Any
+    purge: Any
+    upkeep: Any
+
+
+def write(parts: Assembly, database: Path) -> None:
+    """Write the summary of a peer whose database is closed. Blocks; a failure is only logged."""
+    replica, healing = parts.replica, parts.healing
+    epoch, sums = replica.epochs.current, replica.acceptor.sums
+    if epoch is None or epoch.previous is not None or replica.recovering:
+        return
+    if parts.rows.dead or parts.running.damage or parts.store.damaged or healing.scrub.knows_damage:
+        return
+    mine = [at for at, owners in enumerate(epoch.table.all_owners) if parts.me in owners]
+    try:
+        if database.stat().st_size >= LEAST_BYTES:
+            summary = Summary(
+                parts.files.summary(), healing.chunk_dataset.digests.summary(mine), healing.garbage.summary(),
+                replica.register_dataset.digests.summary(mine), None if sums is None else sums.summary(),
+                healing.purge.summary(), parts.upkeep.summary(),
+            )  # fmt: skip
+            body = bytes(msgpack.packb([_stamp(database, parts.rows.sequence), summary]))
+            write_file(database.with_name(FILE), _crc(body) + body)
+    except OSError as error:
+        log.warning("cannot write %s, so the next start reads all rows: %s", database.with_name(FILE), error)
+
+
+def take(database: Path, sequence: int) -> Summary | None:
+    """Remove the summary, and return it if SUMMARY-1 allows its use. Blocks."""
+    path = database.with_name(FILE)
+    with suppress(OSError):
+        stored = path.read_bytes()
+        path.unlink()
+        if stored[:4] == _crc(stored[4:]):
+            stamp, summary = msgpack.unpackb(stored[4:], strict_map_key=False, use_list=False)
+            if stamp == _stamp(database, sequence):
+                return Summary(*summary)
+    return None
+
+
+def resume(parts: Assembly, summary: Summary, *, chunks: bool) -> None:
+    """Give the parts what they had computed, before anything is committed. `chunks`: whether SUMMARY-2 allows that for
+    chunks, too."""
+    parts.replica.register_dataset.digests.resume(summary.registers)
+    if summary.sums is not None and (sums := parts.accounts.counting.sums) is not None:
+        sums.resume(summary.sums)
+    parts.healing.purge.resume(summary.purge)
+    parts.upkeep.resume(summary.upkeep)
+    if chunks:
+        parts.healing.chunk_dataset.digests.resume(summary.references)
+        parts.healing.garbage.resume(summary.walk)
+
+
+def _stamp(database: Path, sequence: int) -> tuple[object, ...]:
+    status = database.stat()
+    return __version__, sequence, status.st_ino, status.st_size, status.st_ctime_ns
+
+
+def _crc(body: bytes) -> bytes:
+    return zlib.crc32(body).to_bytes(4, "big")
