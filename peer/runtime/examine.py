@@ -33,7 +33,7 @@ from peer.runtime.cluster_file import known_peers
 from peer.runtime.selftest import TRIALS, try_packages
 from peer.runtime.settings import PeerConfig, is_initialised
 from peer.storage.datadir import KEY_FILE, ROOT_FILE, WANTED_OPEN_FILES, DataDir
-from peer.storage.syscalls import fallocate, file_system, punch_hole
+from peer.storage.syscalls import file_system, punch_hole
 from peer.tls.certificates import Certificates, Files
 
 OK: Final = "ok"
@@ -204,11 +204,10 @@ def _lacks(path: Path) -> str:
     """The first thing that peers need and the file system of `path` cannot do; "" if nothing is missing, or if that
     cannot be tested. The test uses a file without a name, which leaves nothing behind."""
     with suppress(OSError), tempfile.TemporaryFile(dir=path) as file:
-        for what, act in (("preallocate files", fallocate), ("punch holes into files", punch_hole)):
-            try:
-                act(file.fileno(), 0, TRIED_BYTES)
-            except OSError as error:
-                return what if error.errno == errno.EOPNOTSUPP else ""
+        try:
+            punch_hole(file.fileno(), 0, TRIED_BYTES)
+        except OSError as error:
+            return "punch holes into files" if error.errno == errno.EOPNOTSUPP else ""
     return ""
 
 

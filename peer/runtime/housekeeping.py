@@ -1,4 +1,4 @@
-"""Every few seconds: checks whether the disk has room, and returns unused memory to the system."""
+"""Every few seconds: checks whether the disk has room and is still there, and returns unused memory to the system."""
 
 from __future__ import annotations
 
@@ -6,12 +6,15 @@ import asyncio
 import gc
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import NoReturn
 
 from peer.base.buffers import BufferPool, release_heap
 from peer.base.failures import FAILURES
+from peer.errors import AtollError
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.datadir import DataDir
+from peer.storage.monitor import Watch
 from peer.storage.sqlite import SqliteRows
 
 EVERY_S = 5.0
@@ -28,9 +31,17 @@ async def do_housekeeping(
 ) -> NoReturn:
     """Every EVERY_S until cancelled, tell `tell_full` whether a disk is full, and return the pools' unused buffers to
     the system. The check (`_is_full`) also restores the ballast and bounds the database's log."""
-    timeouts = 0
+    timeouts, watch = 0, Watch(directory.rows_path.parent, directory.segments_path)
+
+    def look() -> bool:
+        if watch.changed():
+            with suppress(AtollError):
+                rows.commit([], lambda _: None)
+            files.try_out()
+        return _is_full(directory, rows, files)
+
     while True:
-        tell_full(await asyncio.to_thread(_is_full, directory, rows, files))
+        tell_full(await asyncio.to_thread(look))
         await asyncio.sleep(EVERY_S)
         before, timeouts = timeouts, sum(pool.stats.timeouts for pool in pools)
         if (timeouts > before or FAILURES.latest()) and any(pool.stats.lent for pool in pools):

@@ -14,9 +14,8 @@ import threading
 from pathlib import Path
 from typing import Protocol
 
-from peer.base.system import exists
 from peer.storage.durable import sync_directory
-from peer.storage.syscalls import NO_ROOM_ERRNOS, fallocate
+from peer.storage.syscalls import NO_ROOM_ERRNOS, UNSUPPORTED_ERRNOS, fallocate
 
 log = logging.getLogger(__name__)
 
@@ -54,11 +53,11 @@ class Ballast:
 
     def __init__(self, path: Path, size: int) -> None:
         """`size` in bytes. Does not create the file: `take` does. A file that exists counts as `held`, whatever its
-        size."""
+        size, unless it is sparse."""
         self._path = path
         self.size = size
         self._lock = threading.Lock()
-        self.held = exists(path)
+        self.held = _takes_space(path)
         self.roomy = True
         self._refused = False
         """True from a commit that found no room until the ballast is taken again: with a user's quota `measure` may
@@ -84,8 +83,7 @@ class Ballast:
                 return self.held
             fd = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
             try:
-                fallocate(fd, 0, 2 * self.size)  # a quota may leave less beside it than `measure` says
-                os.ftruncate(fd, self.size)
+                self._fill(fd)
             except OSError as error:
                 self._path.unlink()
                 if error.errno not in NO_ROOM_ERRNOS:
@@ -97,6 +95,21 @@ class Ballast:
             self._refused = False
         self.measure()
         return True
+
+    def _fill(self, fd: int) -> None:
+        """Make the file take `size` bytes. Where preallocation is refused or reserves nothing, as on ZFS, write bytes that
+        cannot be compressed."""
+        try:
+            fallocate(fd, 0, 2 * self.size)  # a quota may leave less beside it than `measure` says
+        except OSError as error:
+            if error.errno not in UNSUPPORTED_ERRNOS:
+                raise
+        os.ftruncate(fd, self.size)
+        if not _takes_space(self._path):
+            offset = 0
+            while offset < self.size:
+                offset += os.pwrite(fd, os.urandom(min(1 << 20, self.size - offset)), offset)
+            os.fsync(fd)
 
     def release(self) -> bool:
         """Remove the file, because a write found no room. Return True if that freed space. A failed removal is logged
@@ -119,3 +132,11 @@ class Ballast:
                 return False
         self.measure()
         return True
+
+
+def _takes_space(path: Path) -> bool:
+    try:
+        status = path.stat()
+    except FileNotFoundError:
+        return False
+    return 512 * status.st_blocks >= status.st_size // 2

@@ -478,6 +478,10 @@ class ChunkFiles:
         self._counts["corrupt"] += 1
         return Corrupt(f"chunk {name.hex()} in {extent}: {why}")
 
+    def try_out(self) -> None:
+        """Test the disk by a write (`DiskMonitor.try_out`)."""
+        self._monitor.try_out(self._files.path, self._fatal)
+
     def segments(self) -> list[int]:
         """Ids of sealed segments of earlier starts, for scrub and adoption."""
         with self._lock:

@@ -17,15 +17,15 @@ from pathlib import Path
 
 from peer.base import system
 from peer.base.buffers import HEADER_BYTES, PAGE_BYTES, Buffer
+from peer.base.etag import DEFAULT_CHUNK_BYTES
 from peer.base.system import exists
 from peer.errors import StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.records import Extent, payload_name, record_bytes, unpack_header
-from peer.storage.syscalls import NO_ROOM_ERRNOS, data_end, fallocate, file_system, punch_hole
+from peer.storage.syscalls import NO_ROOM_ERRNOS, UNSUPPORTED_ERRNOS, data_end, fallocate, file_system, is_blank, punch_hole
 
 log = logging.getLogger(__name__)
 
-_NO_FALLOCATE = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 
 
 class SegmentDir:
@@ -47,7 +47,7 @@ class SegmentDir:
     # --- start-up ---
 
     def probe(self) -> None:
-        """Create the directory if it is missing, and check that its file system can preallocate files and punch holes.
+        """Create the directory if it is missing, and check that its file system can punch holes.
         Clear `direct` if it does not support O_DIRECT.
 
         Raises StartupError when it cannot do what segments need. A full file system passes unchecked: a peer must start
@@ -67,13 +67,13 @@ class SegmentDir:
             self.direct = False  # if the file system does not take it, no segment could ever be created
             return
         try:
-            fallocate(fd, 0, 4 * PAGE_BYTES)
+            _preallocate(fd, 4 * PAGE_BYTES)
             punch_hole(fd, PAGE_BYTES, PAGE_BYTES)
         except OSError as error:
-            if error.errno in _NO_FALLOCATE:
+            if error.errno in UNSUPPORTED_ERRNOS:
                 name = file_system(self.path).name
                 raise StartupError(
-                    f"{self.path} is on {name}, which cannot preallocate files or punch holes in them;"
+                    f"{self.path} is on {name}, which cannot punch holes in files;"
                     " put the data directory on ext4, XFS or btrfs"
                 ) from error
             if error.errno not in NO_ROOM_ERRNOS:
@@ -100,7 +100,7 @@ class SegmentDir:
 
     def recover(self) -> list[tuple[int, int]]:
         """Seal the segments that an earlier start left open, and those whose size is no multiple of 4 KiB. Each is cut
-        off at the end of its last page with data. Return (id, size) of all segments."""
+        off at the end of its last page with data, or of the record that this page is part of. Return (id, size) of all segments."""
         found: list[tuple[int, int]] = []
         for path in sorted(self.path.iterdir()):
             if path.suffix not in (".open", ".seg") or not path.stem.isdigit():
@@ -110,7 +110,7 @@ class SegmentDir:
             if path.suffix == ".open" or size % PAGE_BYTES:
                 fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
                 try:
-                    end = -(-data_end(fd) // PAGE_BYTES) * PAGE_BYTES
+                    end = _written_end(fd, segment, size)
                 finally:
                     os.close(fd)
                 self.seal(segment, end)
@@ -131,7 +131,7 @@ class SegmentDir:
         path = self._open_path(segment)
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | self._direct_flag, 0o600)
         try:
-            fallocate(fd, 0, size)
+            _preallocate(fd, size)
             os.fsync(fd)
             if self._sync_names:
                 sync_directory(self.path)
@@ -181,7 +181,7 @@ class SegmentDir:
         file counts as removed."""
         with suppress(FileNotFoundError):
             with self.readable(segment) as fd:
-                if data_end(fd):
+                if not is_blank(fd):
                     return False
             self._sealed_path(segment).unlink()
         with self._lock:
@@ -286,6 +286,30 @@ class SegmentDir:
             return os.open(self._open_path(segment), flags | os.O_CLOEXEC)
         except FileNotFoundError:  # sealed, and so renamed, between the two attempts
             return os.open(self._sealed_path(segment), flags | os.O_CLOEXEC)
+
+
+def _preallocate(fd: int, size: int) -> None:
+    """Give a file this size, and its space if the file system can reserve that. If not, a write may find no room."""
+    try:
+        fallocate(fd, 0, size)
+    except OSError as error:
+        if error.errno not in UNSUPPORTED_ERRNOS:
+            raise
+        os.ftruncate(fd, size)
+
+
+def _written_end(fd: int, segment: int, size: int) -> int:
+    """Where the last record of a segment of `size` bytes ends. A file system that compresses stores zeros as holes, so an
+    intact record may reach beyond the last data."""
+    end = -(-data_end(fd) // PAGE_BYTES) * PAGE_BYTES
+    first = max(0, end - record_bytes(DEFAULT_CHUNK_BYTES))
+    for offset in range(first, end, PAGE_BYTES):
+        with suppress(OSError):  # a page that the disk cannot read must not prevent the start
+            header = unpack_header(os.pread(fd, HEADER_BYTES, offset).ljust(HEADER_BYTES, b"\0"))
+            if header is not None and offset + record_bytes(header[1]) > end:
+                found = _record_at(fd, segment, offset, size, Buffer(DEFAULT_CHUNK_BYTES))
+                end = end if found is None else found[1].end
+    return end
 
 
 def records_in(

@@ -17,6 +17,8 @@ from peer.base import system
 NO_ROOM_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 """Errors of a write that found no room: the disk is full, or the user's quota is used up."""
 
+UNSUPPORTED_ERRNOS = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
+"""Errors of `fallocate` on a file system that cannot do what was asked."""
 FALLOC_FL_KEEP_SIZE = 0x01
 FALLOC_FL_PUNCH_HOLE = 0x02
 
@@ -38,6 +40,18 @@ def fallocate(fd: int, offset: int, size: int, mode: int = 0) -> None:
 def punch_hole(fd: int, offset: int, size: int) -> None:
     """Return the range to the file system; it reads as zeros from then on. Raises OSError."""
     fallocate(fd, offset, size, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE)
+
+
+def is_blank(fd: int) -> bool:
+    """Whether the file holds only holes and zeros. ZFS keeps a block whose parts were punched one by one."""
+    offset, end = 0, data_end(fd)
+    while offset < end:
+        offset = os.lseek(fd, offset, system.SEEK_DATA)
+        data = os.pread(fd, 1 << 17, offset)
+        if not data or data != bytes(len(data)):
+            return not data
+        offset += len(data)
+    return True
 
 
 def data_end(fd: int) -> int:

@@ -49,3 +49,17 @@ def test_domains_of_registration_without_a_mail_server_cause_a_warning(
     """Goal: an operator learns at the start that registrations are refused, because no address can be confirmed."""
     warn_of_options(PeerConfig(data=tmp_path, **options))
     assert ("nobody can register" in caplog.text) == warned
+
+
+def test_the_former_defaults_of_scrub_are_not_taken_for_choices(tmp_path: Path) -> None:
+    former = {"scrub_every_s": 86_400.0, "scrub_bytes_per_s": 20 << 20}
+    chosen = PeerConfig(data=tmp_path, scrub_every_s=86_400.0, scrub_bytes_per_s=20 << 20).to_json()
+    for kept, wanted in (
+        (former, (30 * 86_400.0, None)),
+        (former | {"scrub_bytes_per_s": 5_000_000}, (30 * 86_400.0, 5_000_000)),
+        (former | {"scrub_every_s": 3600.0}, (3600.0, None)),
+        (chosen, (86_400.0, 20 << 20)),
+    ):
+        (tmp_path / "peer.json").write_text(json.dumps(kept))
+        config = PeerConfig(data=tmp_path, **remembered(tmp_path))
+        assert (config.scrub_every_s, config.scrub_bytes_per_s) == wanted

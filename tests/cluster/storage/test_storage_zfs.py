@@ -1,0 +1,96 @@
+"""Segments and the ballast on a file system that behaves as ZFS is documented to, by a shim over the system calls."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from blake3 import blake3
+
+from peer.base.buffers import Buffer
+from peer.storage import ballast, segmentdir
+from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
+from peer.storage.records import Extent
+from peer.storage.segments import MIB, Limits
+from tests.support.storage_tools import unexpected
+from tests.support.waiting import wait_until
+
+BLOCK = 128 * 1024
+OPTIONS = ChunkOptions(limits=Limits(floor=0, smallest=2 * MIB, least=MIB), punch_after_s=0.01)
+
+
+@pytest.fixture(autouse=True, params=["refused", "sparse"])
+def zfs(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No preallocation and no O_DIRECT. Blocks of zeros that are written become holes; punched bytes become zeros."""
+    real_open, real_write = os.open, os.pwrite
+
+    def fallocate(fd: int, offset: int, size: int) -> None:
+        if request.param == "refused":
+            raise OSError(errno.EOPNOTSUPP, "Operation not supported")
+        os.ftruncate(fd, offset + size)
+
+    def open_(path: Any, flags: int, *more: Any, **options: Any) -> int:
+        if flags & os.O_DIRECT:
+            raise OSError(errno.EINVAL, "Invalid argument")
+        return real_open(path, flags, *more, **options)
+
+    def write(fd: int, data: Any, offset: int) -> int:
+        for at in range(0, len(data), BLOCK):
+            if any(block := bytes(data[at : at + BLOCK])):
+                real_write(fd, block, offset + at)
+        return len(data)
+
+    monkeypatch.setattr(os, "open", open_)
+    monkeypatch.setattr(os, "pwrite", write)
+    monkeypatch.setattr(segmentdir, "punch_hole", lambda fd, offset, size: real_write(fd, bytes(size), offset))
+    for module in (segmentdir, ballast):
+        monkeypatch.setattr(module, "fallocate", fallocate)
+
+
+@contextmanager
+def started(path: Path, *named: tuple[bytes, Extent]) -> Iterator[ChunkFiles]:
+    with closing(ChunkFiles(path, options=OPTIONS, fatal=unexpected)) as files:
+        files.open(named, lambda *lost: unexpected(f"lost {lost}"))
+        yield files
+
+
+def store(files: ChunkFiles, data: bytes) -> tuple[bytes, Extent]:
+    buffer, name = Buffer(MIB), blake3(data).digest()
+    buffer.payload(len(data))[:] = data
+    extent = files.append(buffer, len(data), name)
+    files.named(extent)
+    return name, extent
+
+
+def test_a_chunk_that_ends_in_zeros_survives_a_restart(tmp_path: Path) -> None:
+    data = b"an image of a disk".ljust(5 * BLOCK, b"\0")
+    with started(tmp_path) as files:
+        name, extent = store(files, data)
+    with started(tmp_path, (name, extent)) as files:
+        buffer = Buffer(MIB)
+        assert buffer.payload(files.read(extent, name, buffer, direct=True)).tobytes() == data
+    assert (tmp_path / "00000001.seg").stat().st_size == extent.end
+
+
+def test_a_segment_is_removed_when_all_its_chunks_are_gone(tmp_path: Path) -> None:
+    with started(tmp_path) as files:
+        chunks = [store(files, os.urandom(50_000)) for _ in range(4)]
+    with started(tmp_path, *chunks) as files:
+        store(files, b"the newest segment stays")
+        for _, extent in chunks:
+            files.unnamed(extent)
+        wait_until(lambda: not (tmp_path / "00000001.seg").exists(), "the segment is removed")
+
+
+def test_the_ballast_takes_its_space(tmp_path: Path) -> None:
+    """Goal: also in place of a sparse one that an earlier version made."""
+    path = tmp_path / "ballast"
+    with path.open("wb") as file:
+        file.truncate(MIB)
+    assert ballast.Ballast(path, MIB).take()
+    assert path.stat().st_blocks * 512 >= MIB == path.stat().st_size
