@@ -22,10 +22,17 @@ from peer.base.system import exists
 from peer.errors import StartupError
 from peer.storage.durable import sync_directory
 from peer.storage.records import Extent, payload_name, record_bytes, unpack_header
-from peer.storage.syscalls import NO_ROOM_ERRNOS, UNSUPPORTED_ERRNOS, data_end, fallocate, file_system, is_blank, punch_hole
+from peer.storage.syscalls import (
+    NO_ROOM_ERRNOS,
+    UNSUPPORTED_ERRNOS,
+    data_end,
+    fallocate,
+    file_system,
+    is_blank,
+    punch_hole,
+)
 
 log = logging.getLogger(__name__)
-
 
 
 class SegmentDir:
@@ -100,7 +107,8 @@ class SegmentDir:
 
     def recover(self) -> list[tuple[int, int]]:
         """Seal the segments that an earlier start left open, and those whose size is no multiple of 4 KiB. Each is cut
-        off at the end of its last page with data, or of the record that this page is part of. Return (id, size) of all segments."""
+        off at the end of its last page with data, or of the record that this page is part of.
+        Return (id, size) of all segments."""
         found: list[tuple[int, int]] = []
         for path in sorted(self.path.iterdir()):
             if path.suffix not in (".open", ".seg") or not path.stem.isdigit():

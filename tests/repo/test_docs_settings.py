@@ -99,7 +99,9 @@ def test_documented_defaults_match_the_code() -> None:
         elif value:
             assert decided(row.option, value[1]) == bare, row
         else:
-            field = {"--capacity": "capacity_bytes"}.get(row.option, row.option[2:].replace("-", "_"))
+            field = {"--capacity": "capacity_bytes", "--scrub-rate": "scrub_bytes_per_s"}.get(
+                row.option, row.option[2:].replace("-", "_")
+            )
             if field in ("root_secret_key_file", "first_user_password_file"):
                 field = field.removesuffix("_file")
             assert not getattr(bare, field), row

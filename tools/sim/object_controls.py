@@ -274,14 +274,14 @@ OBJECT_CONTROLS = {
             given=VERSIONS,
         ),
         ObjectControl(
-            "completed_twice", "two peers that complete one upload make two versions", 4, schedule=completed_by_two,
+            "completed_twice", "two peers that complete one upload make two versions", 12, schedule=completed_by_two,
             given=VERSIONS,
         ),
         ObjectControl(
             "heads_alone", "the bytes of old versions are collected as garbage", 2, schedule=old_versions, given=VERSIONS
         ),
         ObjectControl(
-            "no_grace", "bytes are removed while a client reads their object", 6, schedule=read_beside_deletion,
+            "no_grace", "bytes are removed while a client reads their object", 20, schedule=read_beside_deletion,
             without={"grace_s": 0.0},
         ),
     )

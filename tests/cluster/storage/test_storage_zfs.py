@@ -47,7 +47,9 @@ def zfs(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None
 
     monkeypatch.setattr(os, "open", open_)
     monkeypatch.setattr(os, "pwrite", write)
-    monkeypatch.setattr(segmentdir, "punch_hole", lambda fd, offset, size: real_write(fd, bytes(size), offset))
+    monkeypatch.setattr(
+        segmentdir, "punch_hole", lambda fd, offset, size: real_write(fd, bytes(size), offset)
+    )
     for module in (segmentdir, ballast):
         monkeypatch.setattr(module, "fallocate", fallocate)
 

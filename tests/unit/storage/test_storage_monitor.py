@@ -9,8 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.storage import monitor as monitor_module
-from peer.storage.monitor import Watch
-from peer.storage.monitor import RISE_S, SILENT_S, SLOW_S, WINDOW_S, DiskMonitor
+from peer.storage.monitor import RISE_S, SILENT_S, SLOW_S, WINDOW_S, DiskMonitor, Watch
 
 
 class Clock:
