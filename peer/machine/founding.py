@@ -298,7 +298,7 @@ def _why(error: AtollError, entry: Entry) -> str:
     if isinstance(error, Refused) and error.code == "WrongKey":
         return "it has another cluster key; give all machines the same --cluster-key-file"
     if isinstance(error, NotListening):
-        return "nothing listens there; start `atoll serve` on it"
+        return "nothing listens there yet"
     unresolved = f"cannot resolve the peer address {address_text(*entry)}"
     return str(error).replace(unresolved, "its name does not resolve yet")
 

@@ -96,7 +96,7 @@ def test_lists_in_another_order_and_spelling_found_one_cluster() -> None:
 @pytest.mark.parametrize(
     ("answer", "why"),
     [
-        (NotListening("refused"), "nothing listens there; start `atoll serve` on it"),
+        (NotListening("refused"), "nothing listens there yet"),
         (Unavailable("the peer at b:7402 did not answer within 3 s"), "did not answer within 3 s"),
         (
             Unavailable("cannot resolve the peer address b:7402: unknown"),
