@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import hashlib
 import os
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -92,6 +93,8 @@ def look(path: Path, machine: MachineConfig) -> Seen:
             return replace(
                 seen, refusal=f"{there} is a file; give a directory, such as the mount point of a disk"
             )
+        if not (os.access(there, os.W_OK | os.X_OK) or _is_read_only(there)):
+            seen = replace(seen, refusal=_foreign_owner(path, "written", create=not seen.exists))
         if seen.exists:
             os.listdir(path)  # so that a lack of rights is not taken for damage
             record = read_record(path / datadir.MACHINE_FILE)
@@ -100,13 +103,23 @@ def look(path: Path, machine: MachineConfig) -> Seen:
             seen = _with_member(seen, path)
             return replace(seen, refusal=_other_key(seen, path, machine) or _unfit(seen, path))
         return _with_room(seen, path, machine)
-    except PermissionError as error:
-        remedy = f"run as the user it belongs to, or `chown -R {os.getuid()} {path}`"
-        return replace(seen, refusal=f"{error.filename or path} cannot be read: {error.strerror}; {remedy}")
+    except PermissionError:
+        return replace(seen, refusal=_foreign_owner(path, "read", create=not seen.exists))
     except OSError as error:
         return replace(seen, damage=f"{path} cannot be read: {error.strerror or error}")
     except StartupError as error:
         return replace(seen, damage=str(error))
+
+
+def _foreign_owner(path: Path, done: str, *, create: bool) -> str:
+    """A file system that was just made belongs to root."""
+    command = f"{'install -d -o' if create else 'chown -R'} {os.getuid()} {shlex.quote(str(path))}"
+    remedy = f"run Atoll as its owner, or have root give it to this one: `{command}`"
+    return f"{path} cannot be {done} by this user: Permission denied; {remedy}"
+
+
+def _is_read_only(path: Path) -> bool:
+    return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
 
 
 def _user(path: Path) -> str:
@@ -181,11 +194,13 @@ def _with_room(seen: Seen, path: Path, machine: MachineConfig) -> Seen:
 
 def _unfit(seen: Seen, path: Path) -> str:
     """Why a peer would refuse the directory. Raises StartupError if the disk is the cause."""
+    if seen.refusal:
+        return seen.refusal
     try:
         DataDir.examine(path)
     except StartupError as error:
         broken = isinstance(error.__cause__, OSError) and error.__cause__.errno in _DISK_ERRNOS
-        if broken or (seen.member and os.statvfs(path).f_flag & os.ST_RDONLY):
+        if broken or (seen.member and _is_read_only(path)):
             raise
         return str(error)
     return ""

@@ -14,7 +14,8 @@ from peer.storage.datadir import HARMLESS
 
 EMPTY_INODES = 64
 EMPTY_BYTES = 64 << 20
-"""The most that a file system without files uses. Bytes count only where inodes are not counted, as on btrfs."""
+EMPTY_PART = 0.03
+"""The most that a file system without files uses. XFS counts a part of its size as used; btrfs counts no inodes."""
 _AT_FDCWD, _MNT_ID, _UNIQUE, _STX_MNT_ID = -100, 0x1000, 0x4000, 0x90
 FSTAB = Path("/etc/fstab")
 
@@ -129,9 +130,9 @@ def is_alone(place: Place) -> bool:
         space = os.statvfs(place.mount)
     except PermissionError:
         return False
-    if space.f_files:
-        return space.f_files - space.f_ffree <= EMPTY_INODES
-    return (space.f_blocks - space.f_bfree) * space.f_frsize <= EMPTY_BYTES
+    reserved = space.f_blocks * EMPTY_PART if space.f_files else 0
+    used_bytes = (space.f_blocks - space.f_bfree - reserved) * space.f_frsize
+    return space.f_files - space.f_ffree <= EMPTY_INODES and used_bytes <= EMPTY_BYTES
 
 
 def mount_id(path: Path, mask: int) -> int:

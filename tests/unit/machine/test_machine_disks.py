@@ -131,6 +131,26 @@ def test_a_damaged_file_concerns_only_its_disk(tmp_path: Path, file: str, state:
     assert (states(plan), plan.roster) == (["member", state], before.roster)
 
 
+def test_a_disk_that_belongs_to_root_gets_its_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "access", lambda *_: False)
+    with pytest.raises(Invalid, match=f"cannot be written by this user.*`chown -R {os.getuid()} {tmp_path}`"):
+        planned(tmp_path)
+    with pytest.raises(Invalid, match=f"`install -d -o {os.getuid()} {tmp_path}/below`"):
+        planned(tmp_path / "below")
+
+
+def test_a_writable_volume_of_another_owner_is_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+
+    monkeypatch.setattr(os, "fchmod", refuse)
+    served(tmp_path)
+    DataDir.open(tmp_path).close()
+    assert {(tmp_path / name).stat().st_mode & 0o077 for name in ("rows", "segments", "machine.json")} == {0}
+
+
 def test_a_directory_is_created_only_without_join(tmp_path: Path) -> None:
     new = tmp_path / "new" / "one"
     with pytest.raises(StartupError, match=f"does not exist.*`mkdir -p {new}`"):
