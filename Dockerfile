@@ -1,5 +1,5 @@
-# One peer of Atoll, or any other `atoll` command: docker build -t atoll . && docker run --rm atoll version
-# compose.yaml runs three peers of it; docs/operate.md says how.
+# `atoll serve`, or any other `atoll` command: docker build -t atoll . && docker run --rm atoll version
+# docs/containers.md says how to run it.
 
 FROM python:3.14-slim-bookworm AS build
 WORKDIR /src
@@ -22,16 +22,17 @@ RUN groupadd --system --gid 10001 atoll \
     && useradd --system --uid 10001 --gid atoll --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin atoll \
     && install --directory --owner=atoll --group=atoll --mode=0700 /var/lib/atoll /secrets
 COPY --from=build /opt/atoll /opt/atoll
+# No ATOLL_HOST: it would override what a volume remembers. ATOLL_IN_CONTAINER makes only a new store listen on all addresses.
 ENV PATH=/opt/atoll/bin:$PATH \
     PYTHONUNBUFFERED=1 \
     PYTHONDONTWRITEBYTECODE=1 \
+    ATOLL_IN_CONTAINER=1 \
     ATOLL_DATA=/var/lib/atoll \
     ATOLL_ENDPOINT=http://127.0.0.1:7401
 USER 10001:10001
 EXPOSE 7400/tcp 7401/tcp 7402/tcp 7402/udp
-# Lives, not: is ready. A peer without a majority is not ready, and must not be killed for it.
-HEALTHCHECK --interval=30s --timeout=10s --start-period=60s --retries=3 CMD ["atoll", "health", "--alive"]
-# The process is PID 1 itself: it handles SIGTERM, and starts no other processes that would have to be waited for.
+HEALTHCHECK --interval=10s --timeout=10s --start-period=60s --retries=9 CMD ["python", "-m", "tools.container.healthy"]
+# The process is PID 1 itself: it handles SIGTERM, and waits for its children.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["atoll"]
-CMD ["peer"]
+CMD ["serve"]

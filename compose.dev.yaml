@@ -8,8 +8,6 @@ x-debug: &debug
     ATOLL_EVICT_AFTER: 2m
 
 services:
-  init:
-    environment: {ATOLL_LOG_LEVEL: debug, ATOLL_LOG_FORMAT: text}
   peer-1: *debug
   peer-2: *debug
   peer-3: *debug

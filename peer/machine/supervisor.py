@@ -113,7 +113,7 @@ class Machine:
         self._entry, self._applying = Task(), Task()
         self._entering: list[Path] = []
         self._applied = apply is None
-        self._notice = Notice(("starting",), ())
+        self._notice = Notice(("starting", *self._unapplied()), ())
         self._board.post(self._notice)
         self._first_ready_s: float | None = None
         self._started = self._hung_up = self._due = False
@@ -311,7 +311,7 @@ class Machine:
 
     def _publish(self) -> None:
         """Tell the peers and systemd what the machine waits for, and how its disks are."""
-        waits = self._waits()
+        waits = self._waits() + ([] if self._started else self._unapplied())
         ready = self._ready()
         serving = ""
         if ready:
@@ -328,7 +328,7 @@ class Machine:
         self._above.report()
 
     def _waits(self) -> list[str]:
-        """What keeps this machine from being ready (MACHINE-3)."""
+        """Which peers keep this machine from being ready (MACHINE-3)."""
         tasks: Mapping[str, Task] = {"": self._entry} | {
             f"{path}: ": one for path, one in self._peers.items()
         }
@@ -344,9 +344,13 @@ class Machine:
             return []
         if (starting or self._due) and time.monotonic() < self._first_ready_s + LATE_S:
             return starting or ["starting"]
-        if not self._applied or self._applying.child is not None:
-            return [f"--apply: {self._applying.problem or 'under way'}"]
         return []
+
+    def _unapplied(self) -> list[str]:
+        """The image's health check looks for the first word."""
+        if self._applied and self._applying.child is None:
+            return []
+        return [f"--apply: {self._applying.problem or 'not done yet'}"]
 
     def _notice_of(self, disk: Disk) -> DiskNotice:
         task = self._entry if disk.state == "new" else self._peers.get(disk.path, Task())

@@ -152,6 +152,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     ),
     # They check a file by the peers' own rules, before a peer runs.
     **{f"tools.cli.apply_{name}": ("tools", "peer") for name in ("wishes", "settings", "changes")},
+    "tools.container": ("tools.container",),  # probes run often, so they import nothing large
+    "tools.container.keys": ("tools.cli", "peer.errors", "peer.base.system", "peer.storage"),
     "tools.cli.init_command": ("tools", "peer.runtime.bootstrap"),
     "tools": (
         "tools",

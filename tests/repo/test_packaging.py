@@ -1,18 +1,19 @@
 """Image, compose files and systemd unit, checked without a container engine or a running systemd: their commands and options
-exist, and a peer works within the limits of the unit."""
+exist, and a machine works within the limits of the unit. tests/cluster/containers runs the image."""
 
 from __future__ import annotations
 
 import fnmatch
+import importlib.util
 import json
 import os
 import re
-import shlex
 import shutil
 import signal
 import subprocess
 import sys
 import tomllib
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +26,9 @@ from tests import ROOT
 from tests.support.cluster_tools import MIB, content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.documents import every_option, parse
+from tests.support.machine_world import Machine, MachineWorld
 from tests.support.ports import free_base
+from tests.support.sd_notify import Listener
 from tests.support.unit_sandbox import USER
 from tests.support.waiting import wait_until
 from tools.cli.exits import USAGE
@@ -63,7 +66,8 @@ def printed_config(environment: dict[str, str], data: Path) -> dict[str, Any]:
 
 
 def is_option(variable: str) -> bool:
-    return "--" + variable.removeprefix("ATOLL_").lower().replace("_", "-") in every_option()
+    option = "--" + variable.removeprefix("ATOLL_").lower().replace("_", "-")
+    return option in every_option() or variable == "ATOLL_ROOT_SECRET_KEY"  # a secret is never an argument
 
 
 # --- compose
@@ -78,41 +82,31 @@ def test_every_compose_variable_is_an_option_of_a_command() -> None:
 
 
 @pytest.mark.parametrize("name", PEERS)
-def test_compose_peers_are_configured_to_join_under_their_names_with_tls(name: str, tmp_path: Path) -> None:
-    """Goal: with its environment each peer joins the cluster under its own name, with TLS, and none founds one.
-    compose.dev.yaml adds the log level."""
+def test_compose_services_all_serve_under_their_names_with_tls(name: str, tmp_path: Path) -> None:
+    """Goal: each service runs the same line with the same list, under its own name and with TLS, on the volumes of the
+    released file. compose.dev.yaml adds the log level."""
     service = compose()["services"][name]
-    assert service["command"] == ["peer"] and service["hostname"] == name
-    told = printed_config(service["environment"], tmp_path)
+    assert service["command"] == ["serve"] and service["hostname"] == name
+    assert service["volumes"] == [f"{name}:/var/lib/atoll", "secrets:/secrets"]
+    assert service["restart"] == "on-failure", "who was removed from the ring ends with 0, and stays out"
+    variables = {variable: value for variable, value in service["environment"].items() if value is not None}
+    assert variables.pop("ATOLL_JOIN").split(",") == list(PEERS)
+    told = printed_config(variables, tmp_path)
     assert (told["found"], told["name"], told["advertise"]) == (False, name, name)
-    assert told["join"] == [f"{peer}:{DEFAULT_PORT + 2}" for peer in PEERS]
     assert (told["host"], told["tls"], told["insecure"]) == ("0.0.0.0", "auto", False)
-    assert told["cluster_key_file"] == "/secrets/cluster.key"
     debugged = compose("compose.dev.yaml")["services"][name]["environment"]
-    assert printed_config(service["environment"] | debugged, tmp_path)["log_level"] == "debug"
+    assert printed_config(variables | debugged, tmp_path)["log_level"] == "debug"
 
 
-def test_only_the_init_job_founds_the_cluster() -> None:
-    """Goal: only the job `init` founds the cluster. It can write to the volumes of the keys and of the first peer, and only
-    read those of the others. Peers start once it has succeeded, and can only read the keys."""
+def test_one_service_of_compose_builds_the_image_and_none_pulls_it() -> None:
     told = compose()
-    job = told["services"]["init"]
-    words = [*job["command"], "--data", "/var/lib/atoll"]
-    parse(words)
-    assert words[0] == "init" and job["restart"] == "no"
-    assert job["volumes"][:2] == ["secrets:/secrets", "peer-1:/var/lib/atoll"]
-    others = {one["target"]: one for one in job["volumes"][2:]}
-    given = [words[at + 1] for at, word in enumerate(words) if word == "--other"]
-    assert given == list(others) and all(one["read_only"] for one in others.values())
-    assert {one["source"] for one in others.values()} == set(PEERS[1:])
-    assert set(told["volumes"]) == {"secrets", *PEERS} and set(told["services"]) == {"init", *PEERS}
-    for name in PEERS:
-        peer = told["services"][name]
-        assert peer["volumes"] == [f"{name}:/var/lib/atoll", "secrets:/secrets:ro"]
-        assert peer["depends_on"] == {"init": {"condition": "service_completed_successfully"}}
-        assert peer["restart"] == "on-failure", "who was removed from the ring ends with 0, and stays out"
-    founder = told["services"]["peer-1"]["environment"]
-    assert job["environment"].items() <= founder.items(), "the founding epoch has the founder's address"
+    assert (told["name"], set(told["volumes"]), tuple(told["services"])) == (
+        "atoll",
+        {"secrets", *PEERS},
+        PEERS,
+    )
+    assert [one.get("build") for one in told["services"].values()] == [".", None, None]
+    assert {(one["image"], one["pull_policy"]) for one in told["services"].values()} == {("atoll", "never")}
 
 
 def test_containers_have_health_checks_no_extra_rights_and_loopback_ports() -> None:
@@ -176,15 +170,14 @@ def test_the_dockerfile_copies_everything_that_the_project_installs() -> None:
             assert not hidden or "__pycache__" in path.parts, path
 
 
-def test_the_image_runs_a_peer_as_a_non_root_user() -> None:
+def test_the_image_serves_as_a_non_root_user() -> None:
     """Goal: the image's commands and variables are valid, its user is numeric and not root, and its base images have fixed
-    versions."""
-    assert (values("ENTRYPOINT"), values("CMD")) == (['["atoll"]'], ['["peer"]'])
-    check = json.loads(values("HEALTHCHECK")[0].partition("CMD ")[2])
-    assert check[:2] == ["atoll", "health"] and "--alive" in check
-    parse(check[1:])
-    variables = re.findall(r"(ATOLL_\w+)=", values("ENV")[0])
-    assert variables and all(is_option(variable) for variable in variables)
+    versions. No variable overrides what a volume remembers."""
+    assert (values("ENTRYPOINT"), values("CMD")) == (['["atoll"]'], ['["serve"]'])
+    *python, module = json.loads(values("HEALTHCHECK")[0].partition("CMD ")[2])
+    assert python == ["python", "-m"] and importlib.util.find_spec(module)
+    variables = set(re.findall(r"(ATOLL_\w+)=", values("ENV")[0]))
+    assert variables == {"ATOLL_IN_CONTAINER", "ATOLL_DATA", "ATOLL_ENDPOINT"}
     user, _, group = values("USER")[-1].partition(":")
     assert int(user) > 0 and int(group) > 0 and f"--uid {user} " in " ".join(values("RUN"))
     assert all(re.fullmatch(r"python:3\.\d+-slim-\w+( AS build)?", image) for image in values("FROM"))
@@ -234,16 +227,19 @@ def settings() -> dict[str, list[str]]:
     return found
 
 
-def test_the_unit_runs_a_peer() -> None:
-    """Goal: the unit's command is valid. systemd waits until the peer reports that it is ready, gives it time to stop, and
-    does not restart it after errors that a restart cannot solve."""
+def test_the_unit_serves_the_disks_of_its_config_file() -> None:
+    """Goal: the unit's command and the example of its file are valid. systemd waits until the machine reports that it is
+    ready, signals only the supervisor, gives it time to stop, and does not restart it after errors that a restart cannot
+    solve."""
     told = settings()
-    (command,) = told["ExecStart"]
-    words = shlex.split(command)
-    assert words[0].endswith("/bin/atoll")
-    parse(words[1:])
-    (data,) = told["ReadWritePaths"]
-    assert f"--data {data}" in command and told["RequiresMountsFor"] == [data]
+    assert told["ExecStart"] == ["/opt/atoll/bin/atoll serve"]
+    example = UNIT.with_name("atoll.toml")
+    assert told["Environment"] == [f"ATOLL_CONFIG=/etc/atoll/{example.name}"]
+    options = tomllib.loads(re.sub(r"(?m)^# (?=[a-z-]+ = )", "", example.read_text()))["serve"]
+    assert len(options) > 1 and all(is_option(name) for name in options)
+    (data,) = options["data"]
+    assert f"-{data}" in told["ReadWritePaths"][0].split() and told["RequiresMountsFor"] == [data]
+    assert told["KillMode"] == ["mixed"] and told["ExecReload"] == ["/bin/kill -HUP $MAINPID"]
     assert told["Type"] == ["notify"] and int(told["WatchdogSec"][0]) >= 30
     assert int(told["TimeoutStopSec"][0]) > DRAIN_S + 10
     assert told["Restart"] == ["on-failure"], "who was removed from the ring ends with 0, and stays out"
@@ -269,16 +265,34 @@ def test_systemd_analyze_accepts_the_unit_and_rates_its_exposure_low(tmp_path: P
     assert judged.returncode == 0, judged.stdout.splitlines()[-1]
 
 
+def confined(root: Path) -> list[str]:
+    """The words before a command that run it as the unit would, with its writable places below `root`."""
+    if shutil.which("systemd-analyze") is None:
+        pytest.skip(NO_SYSTEMD)
+    if os.geteuid() != 0 or subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode:
+        pytest.skip("no mount namespaces here: that needs root")
+    (state := root / "var" / "lib" / "atoll").mkdir(parents=True, exist_ok=True)
+    os.chown(state, USER, USER)
+    return [sys.executable, str(ROOT / "tests" / "support" / "unit_sandbox.py"), str(UNIT), str(root)]
+
+
 class ConfinedWorld(ClusterWorld):
     """Peers that run with the unit's restrictions, each with its data where the unit expects them."""
 
     def __init__(self, directory: Path, peers: int) -> None:
-        (self.data,) = settings()["ReadWritePaths"]
-        sandbox = [sys.executable, str(ROOT / "tests" / "support" / "unit_sandbox.py"), str(UNIT)]
+        self.data = "/srv/atoll"
         super().__init__(
             directory, peers, replicas=peers, tls="auto", options=["--chunk-size", "1MiB"],
-            under=lambda index: [*sandbox, str(self.place(index).directory)],
+            under=lambda index: confined(self.root(index)),
         )  # fmt: skip
+
+    def root(self, index: int) -> Path:
+        directory = self.place(index).directory
+        link = directory.with_name(f"root-{index}") / "srv" / "atoll"
+        if not link.is_symlink():
+            link.parent.mkdir(parents=True)
+            link.symlink_to(directory)
+        return link.parents[1]
 
     def command(self, index: int) -> list[str]:
         """Name the other peers by host name, so that a peer has to resolve it."""
@@ -291,18 +305,15 @@ class ConfinedWorld(ClusterWorld):
         return [word.replace(str(directory), self.data).replace(str(founder), self.data) for word in words]
 
 
-def metric_names(world: ClusterWorld) -> set[str]:
+def metric_names(world: ClusterWorld | Machine) -> set[str]:
     page = world.call("GET", "/metrics").body.decode()
     return {re.split("[{ ]", line)[0] for line in page.splitlines() if not line.startswith("#")}
 
 
+@pytest.mark.full
 def test_a_peer_works_as_the_unit_confines_it(tmp_path: Path, cluster: ClusterWorld) -> None:
     """Goal: with the unit's mounts, rights, limits and system calls, peers find each other, store and read objects, and
-    export the same metrics as unconfined ones."""
-    if shutil.which("systemd-analyze") is None:
-        pytest.skip(NO_SYSTEMD)
-    if os.geteuid() != 0 or subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode:
-        pytest.skip("no mount namespaces here: that needs root")
+    export the same metrics as unconfined ones. So units that run `atoll peer` keep working."""
     with ConfinedWorld(tmp_path, 2) as world:
         status = Path(f"/proc/{world.pid(0)}/status").read_text()
         assert re.search(rf"^Uid:\t{USER}\t", status, re.MULTILINE), "it is confined"
@@ -315,6 +326,66 @@ def test_a_peer_works_as_the_unit_confines_it(tmp_path: Path, cluster: ClusterWo
         free = metric_names(cluster)
         wait_until(lambda: metric_names(world) >= free, "a confined peer tells every metric")
         assert world.stop(1) == 0
+
+
+def test_a_machine_works_as_the_unit_confines_it(tmp_path: Path, cluster: ClusterWorld) -> None:
+    """Goal: with the unit's restrictions a machine finds itself by name, founds, tells systemd, stores objects, and exports
+    all metrics. It serves while a disk is missing, and takes that disk at a reload. By the note in the unit's state
+    directory, it founds no second cluster on disks that look empty."""
+    root = tmp_path / "root"
+    disks = [root / "mnt" / f"disk{number}" for number in (1, 2)]
+    disks[0].parent.mkdir(parents=True)
+
+    def own(*paths: Path) -> None:
+        for path in paths:
+            path.mkdir()
+            os.chown(path, USER, USER)
+
+    def start() -> None:
+        command = [*confined(root), sys.executable, "-m", "tools.cli", "serve", *machine.options]
+        with (machine.place / "log").open("wb") as log:
+            machine.process = subprocess.Popen(command, env=machine.environment, stdout=log, stderr=log)
+
+    with (
+        MachineWorld(tmp_path, disks=0, start=False) as world,
+        closing(Listener(root / "mnt" / "n")) as systemd,
+    ):
+        machine = world.machines[0]
+        machine.disks = disks
+        systemd.path.chmod(0o666)
+        (root / "mnt" / "key").write_text("5a" * 32)
+        (root / "mnt" / "atoll.toml").write_text(
+            '[serve]\ndata = ["/mnt/disk1", "/mnt/disk2"]\ncluster-key-file = "/mnt/key"\nchunk-size = "1MiB"\n'
+        )
+        machine.environment |= {"ATOLL_CONFIG": "/mnt/atoll.toml", "NOTIFY_SOCKET": "/mnt/n"}
+        machine.options += ["--join", machine.address.replace("127.0.0.1", "localhost")]
+        own(*disks)
+        start()
+        world.wait_healthy(2)
+        wait_until(lambda: systemd.values("READY"), "systemd is told")
+        status = Path(f"/proc/{machine.peer_pid(0)}/status").read_text()
+        assert re.search(rf"^Uid:\t{USER}\t", status, re.MULTILINE), "it is confined"
+        assert re.search(r"^Seccomp_filters:\t2$", status, re.MULTILINE)
+        assert machine.call("PUT", "/v1/buckets/confined", b'{"shards": 4}').status == 201
+        stored = {f"/v1/buckets/confined/objects/{size}": content(size, size) for size in (3 * MIB, 900)}
+        assert {machine.call("PUT", path, body).status for path, body in stored.items()} == {200}
+        free = metric_names(cluster)
+        wait_until(lambda: metric_names(machine) >= free, "a confined machine tells every metric")
+        assert machine.stop() == 0
+
+        away = [disk.rename(disk.with_suffix(".away")) for disk in disks]
+        own(*disks)
+        start()
+        wait_until(lambda: not machine.running or "/mnt/disk2 is empty" in machine.log, "it refuses")
+        machine.kill()
+        assert not [path for disk in disks for path in disk.iterdir()]
+        away[0].replace(disks[0])
+        start()
+        wait_until(lambda: machine.json_of("/health"), "the first disk answers alone")
+        away[1].replace(disks[1])
+        machine.signal(signal.SIGHUP)
+        world.wait_healthy(2)
+        assert all(machine.call("GET", path).body == body for path, body in stored.items())
 
 
 def test_the_check_of_commands_refuses_an_unknown_option() -> None:

@@ -3,7 +3,9 @@ and allowed system calls.
 
     python unit_sandbox.py UNIT DIRECTORY COMMAND...
 
-DIRECTORY is mounted where the unit has its data. The script needs root, libseccomp, and `systemd-analyze`, which lists the
+DIRECTORY stands in for the root of the places that the unit may write to: DIRECTORY/mnt is mounted at /mnt.
+
+The script needs root, libseccomp, and `systemd-analyze`, which lists the
 groups of system calls. It applies each restriction of the unit by the means of the kernel that systemd.exec(5) names. An
 unknown line of the unit is an error, so that no new restriction stays untested. What systemd does with cgroups (DeviceAllow
 of PrivateDevices) is left out.
@@ -34,7 +36,7 @@ NO_MEANS = {"RemoveIPC", "KeyringMode", "SystemCallArchitectures", "SystemCallEr
 another line."""
 OUTSIDE = {
     "Type", "User", "Group", "EnvironmentFile", "ExecStart", "TimeoutStartSec", "TimeoutStopSec", "WatchdogSec", "Restart",
-    "RestartSec", "RestartPreventExitStatus",
+    "RestartSec", "RestartPreventExitStatus", "Environment", "ExecReload", "KillMode", "OOMPolicy", "StateDirectoryMode",
 }  # fmt: skip
 """Lines that say how the service is started and ended, not what it may do."""
 
@@ -110,16 +112,20 @@ def read_only(writable: Iterable[str]) -> None:
 
 
 def mounts(told: dict[str, list[str]], directory: Path) -> None:
-    """Set up the file system as the unit describes it, with `directory` as its data. Removes the lines that were applied
+    """Set up the file system as the unit describes it, with its data below `directory`. Removes the lines that were applied
     from `told`."""
     mount("", "/", flags=REC | PRIVATE)
     kept = {Path(sys.base_prefix), Path(sys.prefix), Path(__file__).resolve().parents[2]}
-    (place,) = told.pop("ReadWritePaths")
-    data = os.open(directory, os.O_PATH)
-    empty(str(Path(place).parent))
-    Path(place).mkdir()
-    mount(f"/proc/self/fd/{data}", place, flags=BIND)
-    os.close(data)
+    os.environ["STATE_DIRECTORY"] = state = f"/var/lib/{told.pop('StateDirectory')[0]}"
+    named = [*told.pop("ReadWritePaths")[0].split(), state]
+    writable = [one.lstrip("-") for one in named if one[0] != "-" or (directory / one[2:]).exists()]
+    for place in map(Path, writable):
+        data = os.open(directory / place.relative_to("/"), os.O_PATH)
+        if not place.exists():
+            empty(str(place.parent), kept)
+            place.mkdir()
+        mount(f"/proc/self/fd/{data}", str(place), flags=BIND | REC)
+        os.close(data)
     for name, mode, places in (
         ("ProtectHome", "0755", ("/home", "/root", "/run/user")),
         ("PrivateTmp", "1777", ("/tmp", "/var/tmp")),
@@ -136,7 +142,7 @@ def mounts(told: dict[str, list[str]], directory: Path) -> None:
     }
     said = [f"{name}={value}" for name, value in options.items() if value not in ("default", "all")]
     assert told.pop("ProtectSystem") == ["strict"]
-    read_only(["/proc", "/sys", "/dev", "/tmp", "/var/tmp", place])
+    read_only(["/proc", "/sys", "/dev", "/tmp", "/var/tmp", *writable])
     mount("proc", "/proc", "proc", NOSUID | NODEV | NOEXEC, ",".join(said))
     for name, kernel in (("ProtectKernelTunables", "/proc/sys"), ("ProtectControlGroups", "/sys/fs/cgroup")):
         if told.pop(name, None) and Path(kernel).exists():

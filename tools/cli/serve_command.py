@@ -80,8 +80,10 @@ def serve(
     )
     if not paths:
         raise click.UsageError("give a directory on each disk, as in: atoll serve /mnt/disk1 /mnt/disk2")
-    del options["found"]  # empty directories found by themselves
+    found = options.pop("found")  # empty directories found by themselves
     given = Given(options).values
+    if os.environ.get("ATOLL_IN_CONTAINER") and not (found or join):
+        given = _in_container(paths, given)
     state = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
     machine = MachineConfig(
         paths=paths,
@@ -111,6 +113,26 @@ for _option in serve.params:
 
 def _absolute(*paths: Path) -> tuple[Path, ...]:
     return tuple(path.absolute() for path in paths)
+
+
+def _in_container(paths: tuple[Path, ...], given: dict[str, Any]) -> dict[str, Any]:
+    """The options, with defaults by which a new store is reached through published ports. Its disks remember them."""
+    if "host" in given or any(map(_may_hold_a_peer, paths)):
+        return given
+    if not (given.get("insecure") or given.get("tls_cert") or given.get("tls") == "auto"):
+        raise click.UsageError(
+            "a new store in a container listens on all its addresses, where others may read credentials: set"
+            " ATOLL_TLS=auto for HTTPS, or ATOLL_INSECURE=true for plain HTTP"
+        )
+    # Not the container's name or address: they change, and the host may not reach them.
+    return {"host": "0.0.0.0", "advertise": "127.0.0.1"} | given
+
+
+def _may_hold_a_peer(path: Path) -> bool:
+    try:
+        return settings.is_initialised(path)
+    except OSError:
+        return True  # the look at the disks will name the cause
 
 
 def _machines(join: tuple[str, ...], port: int) -> tuple[tuple[str, int], ...]:

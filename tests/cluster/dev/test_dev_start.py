@@ -12,11 +12,9 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-import yaml
 
 from peer.client import Client
 from peer.runtime import masterkeys
-from tests import ROOT
 from tests.support import forked
 from tests.support.dev_world import cluster_of, layout_in
 from tests.support.ports import free_base
@@ -99,11 +97,3 @@ def test_a_peer_that_is_not_admitted_in_time_asks_again_but_not_for_ever(
             await cluster.stop()
 
     asyncio.run(story())
-
-
-def test_one_service_of_compose_builds_the_image_and_the_others_wait_for_it() -> None:
-    services = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
-    job = services.pop("init")
-    assert job["build"] == "."
-    for peer in services.values():
-        assert "build" not in peer and (peer["image"], peer["pull_policy"]) == (job["image"], "never")

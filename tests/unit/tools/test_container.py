@@ -1,0 +1,78 @@
+"""What runs beside `atoll serve` in a container: the shared keys, the health check, the wait before a stop."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.errors import Invalid
+from peer.storage.datadir import read_cluster_key
+from tools.container import healthy, may_stop
+from tools.container.keys import share
+
+GIVEN = {"ATOLL_ROOT_ACCESS_KEY": "admin", "ATOLL_ROOT_SECRET_KEY": 'a "secret"'}
+
+
+@pytest.fixture
+def shared(tmp_path: Path) -> Path:
+    (tmp_path / "secrets").mkdir()
+    return tmp_path / "secrets"
+
+
+def test_the_first_container_makes_the_keys_and_later_ones_change_nothing(
+    tmp_path: Path, shared: Path
+) -> None:
+    own = {"ATOLL_DATA": str(tmp_path)}
+    first = share(shared, own | GIVEN)
+    key = read_cluster_key(Path(first["ATOLL_CLUSTER_KEY_FILE"]))
+    assert key is not None and GIVEN.items() <= first.items()
+    assert share(shared, own) == share(shared, own | dict.fromkeys(GIVEN, "another")) == first
+    assert read_cluster_key(shared / "cluster.key") == key
+    assert {path.stat().st_mode & 0o077 for path in shared.iterdir()} == {0}
+
+
+def test_the_key_of_a_data_volume_comes_before_a_new_one_and_no_root_key_is_invented(
+    tmp_path: Path, shared: Path
+) -> None:
+    (tmp_path / "cluster.key").write_text("5a" * 32)
+    assert list(share(shared, {"ATOLL_DATA": str(tmp_path)})) == ["ATOLL_CLUSTER_KEY_FILE"]
+    assert {path.name: path.read_text() for path in shared.iterdir()} == {"cluster.key": "5a" * 32}
+
+
+def test_half_a_root_key_is_refused_and_makes_no_keys(tmp_path: Path, shared: Path) -> None:
+    with pytest.raises(Invalid, match="belong together"):
+        share(shared, {"ATOLL_DATA": str(tmp_path), "ATOLL_ROOT_ACCESS_KEY": "admin"})
+    assert not list(shared.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("answer", "code"),
+    [
+        (None, 1),
+        ({"ready": False, "reasons": ["no majority", "--apply: not done yet"], "starting": True}, 1),
+        ({"ready": False, "reasons": ["no majority"], "starting": True}, 0),
+        ({"ready": True, "reasons": []}, 0),
+    ],
+)
+def test_healthy_means_applied_and_answering(monkeypatch: pytest.MonkeyPatch, answer: Any, code: int) -> None:
+    monkeypatch.setattr(healthy, "ask", lambda _: answer)
+    assert healthy.main() == code
+
+
+@pytest.mark.parametrize(
+    ("answer", "waits"),
+    [
+        ({"verdict": "degraded", "safe": False}, True),
+        ({"verdict": "degraded", "safe": True}, False),
+        ({"verdict": "unavailable", "safe": False}, False),
+        ({"error": {"code": "NoSuchNode"}}, False),
+        (None, False),
+    ],
+)
+def test_a_pod_waits_only_if_its_stop_would_make_the_cluster_unavailable(
+    monkeypatch: pytest.MonkeyPatch, answer: Any, waits: bool
+) -> None:
+    monkeypatch.setattr(may_stop, "ask", {"/health/cluster?maintenance=atoll-1": answer}.__getitem__)
+    assert may_stop.is_needed("atoll-1") is waits

@@ -1,0 +1,33 @@
+"""Waits until this pod, the machine ATOLL_ZONE, can stop without costing a majority. The pod's grace period ends the wait.
+
+A StatefulSet with parallel start goes on with a rolling restart although a pod with a lower number is down, and no
+disruption budget binds it.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from urllib.parse import quote
+
+from tools.container.ask import ask
+
+EVERY_S = 1.0
+LINGER_S = 5.0
+"""Services stop sending new clients meanwhile. And pods that are all deleted at once all ask before the first one stops."""
+
+
+def is_needed(machine: str) -> bool:
+    """Whether the cluster is available now, and would not be without the machine."""
+    answer = ask(f"/health/cluster?maintenance={quote(machine)}") or {}
+    return answer.get("safe") is False and answer["verdict"] != "unavailable"
+
+
+def main() -> None:
+    while is_needed(os.environ["ATOLL_ZONE"]):
+        time.sleep(EVERY_S)
+    time.sleep(LINGER_S)
+
+
+if __name__ == "__main__":
+    main()
