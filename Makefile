@@ -12,7 +12,7 @@ CONDA  := micromamba create --yes --quiet --channel conda-forge --prefix
 # Where this is set, every peer and every command of the tests would compile all of Atoll anew, half of a start's work.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run check test compiled test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients lint types lock picture screens clean
+.PHONY: run check test compiled test-full test-newest test-oldest test-pythons acceptance s3-tests test-deps clients containers lint types lock picture screens clean
 
 run: $(STAMP)
 	$(BIN)/atoll dev
@@ -30,7 +30,7 @@ check: $(DEV)
 compiled: $(DEV)
 	@$(BIN)/python -m pytest --collect-only -q >/dev/null || true
 
-test-full: $(DEV) lint types clients
+test-full: $(DEV) lint types clients containers
 	TEST_FULL=1 $(BIN)/python -m pytest -m ""
 
 # The suite with the newest and the oldest versions that pyproject.toml allows, instead of the locked ones.
@@ -72,6 +72,20 @@ clients: .venv-clients/.installed
 	$(BIN)/uv pip install --quiet --python .venv-clients --require-hashes --requirement requirements-clients.txt
 	if command -v micromamba >/dev/null; then $(CONDA) .venv-clients/programs duckdb-cli duckdb-extension-httpfs \
 	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage; fi
+	@touch $@
+
+# What test-full builds the image with, without a registry, and tries the Helm chart with. The base image is this machine's
+# Debian with its Python.
+containers: .venv-containers/.installed
+.venv-containers/.installed: requirements.txt Makefile | $(DEV)
+	tests/install-deps.sh containers
+	rm -rf .venv-containers && mkdir .venv-containers
+	. /etc/os-release && mmdebstrap --quiet --variant=essential --include=passwd,python3-venv,python-is-python3 \
+	  $$VERSION_CODENAME .venv-containers/base.tar
+	$(BIN)/python -m pip --python /usr/bin/python3 download --quiet --require-hashes --requirement requirements.txt \
+	  --dest .venv-containers/wheels
+	if command -v micromamba >/dev/null; then $(CONDA) .venv-containers/programs \
+	  docker-compose kubernetes-helm kubernetes-server etcd; fi
 	@touch $@
 
 lint: $(DEV)
@@ -132,4 +146,4 @@ $(DEV): $(VENV)/bin/python pyproject.toml requirements-dev.txt
 	$(BIN)/uv pip install --quiet --python .venv-oldest --editable '.[dev]'
 
 clean:
-	rm -rf $(VENV) .venv-clients .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info
+	rm -rf $(VENV) .venv-clients .venv-containers .venv-newest .venv-oldest .venv-pythons .venv-s3-tests .pytest_cache .mypy_cache .ruff_cache .hypothesis *.egg-info

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Installs the system packages that tests need. Idempotent; as root or with sudo.
+# With the argument `containers`, also those with which test-full builds and runs the image.
 set -euo pipefail
 need=()
 command -v strace >/dev/null || need+=(strace)
@@ -13,6 +14,11 @@ command -v mkfs.ext4 >/dev/null || need+=(e2fsprogs)
 PATH=$PATH:/usr/sbin command -v nginx >/dev/null || need+=(nginx-light)
 command -v caddy >/dev/null || need+=(caddy)
 /usr/bin/python3 -c "import ensurepip" 2>/dev/null || need+=(python3-venv)
+if [ "${1:-}" = containers ]; then
+  for one in podman runc catatonit netavark aardvark-dns iptables iproute2 mmdebstrap; do
+    dpkg-query --show --showformat='${Status}' "$one" 2>/dev/null | grep -q "ok installed" || need+=("$one")
+  done
+fi
 [ ${#need[@]} -eq 0 ] && exit 0
 sudo=()
 [ "$(id -u)" -eq 0 ] || sudo=(sudo)

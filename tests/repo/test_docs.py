@@ -29,6 +29,7 @@ PICTURE_BYTES = 150_000
 PATHS = {
     "secrets",
     "srv",
+    "var",
     "mnt",
     "opt",
     "etc",

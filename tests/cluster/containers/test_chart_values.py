@@ -1,0 +1,108 @@
+"""What Helm makes of the chart's values, and which it refuses."""
+
+from __future__ import annotations
+
+import base64
+import tomllib
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.support.documents import every_option, parse
+from tests.support.kubernetes import helm
+
+pytestmark = pytest.mark.full
+
+KEYS = {"clusterKey": "5a" * 32, "rootAccessKey": "root", "rootSecretKey": "secret of the root"}
+GOOD = {"image": {"repository": "atoll", "tag": "1"}, "insecure": True, **KEYS}
+EXISTING = dict.fromkeys(KEYS, "") | {"existingSecret": "mine"}
+
+
+def rendered(home: Path, **values: Any) -> dict[str, Any]:
+    """The objects by kind; of the two services, the headless one."""
+    done = helm(home, GOOD | values, "template", "a")
+    assert done.returncode == 0, done.stderr
+    return {one["kind"]: one for one in yaml.safe_load_all(done.stdout) if one}
+
+
+@pytest.mark.parametrize(
+    ("values", "cause"),
+    [
+        ({"image": {"tag": ""}}, "image.repository and image.tag are needed"),
+        ({"pods": 2}, "the restart of either stops the cluster"),
+        ({"pods": 0}, "pods"),
+        ({"replicas": 3}, "replicas"),
+        ({"disks": {"count": 0}}, "count"),
+        ({"disks": {"size": "100GB"}}, "size"),
+        ({"insecure": False}, "exactly one of tls.auto"),
+        ({"tls": {"auto": True}}, "exactly one of tls.auto"),
+        ({"clusterKey": ""}, "makes no random keys"),
+        ({"clusterKey": "5a"}, "64 hex digits"),
+        ({"existingSecret": "mine"}, "existingSecret excludes"),
+        (EXISTING | {"keys": {"k": {"user": "u", "secret": "x" * 8}}}, "keys.k.secret: with existingSecret"),
+        ({"keys": {"k": {"user": "u", "secret": 12345678}}}, "put it in quotes"),
+        ({"keys": {"k": {"user": "u"}}}, "keys.k needs a user, and one of secret"),
+        ({"buckets": {"Photos": {}}}, "buckets.Photos"),
+        ({"buckets": ["photos"]}, "buckets"),
+        ({"env": {"ATOLL_API_PORT": 80}}, "the chart decides"),
+        ({"ingress": {"enabled": True}}, "needs ingress.s3Host"),
+        ({"ingress": {"enabled": True, "s3Host": "a", "apiHost": "a"}}, "different names"),
+        ({"insecure": False, "tls": {"auto": True}, "serviceMonitor": {"enabled": True}}, "tlsConfig"),
+    ],
+)
+def test_wrong_values_are_refused_with_the_cause(tmp_path: Path, values: dict[str, Any], cause: str) -> None:
+    done = helm(tmp_path, GOOD | values, "template", "a")
+    assert done.returncode and cause in done.stderr
+
+
+@pytest.mark.parametrize("tls", [{}, {"auto": True}, {"secretName": "certificate"}])
+def test_the_pods_line_and_variables_are_those_of_atoll(tmp_path: Path, tls: dict[str, Any]) -> None:
+    ingress = {"enabled": True, "apiHost": "files.example.org", "secretName": "outer"}
+    found = rendered(
+        tmp_path, tls=tls, insecure=not tls, ingress=ingress, env={"ATOLL_JSON_LIMIT": 2_000_000}
+    )
+    (container,) = found["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    parse(container["args"])
+    told = {one["name"]: one.get("value") for one in container["env"]}
+    assert {"--" + name.removeprefix("ATOLL_").lower().replace("_", "-") for name in told} <= every_option()
+    assert (told["ATOLL_JSON_LIMIT"], told["ATOLL_PUBLIC_URL"]) == ("2000000", "https://files.example.org")
+    assert container["readinessProbe"]["httpGet"]["scheme"] == ("HTTPS" if tls else "HTTP")
+
+
+def test_tables_become_the_file_and_their_secrets_entries_of_the_secret(tmp_path: Path) -> None:
+    tags = {"tags": {"a b": 'ü "<&>"\n\\'}}
+    loki = {
+        "quota": 200 * 10**9,
+        "public": False,
+        "lock": {"mode": "governance", "days": 30},
+        "tagging": tags,
+    }
+    key = {"user": "u", "write": ["loki", "a.example.org"]}
+    buckets = {"loki": loki, "a.example.org": {}}
+    found = rendered(tmp_path, buckets=buckets, keys={"k@x+y": key | {"secret": "of the key"}})
+    file = tomllib.loads(found["ConfigMap"]["data"]["apply.toml"])
+    entry = file["keys"]["k@x+y"].pop("secret-file").removeprefix("/secrets/")
+    assert file == {"buckets": buckets, "keys": {"k@x+y": key}}
+    assert type(file["buckets"]["loki"]["quota"]) is int
+    assert base64.b64decode(found.pop("Secret")["data"][entry]) == b"of the key"
+    assert not [
+        secret for secret in ("of the key", *KEYS.values()) if secret != "root" and secret in str(found)
+    ]
+
+
+def test_the_same_values_give_the_same_objects_and_no_hooks(tmp_path: Path) -> None:
+    first = rendered(tmp_path)
+    assert first == rendered(tmp_path) and "helm.sh/hook" not in str(first)
+    assert "Secret" not in rendered(tmp_path, **EXISTING)
+    assert helm(tmp_path, GOOD, "lint", "--strict").returncode == 0
+
+
+def test_the_service_monitor_selects_the_headless_service_and_has_a_key(tmp_path: Path) -> None:
+    found = rendered(tmp_path, **EXISTING, serviceMonitor={"enabled": True, "endpoint": {"interval": "15s"}})
+    spec, service = found["ServiceMonitor"]["spec"], found["Service"]
+    (endpoint,) = spec["endpoints"]
+    assert spec["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
+    assert (endpoint["port"], endpoint["interval"]) == (service["spec"]["ports"][0]["name"], "15s")
+    assert endpoint["basicAuth"]["password"] == {"name": "mine", "key": "root-secret-key"}
