@@ -20,6 +20,22 @@ groups:
           summary: One more failure would make part of the cluster unavailable
           description: For ten minutes some partition has had no more than a majority of its copies. `atoll status` says why.
           runbook: docs/troubleshoot.md#health-codes
+      - alert: AtollNoMachineMayFail
+        expr: max by (job) (atoll_cluster_conditions{code="no_machine_may_fail"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The failure of one machine would make part of the cluster unavailable
+          description: Copies share a machine, or some are missing. `atoll status` says which, and what to do.
+          runbook: docs/troubleshoot.md#health-codes
+      - alert: AtollDiskOutOfUse
+        expr: max by (job, code) (atoll_cluster_conditions{code=~"disk_failed|disk_not_mounted|disk_waiting"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} disks are out of use ({{ $labels.code }})"
+          description: It stays so after their copies were made anew. `atoll status` names machine, path and remedy.
+          runbook: docs/troubleshoot.md#a-dead-peer
       - alert: AtollDegraded
         expr: max by (job) (atoll_cluster_verdict{verdict="degraded"}) > 0
         for: 30m
@@ -42,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} peers are considered dead by the others"
-          description: They are removed from the ring after --evict-after, and their data is copied anew.
+          description: They are removed from the ring after --evict-after, unless `atoll status` says why not.
           runbook: docs/troubleshoot.md#a-dead-peer
       - alert: AtollPeersDisagree
         expr: max by (job) (atoll_gossip_members{state="alive"}) != min by (job) (atoll_gossip_members{state="alive"})
@@ -65,14 +81,14 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is not ready"
+          summary: "{{ or $labels.peer_name $labels.instance }} is not ready"
           description: GET /ready of that peer says why.
           runbook: docs/troubleshoot.md#health-codes
       - alert: AtollRestarts
         expr: changes(process_start_time_seconds{job="atoll"}[1h]) > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} started {{ $value }} times in an hour"
+          summary: "{{ or $labels.peer_name $labels.instance }} started {{ $value }} times in an hour"
           description: Its log says why it ended.
           runbook: docs/monitoring.md#logs
 
@@ -102,7 +118,7 @@ groups:
         expr: increase(atoll_buffers_timeouts_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Requests on {{ $labels.instance }} timed out waiting for a buffer ({{ $labels.pool }})"
+          summary: "Requests on {{ or $labels.peer_name $labels.instance }} timed out waiting for a buffer ({{ $labels.pool }})"
           description: They were answered with SlowDown. Spread clients over more peers, or add peers.
           runbook: docs/settings.md#fixed-limits-of-a-peer
 
@@ -113,7 +129,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} takes no new chunks: its disk is full"
+          summary: "{{ or $labels.peer_name $labels.instance }} takes no new chunks: its disk is full"
           description: Its free space is below the floor, or it has reached --capacity. It still serves reads and deletions.
           runbook: docs/troubleshoot.md#full-disks
       - alert: AtollDiskFillsUp
@@ -121,7 +137,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full within three days"
+          summary: "The disk of {{ or $labels.peer_name $labels.instance }} will be full within three days"
           description: The estimate uses the rate of the last six hours. Add peers, or free space.
           runbook: docs/troubleshoot.md#full-disks
       - alert: AtollCapacityUsed
@@ -129,7 +145,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its capacity"
+          summary: "{{ or $labels.peer_name $labels.instance }} uses {{ $value | humanizePercentage }} of its capacity"
           description: Add peers, or give this one a larger --capacity if its disk has room.
           runbook: docs/troubleshoot.md#full-disks
       - alert: AtollDiskReadOnly
@@ -137,7 +153,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} takes no writes"
+          summary: "The disk of {{ or $labels.peer_name $labels.instance }} takes no writes"
           description: The kernel refuses writes. The peer serves reads, and recovers by itself once it can write.
           runbook: docs/troubleshoot.md#slow-disks-read-only-disks-blocked-peers
       - alert: AtollDiskSlow
@@ -145,14 +161,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is slow"
+          summary: "The disk of {{ or $labels.peer_name $labels.instance }} is slow"
           description: Syncs, commits or writes take half a second or more. The other peers ask this one last.
           runbook: docs/troubleshoot.md#slow-disks-read-only-disks-blocked-peers
       - alert: AtollEventLoopBlocked
         expr: increase(atoll_event_loop_standstills_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} stalled ({{ $labels.cause }})"
+          summary: "{{ or $labels.peer_name $labels.instance }} stalled ({{ $labels.cause }})"
           description: It did not answer for a second or more. Its log says where it hung. "stopped" means the whole process.
           runbook: docs/troubleshoot.md#slow-disks-read-only-disks-blocked-peers
       - alert: AtollFewDescriptors
@@ -160,7 +176,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is near its limit of open files"
+          summary: "{{ or $labels.peer_name $labels.instance }} is near its limit of open files"
           description: Raise the limit, or find the clients that keep so many connections open.
           runbook: docs/settings.md#fixed-limits-of-a-peer
 
@@ -179,14 +195,14 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} holds damaged data that is not repaired yet"
+          summary: "{{ or $labels.peer_name $labels.instance }} holds damaged data that is not repaired yet"
           description: Scrub or a read found it, and the peer fetches good copies. If damage recurs, replace the disk.
           runbook: docs/troubleshoot.md#background-repair
       - alert: AtollHintsDropped
         expr: increase(atoll_hints_total{event="dropped"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} dropped hints for lack of room"
+          summary: "{{ or $labels.peer_name $labels.instance }} dropped hints for lack of room"
           description: Nothing is lost. Copies may be missing until all peers have compared their data.
           runbook: docs/troubleshoot.md#background-repair
       - alert: AtollWorkerFailing
@@ -194,7 +210,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.worker }} fails on {{ $labels.instance }}"
+          summary: "{{ $labels.worker }} fails on {{ or $labels.peer_name $labels.instance }}"
           description: "`atoll repair status` shows its last error. The worker retries within a minute."
           runbook: docs/troubleshoot.md#background-repair
       - alert: AtollWorkerPaused
@@ -202,7 +218,7 @@ groups:
         for: 1d
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.worker }} has been paused on {{ $labels.instance }} for a day"
+          summary: "{{ $labels.worker }} has been paused on {{ or $labels.peer_name $labels.instance }} for a day"
           description: An operator paused it. `atoll repair resume` resumes it.
           runbook: docs/troubleshoot.md#background-repair
       - alert: AtollBacklogOld
@@ -210,7 +226,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has kept hints for others for an hour"
+          summary: "{{ or $labels.peer_name $labels.instance }} has kept hints for others for an hour"
           description: All peers are alive, but one does not fetch the writes that it missed. See `atoll repair status`.
           runbook: docs/troubleshoot.md#background-repair
 
@@ -229,13 +245,13 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires within two weeks, or a new one cannot be used"
+          summary: "The certificate of {{ or $labels.peer_name $labels.instance }} expires within two weeks, or a new one cannot be used"
           description: Clients will refuse this peer. `atoll status` says what is wrong. With `--tls auto` renewal is automatic.
           runbook: docs/security.md#certificates-of-another-authority
       - alert: AtollWrongKey
         expr: increase(atoll_rpc_refused_total{reason="wrong_key"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A caller without the cluster key connected to the peer port of {{ $labels.instance }}"
+          summary: "A caller without the cluster key connected to the peer port of {{ or $labels.peer_name $labels.instance }}"
           description: It may be a peer of another cluster, or one with a wrong cluster.key. The log names its address.
           runbook: docs/security.md#keys

@@ -31,8 +31,8 @@ EXAMPLE = ROOT / "deploy" / "prometheus" / "prometheus.yaml"
 WIDTH = 24
 SELECTOR = re.compile(r"\b((?:atoll|process)_[a-z_]+)(?:\{([^}]*)\})?")
 MATCHER = re.compile(r'([a-z_]+)(=~|!=|!~|=)"([^"]*)"')
-OUTSIDE = {"job", "instance"}
-"""Labels that Prometheus adds."""
+OUTSIDE = {"job", "instance", "peer_name"}
+"""Labels that Prometheus adds, and the one of a machine's page."""
 VALUES: dict[tuple[str, str], tuple[str, ...]] = {
     ("atoll_gossip_members", "state"): STATES,
     ("atoll_ring_partitions", "state"): PARTITIONS,
