@@ -11,8 +11,8 @@ page. Start reading there.
     rows  mapview  matrix  ringview  facts  reasons  answers   widgets; long tables are `Rows`
     peerview  lookup  fetching  saving                the page of one peer; where a key is stored; downloads
 
-Pure modules: `reading` turns JSON into the records of `peer.state`. From these to what is drawn: `model`, `circle`,
-`partitions`, `heatmap`, `found`, `journal`, `logrows`, `workers`, `workercommands`, `peerfacts`, `objectwords`,
+Pure modules: `reading` turns JSON into the records of `peer.state`. From these to what is drawn: `model`, `machines`,
+`circle`, `partitions`, `heatmap`, `found`, `journal`, `logrows`, `workers`, `workercommands`, `peerfacts`, `objectwords`,
 `ringwords`, `spark`, `listing`.
 
 Requests go through the public client. The peers judge the cluster's state; for the answers of an older one, this package

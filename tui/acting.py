@@ -137,6 +137,8 @@ class ActsOnPeers(Page):
         """Open the dialog of the action `name` for the selected peer; warn if none is selected."""
         if (peer := self.target) is None:
             self.top.say("no peer is selected", "warning")
+        elif peer.kind == "disk":
+            self.top.say(f"{peer.path} holds no peer of the ring", "warning")
         else:
             act(self.top, name, peer)
 
@@ -147,8 +149,8 @@ class ActsOnPeers(Page):
     def commands(self) -> Iterable[SystemCommand]:
         """The palette's actions for the selected peer; none without a selection or if the UI is read-only."""
         peer = self.target
-        if peer is None or self.top.readonly:
+        if peer is None or self.top.readonly or peer.kind == "disk":
             return
         for action in ACTIONS.values():
-            help_text = f"the peer under the cursor ({action.key})"
+            help_text = f"the {peer.kind} under the cursor ({action.key})"
             yield SystemCommand(title(action, peer), help_text, partial(act, self.top, action.name, peer))

@@ -75,12 +75,17 @@ async def ask(client: AsyncClient, action: Action, peer: Peer | None, *, plan: b
         assert peer is not None
         return await client.change_node(peer.id, action.name, plan=plan)
     assert not plan
+    if peer is not None and peer.members:
+        answers = [await client.command_workers(action.name, node=one.id) for one in peer.members]
+        return {"workers": [], "failed": [one for answer in answers for one in answer.get("failed", ())]}
     return await client.command_workers(action.name, node=None if peer is None else peer.id)
 
 
 def title(action: Action, peer: Peer | None) -> str:
     """The action and its target, without a question mark: "Drain peer-2"."""
     words = action.label.capitalize()
+    if peer is not None and peer.members:
+        return f"{words} {'' if action.ring else 'on '}the machine {peer.name}"
     if action.ring:
         return f"{words} {peer.name if peer is not None else DASH}"
     return f"{words} on {'all peers' if peer is None else peer.name}"
@@ -94,7 +99,8 @@ def impact(
         return [action.says, *_waiting(repair, peer)]
     nodes = [one.node for one in cluster.peers] if cluster is not None else []
     replicas = cluster.told.get("replicas") if cluster is not None else None
-    leaving = peer.id if peer is not None and action.name in ("drain", "remove") else ""
+    leaves = peer is not None and action.name in ("drain", "remove")
+    leaving = [one.id for one in peer.members or (peer,)] if peer is not None and leaves else []
     plan = plans.judged(reading.change(answer), nodes, replicas, leaving)
     dead = peer is not None and peer.standing["down"]
     lines = [action.dead if dead and action.dead else action.says, "", *_moves(plan)]
@@ -130,7 +136,8 @@ def _moves(plan: RingChange) -> list[str]:
 def _waiting(repair: Workers | None, peer: Peer | None) -> list[str]:
     """One line: how many items wait for repair on `peer` (None: on all), and how many workers are paused. Empty if no
     worker is known."""
-    mine = of_peer(repair, None if peer is None else peer.id)
+    ids = [None] if peer is None else [one.id for one in peer.members or (peer,)]
+    mine = [worker for one in ids for worker in of_peer(repair, one)]
     if not mine:
         return []
     queued = sum(one.get("queue", 0) for one in mine)

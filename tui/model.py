@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from tui import reading
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 DASH = "-"
 LABELS = "123456789abcdefghijklmnopqrstuvwxyz"
 
-# One colour for each peer, in the order of the table; none is close to the green, yellow and red that mean states.
+# One colour for each peer or machine, in the table's order; none is close to the green, yellow and red that mean states.
 PEER_COLOURS = ("#4e9fe5", "#c77dff", "#2ec4b6", "#f28ab2", "#a3b18a", "#f4a259", "#8d99ae", "#b08968")
 
 
@@ -53,12 +53,24 @@ VERDICTS: Mapping[str, Look] = {
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A peer's record, and its place in the table. `behind`: its epoch is older than the cluster's."""
+    """A peer's record, and its place in the table. `behind`: its epoch is older than the cluster's.
+
+    `tui.machines` makes those of the other kinds: a machine with its `members`, whose id is what the API takes, and a
+    disk without a member. `inside`: it is listed below its machine.
+    """
 
     node: records.Node
     label: str
     colour: str
     behind: bool
+    kind: Literal["peer", "machine", "disk"] = "peer"
+    members: tuple[Peer, ...] = ()
+    inside: bool = False
+
+    @property
+    def path(self) -> str:
+        """That of its disk; "" if it is not known."""
+        return self.node["disk"]["path"] if "disk" in self.node else ""
 
     @property
     def id(self) -> str:
@@ -83,13 +95,15 @@ class Peer:
         """The word and colour of the peer's standing. The glyph is that of its state, unless it is alive and troubled."""
         word, serious = self.standing["word"], self.standing["look"]
         state = LOOKS.get(self.node["state"], LOOKS["unknown"])
+        if self.standing["down"] and self.node["state"] == "alive":  # gossip has not noticed it yet
+            state = LOOKS["dead"]
         glyphs = ("◒", "~") if state.word == "alive" and serious != "fine" else (state.glyph, state.plain)
         return Look(word, *glyphs, colour_of(serious))
 
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """The cluster's record, and its peers sorted by name."""
+    """The cluster's record, and its peers sorted by name; first by machine, if it has `machines`."""
 
     told: records.Cluster
     peers: tuple[Peer, ...]
@@ -124,11 +138,18 @@ def cluster_of(document: object, *, paused: bool = False) -> Cluster:
     told = reading.cluster(document, paused=paused)
     newest = numbers_of(told["epoch"])
     peers = []
-    for index, node in enumerate(sorted(told["nodes"], key=_table_order)):
+    machines = {
+        one["name"]: at for at, one in enumerate(told["machines"]["each"] if "machines" in told else ())
+    }
+    nodes = sorted(
+        told["nodes"], key=lambda node: (machines.get(node["zone"], 0), natural(node["name"]), node["id"])
+    )
+    for index, node in enumerate(nodes):
         epoch = numbers_of(node["epoch"])
         behind = epoch is not None and newest is not None and epoch < newest
         label = LABELS[index] if index < len(LABELS) else "+"
-        peers.append(Peer(node, label, PEER_COLOURS[index % len(PEER_COLOURS)], behind))
+        colour = machines.get(node["zone"], 0) if len(machines) > 1 else index
+        peers.append(Peer(node, label, PEER_COLOURS[colour % len(PEER_COLOURS)], behind))
     return Cluster(told, tuple(peers))
 
 
@@ -149,10 +170,9 @@ def refreshed(cluster: Cluster, requests: records.RequestsEvent) -> Cluster:
     return replace(cluster, peers=tuple(peers))
 
 
-def _table_order(node: records.Node) -> tuple[list[str], str]:
-    """By name in natural order (peer-2 before peer-10), then by id. So the order is the same whichever peer answers."""
-    parts = re.split("([0-9]+)", node["name"])
-    return [part.zfill(20) if index % 2 else part for index, part in enumerate(parts)], node["id"]
+def natural(name: str) -> list[str]:
+    """A key that sorts peer-2 before peer-10."""
+    return [part.zfill(20) if index % 2 else part for index, part in enumerate(re.split("([0-9]+)", name))]
 
 
 def headline(cluster: Cluster) -> str:

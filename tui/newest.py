@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
 from rich.text import Text
@@ -15,6 +15,14 @@ from tui.journal import Entry, Journal
 SAME_S = 30.0
 """Another peer's equal message is folded into the first one if it comes within this time."""
 LOOKED_MOST = 300
+SEVERAL = {
+    "peer_suspect": "are suspect",
+    "peer_dead": "are dead",
+    "peer_left": "have stopped",
+    "peer_alive": "are alive again",
+    "peer_restarted": "were restarted",
+}
+"""By code, the words for several peers of one machine."""
 
 
 @dataclass(slots=True)
@@ -28,9 +36,11 @@ class FoldedEntry:
 class Newest(Static):
     """Shows as many of the newest lines as it has rows."""
 
-    def show(self, journal: Journal) -> None:
-        """Draw as many lines as fit, folded from the journal's newest LOOKED_MOST entries."""
-        self.update(entry_lines(folded(journal.newest(LOOKED_MOST), max(self.size.height, 1))), layout=False)
+    def show(self, journal: Journal, machine_of: Mapping[str, str] | None = None) -> None:
+        """Draw as many lines as fit, folded from the journal's newest LOOKED_MOST entries. `machine_of`: by the name of
+        a peer."""
+        lines = by_machine(folded(journal.newest(LOOKED_MOST), LOOKED_MOST), machine_of or {})
+        self.update(entry_lines(lines[-max(self.size.height, 1) :]), layout=False)
 
 
 def folded(entries: Sequence[Entry], count: int) -> list[FoldedEntry]:
@@ -48,6 +58,29 @@ def folded(entries: Sequence[Entry], count: int) -> list[FoldedEntry]:
         same[words] = line = FoldedEntry(entry, {entry.node})
         lines.append(line)
     return list(islice(lines, max(0, len(lines) - count), None))
+
+
+def by_machine(lines: Sequence[FoldedEntry], machine_of: Mapping[str, str]) -> list[FoldedEntry]:
+    """The lines, with one for what happened to several peers of a machine within SAME_S."""
+    found: list[FoldedEntry] = []
+    begun: dict[tuple[str, str], tuple[FoldedEntry, set[str]]] = {}
+    for line in lines:
+        peer = line.entry.message.partition(" (")[0]
+        code, machine = key = line.entry.code, machine_of.get(peer, "")
+        first, peers = begun.get(key, (line, {peer}))
+        if (
+            machine
+            and code in SEVERAL
+            and peer not in peers
+            and (line.entry.at - first.entry.at).total_seconds() <= SAME_S
+        ):
+            peers.add(peer)
+            first.nodes |= line.nodes
+            first.entry = replace(first.entry, message=f"{len(peers)} peers of {machine} {SEVERAL[code]}")
+        else:
+            begun[key] = line, {peer}
+            found.append(line)
+    return found
 
 
 def entry_lines(lines: Sequence[FoldedEntry]) -> Text:

@@ -13,9 +13,10 @@ from textual.widgets import Static
 from tui.acting import ActsOnPeers
 from tui.answers import Answers
 from tui.facts import Facts, fact_lines
+from tui.machines import grouped
 from tui.model import Peer, headline
 from tui.newest import Newest
-from tui.peers import PEER_COLUMNS, PeerRow, ordered, peer_rows
+from tui.peers import PEER_COLUMNS, PeerRow, machine_columns, ordered, peer_rows
 from tui.reasons import Reasons, reason_lines
 from tui.ringview import RingView
 from tui.rows import Rows
@@ -89,26 +90,39 @@ class Overview(ActsOnPeers):
         self.query_one(RingView).show(state)
         self.query_one(Facts).show(state, unicode=self.unicode)
         if self.has_news:
-            self.query_one(Newest).show(state.journal)
+            peers = (
+                state.cluster.peers if state.cluster is not None and "machines" in state.cluster.told else ()
+            )
+            self.query_one(Newest).show(state.journal, {peer.name: peer.node["zone"] for peer in peers})
 
     def _peers(self, state: State) -> None:
         """Fill the table of peers, and divide the height between it and the ring.
 
         The table gets at most half, or FEW rows if that is more. If the peers need more rows, those in trouble come
-        first. In a wide terminal the table also gets the rows that the facts leave. In any other the ring is hidden if
+        first, and a machine that is well takes one row.
+        In a wide terminal the table also gets the rows that the facts leave. In any other the ring is hidden if
         fewer than RING_LEAST rows are left for it.
         """
-        peers = state.cluster.peers if state.cluster is not None else ()
+        cluster = state.cluster
+        peers: Sequence[Peer] = cluster.peers if cluster is not None else ()
         body, rows = self.query_one("#body"), self.query_one("#overview-peers", Rows)
         height, wide = body.size.height, self.screen.has_class("-wide")
         # hundreds of peers must not hide what is above them
-        wanted = min(len(peers) + 1, max(FEW, height // 2))
+        most = max(FEW, height - FACTS_MOST if wide else 0, height // 2)
+        by_machine = cluster is not None and "machines" in cluster.told
+        if cluster is not None and by_machine:
+            peers = grouped(cluster)
+            peers = peers if len(peers) < most else grouped(cluster, brief=True)
+        rows.replace_columns(machine_columns(peers) if by_machine else PEER_COLUMNS)
+        wanted = min(len(peers) + 1, most if by_machine else max(FEW, height // 2))
         above = height - wanted
         layout = f"{max(1, min(above, FACTS_MOST))} 1fr" if wide else f"1fr {wanted}"
         if layout != self._layout:
             self._layout = body.styles.grid_rows = layout
         self.set_class(above < RING_LEAST and not wide, "-cramped")
-        if height and len(peers) >= wanted:  # the table's own height changes only after this
+        if (
+            height and len(peers) >= wanted and not by_machine
+        ):  # the table's own height changes only after this
             peers = tuple(ordered(peers, "state"))
         rows.show(peer_rows(self.top, peers), dim=state.stale)
 
@@ -119,10 +133,15 @@ class Overview(ActsOnPeers):
         return row.peer if isinstance(row, PeerRow) else None
 
     async def on_rows_chosen(self, message: Rows.Chosen) -> None:
-        """Open the chosen peer's details, from which going back returns to the overview."""
+        """Open the chosen peer's details, from which going back returns to the overview. For a machine, open the table
+        of all peers."""
         message.stop()
         if isinstance(row := message.rows.current, PeerRow):
-            await self.top.open_peer(row.peer.id, back_to=1)
+            await (
+                self.top.open_peer(row.peer.id, back_to=1)
+                if row.peer.kind == "peer"
+                else self.top.action_page(2)
+            )
 
     def panel(self, lines: Lines) -> None:
         """Show these (heading, text) lines of `atoll dev` below the peers; hide the panel if there are none."""

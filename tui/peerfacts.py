@@ -51,7 +51,7 @@ FACTS: Mapping[str, str] = {
     "id": "id",
 }
 """Labels of the fields that every peer reports, by their names in the API, in the order of display."""
-TITLES: Mapping[str, str] = {"name": "", "self": "", "host": "", "standing": ""}
+TITLES: Mapping[str, str] = {"name": "", "self": "", "host": "", "standing": "", "disk": ""}
 """Fields that the page shows elsewhere."""
 
 
@@ -65,6 +65,9 @@ def page_of(
     """
     facts = [(label, _words(name, fields[name])) for name, label in FACTS.items() if name in fields]
     lines = _columns(facts, width, LABEL)
+    if isinstance(disk := fields.get("disk"), Mapping):
+        told = [str(disk.get(name) or "") for name in ("path", "problem", "remedy")]
+        lines += [Text(), Text("Disk", style="bold"), *(Text(clean(words)) for words in told if words)]
     lines += _section("Clients, a second", _load(load), width)
     lines += _workers(workers)
     if entries:

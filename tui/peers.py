@@ -12,12 +12,16 @@ from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 
 from tui.acting import ActsOnPeers
+from tui.machines import grouped
 from tui.model import DASH, Peer, age_words, colour_of, epoch_words, numbers_of, share_words, size_words
 from tui.page import matches
 from tui.peerview import PeerView
 from tui.rows import Cell, Column, Rows
 from tui.state import State
 from tui.top import Top
+
+PLACE_MOST = 28
+"""Cells for a path or a name in the table by machine."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +119,42 @@ PEER_COLUMNS: Sequence[Column[PeerRow]] = (
     Column("flags", 10, 9, _plain(lambda peer: ",".join(peer.node["flags"]) or DASH), grows=True),
 )  # fmt: skip
 
+
+def _place(row: PeerRow) -> Cell:
+    """A machine, a disk below its machine, or a machine with its only disk."""
+    peer = row.peer
+    if peer.inside:
+        return f"  {peer.path or DASH}", ""
+    return f"{peer.node['zone']} {peer.path}".rstrip(), "bold"
+
+
+def _of_a_peer(column: Column[PeerRow], *also: str) -> Column[PeerRow]:
+    """The column, empty in the rows of other kinds than "peer" and `also`."""
+    return replace(
+        column, cell=lambda row: column.cell(row) if row.peer.kind in ("peer", *also) else ("", "")
+    )
+
+
+def machine_columns(peers: Iterable[Peer]) -> list[Column[PeerRow]]:
+    """The columns for the entries of `grouped`."""
+    rows = [PeerRow(peer, unicode=True, since_s=0.0) for peer in peers]
+    place = Column(
+        "machine, disk", min(PLACE_MOST, max([13, *(len(_place(row)[0]) for row in rows)])), 0, _place
+    )
+    label, name, state, _, used, share, *rest = PEER_COLUMNS
+    name = replace(
+        name,
+        keep=1,
+        width=min(PLACE_MOST, max([4, *(len(_name(row)[0]) for row in rows if row.peer.kind == "peer")])),
+        grows=False,
+    )
+    sums = [_of_a_peer(column, "machine") for column in (used, share)]
+    later = [_of_a_peer(replace(column, keep=column.keep + 2)) for column in rest]
+    if all(row.peer.kind == "machine" for row in rows):
+        return [label, place, state, *sums]
+    return [label, place, _of_a_peer(name), state, *sums, *later]
+
+
 SORTS: Mapping[str, Callable[[Peer], Any]] = {
     "peer": lambda peer: 0,  # they are sorted by name already
     "state": lambda peer: ({"act": 0, "fine": 2}.get(peer.standing["look"], 1), peer.look.word == "alive"),
@@ -129,7 +169,7 @@ SORTS: Mapping[str, Callable[[Peer], Any]] = {
 
 def _texts(peer: Peer) -> list[str]:
     node = peer.node
-    return [node["state"], node["zone"], node["version"] or "", *node["flags"]]
+    return [node["state"], node["zone"], peer.path, node["version"] or "", *node["flags"]]
 
 
 def ordered(peers: Sequence[Peer], by: str, *, backwards: bool = False) -> list[Peer]:
@@ -157,13 +197,13 @@ def marked(by: str, *, backwards: bool, unicode: bool) -> list[Column[PeerRow]]:
 MEANING = (
     'Enter opens a peer. "<" marks the peer whose view this is; "heard" is how long ago it last heard of the other; "inc" is'
     ' the incarnation, raised to refute a suspicion; "whole" says whether it counts as a copy in the verdict; "skew" is by'
-    " how much its clock is ahead of most."
+    " how much its clock is ahead of most. On the row of a machine, the actions apply to all its peers."
 )
 
 
 class Peers(ActsOnPeers):
-    """The table of all peers, sorted by a column of `SORTS` and filtered by name, state, zone, version or flags; or one
-    peer in full."""
+    """The table of all peers, sorted by a column of `SORTS` and filtered by name, state, zone, disk, version or flags; or
+    one peer in full. Unless it is sorted or filtered, it is by machine if the cluster is."""
 
     TITLE: ClassVar[str] = "Peers"
     MEANING: ClassVar[str] = MEANING
@@ -178,6 +218,7 @@ class Peers(ActsOnPeers):
         super().__init__(id=id)
         self._by = "peer"
         self._backwards = False
+        self._columns = PEER_COLUMNS
         self._opened = ""
         self._from = 0
 
@@ -196,8 +237,13 @@ class Peers(ActsOnPeers):
             return
         peers = state.cluster.peers if state.cluster is not None else ()
         found = [peer for peer in peers if matches(self.filter, peer.name, peer.look.word, *_texts(peer))]
-        rows = peer_rows(self.top, ordered(found, self._by, backwards=self._backwards))
-        table.show(rows, dim=state.stale)
+        found, columns = ordered(found, self._by, backwards=self._backwards), self._columns
+        plain = not self.filter and self._by == "peer" and not self._backwards
+        if plain and state.cluster is not None and "machines" in state.cluster.told:
+            found = grouped(state.cluster)
+            columns = machine_columns(found)
+        table.replace_columns(columns)
+        table.show(peer_rows(self.top, found), dim=state.stale)
 
     @property
     def target(self) -> Peer | None:
@@ -223,7 +269,7 @@ class Peers(ActsOnPeers):
     def on_rows_chosen(self, message: Rows.Chosen) -> None:
         """Open the details of the peer under the cursor."""
         message.stop()
-        if (peer := self.target) is not None:
+        if (peer := self.target) is not None and peer.kind == "peer":
             self.open(peer.id)
 
     async def action_back(self) -> None:
@@ -266,7 +312,7 @@ class Peers(ActsOnPeers):
     def _sorted(self, by: str, *, backwards: bool) -> None:
         """Sort the table by the column `by`, a key of `SORTS`, and mark that column with an arrow."""
         self._by, self._backwards = by, backwards
-        self.query_one(Rows).replace_columns(marked(by, backwards=backwards, unicode=self.unicode))
+        self._columns = marked(by, backwards=backwards, unicode=self.unicode)
         self.top.redraw_page()
 
     def commands(self) -> Iterable[SystemCommand]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from textwrap import wrap
 from typing import TYPE_CHECKING
 
@@ -20,7 +21,8 @@ HINTS = 2
 ROOM = 12
 INDENT = 2
 ANSWERED = "no_failures_tolerated"
-"""This warning says the same as the line of the verdict, and is left out."""
+"""This warning says the same as the line of the verdict, and is left out, unless it has a cause and a remedy
+of its own."""
 Line = tuple[str, str]
 """Words that fit one row, and their style."""
 Wrong = tuple["Reason", str]
@@ -65,16 +67,28 @@ def reason_lines(state: State, width: int, *, unicode: bool, room: int = ROOM) -
     if cluster is None:
         return []
     wrong = [(reason, cluster.look.colour) for reason in cluster.told["reasons"]]
-    wrong += [(warning, "yellow") for warning in cluster.told["warnings"] if warning["code"] != ANSWERED]
+    wrong += [
+        (warning, "yellow")
+        for warning in cluster.told["warnings"]
+        if warning["code"] != ANSWERED or "remedy" in warning
+    ]
     arrow = "\N{RIGHTWARDS ARROW}" if unicode else "->"
     later = {one["remedy"] for one in cluster.summary["remedies"][1:]}
     advice = sorted(cluster.summary["advice"], key=later.__contains__)  # a pause must not be crowded out
-    hints = [(_cut(f"{arrow} {one_line(hint)}", width), "bold") for hint in advice]
+    hints = [_hint(f"{arrow} {one_line(hint)}", width) for hint in advice]
     copies = _redundancy(cluster.told["redundancy"], width)
-    lines = [*copies, *_bounded(wrong, width, rows=ROWS_EACH), *hints[:HINTS]]
+    lines = [*copies, *_bounded(wrong, width, rows=ROWS_EACH), *chain(*hints[:HINTS])]
     if len(lines) > room:
-        lines = [*copies, *_bounded(wrong, width, rows=1), *hints[:1]]
+        lines = [*copies, *_bounded(wrong, width, rows=1), *chain(*hints[:1])]
     return lines
+
+
+def _hint(words: str, width: int) -> list[Line]:
+    """A remedy on one row, unless it has a command: that is never cut off."""
+    if "`" not in words:
+        return [(_cut(words, width), "bold")]
+    pieces = wrap(words, width, subsequent_indent=" " * INDENT, break_on_hyphens=False)
+    return [(piece, "bold") for piece in pieces]
 
 
 def _redundancy(redundancy: Redundancy, width: int) -> list[Line]:

@@ -54,7 +54,9 @@ class RingView(Widget):
                 ranks = ranks_of(table, standing_of(cluster))
                 pending = pending_in(ring, table.partitions)
                 self._health = health_around(with_pending(ranks, pending), HEALTH_SLOTS)
-            serving = sum(peer.node["state"] == "alive" for peer in cluster.peers)
+            serving = sum(
+                peer.node["state"] == "alive" and not peer.standing["down"] for peer in cluster.peers
+            )
             self._middle = [f"{serving} of {len(cluster.peers)}", "alive"]
         self.refresh()
 

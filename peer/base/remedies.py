@@ -15,7 +15,7 @@ REMEDIES: Final[Mapping[str, str]] = {
     "disk_waiting": "See the log of `atoll serve` for the command that takes the disk into use.",
     "disk_failed": "Check the disk and mount it anew, or mount an empty one in its place.",
     "peer_down": "Start {peers} again. If a peer is lost for good, remove it from the ring.",
-    "disk_full": "Free space on {peers}, or add a peer.",
+    "disk_full": "Free space on {peers}, or add a disk or a peer.",
     "disk_read_only": "Check the disk of {peers} and its mount. Writes resume by themselves.",
     "chunks_missing": "Start the peers that are down. They may have the missing data.",
     "recovering": "Start the surviving peers that are down.",

@@ -99,5 +99,6 @@ def _process(started_s: float) -> Process:
         "cpu_s": time.process_time(),
         "rss_bytes": resident,
         "uptime_s": round(time.monotonic() - started_s, 3),
-        "open_files": len(os.listdir("/proc/self/fd")),
+        # Since Linux 6.2 the size of this directory is the number of its entries, which are slow to list.
+        "open_files": os.stat("/proc/self/fd").st_size or len(os.listdir("/proc/self/fd")),
     }

@@ -248,7 +248,7 @@ def _subtitle(cluster: ClusterFacts) -> str:
         left = len(cluster["nodes"]) - len(down)
         others = "the other one" if left == 1 else f"the other {left:,}"
         if "machines" in cluster:
-            others = "the other machines" if len(_dead_machines(cluster)) == len(down) else "the other disks"
+            others = "the others" if len(_dead_machines(cluster)) == len(down) else "the other disks"
         verb = "is" if len(down) == 1 else "are"
         return f"{names(down)} {verb} {_down_word(cluster)}. Clients go on through {others}."
     if cluster["reasons"]:

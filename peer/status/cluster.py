@@ -24,6 +24,7 @@ from peer.status.redundancy import Redundancy
 from peer.status.ringview import RingView, epoch_of
 from peer.status.standing import LIVING
 from ring.epoch import Epoch
+from ring.eviction import sees_majority
 from ring.members import DRAINING, Member
 
 
@@ -104,15 +105,19 @@ class ClusterView:
         return found[0]
 
     def find_all(self, name: str) -> tuple[Member, ...]:
-        """The member of `find`, or else all members of the machine with this name. Under `atoll serve`, "self"
-        is every member behind this peer's address, because a client cannot choose among them."""
+        """The member of `find`, or else all members of the machine with this name; "machine:NAME" is always
+        the machine. Under `atoll serve`, "self" is every member behind this peer's address, because a client cannot
+        choose among them."""
         if name == "self" and (disks := self._own_info().get("disks")):
             own = {self.find(name).id, *(disk["member"] for disk in disks)}
             return tuple(one for one in in_order(self._replica.epoch.members) if one.id in own)
+        members = in_order(self._replica.epoch.members)
+        if found := tuple(one for one in members if name == f"machine:{one.zone}"):
+            return found
         try:
             return (self.find(name),)
         except NotFound:
-            if found := tuple(one for one in in_order(self._replica.epoch.members) if one.zone == name):
+            if found := tuple(one for one in members if one.zone == name):
                 return found
             raise
 
@@ -141,13 +146,11 @@ class ClusterView:
 
     def ready(self) -> tuple[bool, list[str]]:
         """Whether this peer is ready to serve clients, and the reasons why not. It is ready if it takes part in the
-        ring, believes a majority alive or suspect, has a writable disk with room, is not recovering, and lacks no
-        master key. Raises Unavailable before this peer has a ring."""
+        ring, believes a majority of the peers or of the machines alive or suspect, has a writable disk with room, is not
+        recovering, and lacks no master key. Raises Unavailable before this peer has a ring."""
         reasons, info = self.waits_for(), self._own_info()
         if (epoch := self._replica.epochs.current) is not None:
-            reached = sum(self.lives(member.id) for member in epoch.members)
-            if 2 * reached <= len(epoch.members):
-                reasons.append(f"no majority of the peers is in reach: {reached} of {len(epoch.members)}")
+            reasons += self._apart(epoch)
         if info.get("full"):
             reasons.append("the disk is below its free-space floor")
         if read_only(info):
@@ -157,6 +160,13 @@ class ClusterView:
         if why := lacks_master(info):
             reasons.append(why)
         return not reasons, reasons
+
+    def _apart(self, epoch: Epoch) -> list[str]:
+        dead = {member.id for member in epoch.members if not self.lives(member.id)}
+        reached = len(epoch.members) - len(dead)
+        if 2 * reached > len(epoch.members) or sees_majority(epoch.members, dead):
+            return []
+        return [f"no majority of the peers is in reach: {reached} of {len(epoch.members)}"]
 
     @property
     def disk_full(self) -> bool:

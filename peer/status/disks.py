@@ -22,6 +22,8 @@ class Disks:
     ) -> None:
         self._members = {member.id: member for member in members}
         self.of_member: dict[str, Disk] = {}
+        self.served: set[str] = set()
+        """The members that a living supervisor has a disk for."""
         self.others: dict[tuple[str, str], Disk] = {}
         """By machine and path, the disks that hold no member of the ring."""
         for teller in sorted(self._members.values(), key=lambda member: member.id not in answering):
@@ -30,6 +32,7 @@ class Disks:
                 # A member that answers runs elsewhere, whatever is wrong with the place where it was.
                 moved = member in answering and told["state"] != "member"
                 if member in self._members and not moved:
+                    self.served.update([member] * current)
                     disk = _disk(told if current else _fine(told))
                     self.of_member.setdefault(
                         member, disk | {"word": "in use"} if disk["state"] == "member" else disk
@@ -74,4 +77,6 @@ def _disk(told: DiskReport) -> Disk:
 def _fault(machine: str, disk: Disk) -> Reason:
     message = f"{disk['path']} on {machine}: {trouble(disk)}"
     found: Reason = {"code": CODES[disk["state"]], "message": message, "machine": machine}
-    return found | {"remedy": disk["remedy"]} if disk["remedy"] else found
+    if remedy := disk["remedy"]:
+        found["remedy"] = f"For {disk['path']} on {machine}: {remedy[0].lower()}{remedy[1:]}"
+    return found

@@ -157,6 +157,12 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
         if not whole and (disk := snapshot.disks.of_member.get(member.id)):
             subject += f" ({disk['path']} on {member.zone})"
         message = f"{subject} {words} {outlook.get(member.id, '')}".rstrip()
+        if (
+            problem := snapshot.disks.of_member[member.id]["problem"]
+            if member.id in snapshot.disks.served
+            else ""
+        ):
+            message += f"; it ended with: {problem}"
         if place := snapshot.called_at(member.id):
             message += f"{CALLED_AT} {address_text(*place)}"
         reason: Reason = {"code": "peer_down", "node": member.name, "message": message}

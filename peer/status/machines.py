@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Sequence
+from itertools import chain
 from shlex import quote
 from typing import Final
 
@@ -16,6 +17,7 @@ from peer.status.members import Snapshot
 from peer.status.reasons import counted
 from peer.status.spread import Spread
 from peer.status.standing import ACT, FINE, MIND
+from ring.changes import too_few_for
 from ring.epoch import Epoch
 from ring.members import ACTIVE, Member
 
@@ -85,21 +87,36 @@ def merged(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
 def revive(snapshot: Snapshot, member: Member, majority: bool) -> str:
     """The remedy for a member that is down, and whose disk is not known to be the cause. `majority`: whether every
     partition has one; without it nobody can be removed."""
-    machine, name = member.zone, member.name
-    own = snapshot.machines[machine]
-    if not any(snapshot.lives(one.id) for one in own):
-        name = machine
-    elif member.id in snapshot.disks.of_member:
-        return f"`atoll serve` on {machine} starts {name} again by itself. If this lasts, read its log."
-    lost = f" If it is lost for good: `atoll node remove {quote(name)}`." if majority else ""
+    machine, disks = member.zone, snapshot.disks
+    answering = [one for one in snapshot.answering if one.zone == machine]
+    if not answering:
+        anew = " If its disks are lost, start it with empty ones." if disks.of_member and majority else ""
+        removal = (
+            _removal(snapshot, snapshot.machines[machine], _typed(snapshot, machine)) if majority else ""
+        )
+        return f"Start {machine} again.{anew}{removal}"
+    if member.id in disks.served:
+        return (
+            f"`atoll serve` on {machine} starts {member.name} again by itself. If this lasts, read its log."
+        )
+    removal = _removal(snapshot, [member], member.name) if majority else ""
     api = snapshot.addresses(member)["api_url"]
-    if any(
-        one.id in snapshot.disks.of_member and snapshot.addresses(one)["api_url"] == api
-        for one in own
-        if snapshot.lives(one.id)
-    ):
-        return f"Give the disk of {name} to `atoll serve` on {machine} again.{lost}"
-    return f"Start {name} again.{lost}"
+    if any(one.id in disks.served and snapshot.addresses(one)["api_url"] == api for one in answering):
+        return f"Give the disk of {member.name} to `atoll serve` on {machine} again.{removal}"
+    return f"Start {member.name} again.{removal}"
+
+
+def _removal(snapshot: Snapshot, gone: Sequence[Member], name: str) -> str:
+    """A sentence with the command that removes these members; "" if too few would be left."""
+    if too_few_for((one for one in snapshot.epoch.members if one not in gone), snapshot.epoch.replicas):
+        return ""
+    return f" To go on without it: `atoll node remove {quote(name)}`."
+
+
+def _typed(snapshot: Snapshot, machine: str) -> str:
+    """How a command names a machine."""
+    same = [one for one in snapshot.epoch.members if one.name == machine]
+    return f"machine:{machine}" if same and same != snapshot.machines[machine] else machine
 
 
 def regain(snapshot: Snapshot) -> str:
@@ -110,10 +127,16 @@ def regain(snapshot: Snapshot) -> str:
     if not missing:
         return ""
     back = f"Bring back {snapshot.named({one.id for one in missing})}."
-    if len(snapshot.epoch.members) == 2 and (disk := snapshot.disks.of_member.get(snapshot.me)):
-        command = f"atoll recover epoch --data {quote(disk['path'])} --lost {quote(missing[0].name)} --accept-data-loss"
-        machine = next(one.zone for one in snapshot.epoch.members if one.id == snapshot.me)
-        return f"{back} If it is lost for good, stop `atoll serve` on {machine}, run `{command}`, and start it again."
+    left = [one for one in chain(*snapshot.machines.values()) if one not in missing]
+    # Each of two disks, or of two machines, has a copy of everything.
+    one_of_two = len(snapshot.epoch.members) == 2 or (
+        len(snapshot.machines) == 2 and any(set(own) == set(missing) for own in snapshot.machines.values())
+    )
+    if one_of_two and snapshot.epoch.table.width > 1 and (disk := snapshot.disks.of_member.get(left[0].id)):
+        lost = quote(_typed(snapshot, missing[0].zone) if missing[1:] else missing[0].name)
+        command = f"atoll recover epoch --data {quote(disk['path'])} --lost {lost} --accept-data-loss"
+        stop = f"stop `atoll serve` on {left[0].zone}"
+        return f"{back} If it is lost for good, {stop}, run `{command}`, and start it again."
     return f'{back} If that cannot be done, see "A lost majority" in docs/troubleshoot.md.'
 
 
@@ -132,9 +155,8 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
         message = f"{sharing}; if that machine fails, some data cannot be reached"
         remedy = f"Add {'a third' if len(spread.machines) == 2 else 'another'} machine: {SAME_LINE}."
         if idle := [name for name in snapshot.machines if name not in spread.machines]:
-            remedy = (
-                f"Give {idle[0]} its share again: `atoll node undrain {quote(idle[0])}`. Or add a machine."
-            )
+            command = f"atoll node undrain {quote(_typed(snapshot, idle[0]))}"
+            remedy = f"Give {idle[0]} its share again: `{command}`. Or add a machine."
     elif tolerates and spread.margin(snapshot.lacking).machines <= 0:
         message = "no machine may fail now, because copies are missing on others"
         remedy = "Do not stop any machine until all copies are there again."

@@ -22,6 +22,7 @@ from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
 from tests.support.earlier import BEFORE_RELEASE, RELEASED, WITH_ACCOUNTS, earlier_code, replace_code
 from tests.support.fake_api import fake_cluster
+from tests.support.status_machines import Machines
 from tests.support.tmux_screen import Terminal, needs_tmux
 from tests.support.tui_canned import cluster as canned
 from tests.support.tui_canned import node, play, screen, tell
@@ -123,6 +124,13 @@ def check_status(atoll: Atoll, monkeypatch: pytest.MonkeyPatch) -> None:
             assert re.findall(r"peer-\d(?: \*)? (\w+(?: \w+)?) (?:active|draining) rack", shown) == [
                 word for word, _ in standings_of(state)
             ]
+        world = Machines(2, 2, 2)
+        world.fail("m2-2")
+        state = world.told()
+        monkeypatch.setattr(peers, "view", lambda *_: state)
+        shown = flat(atoll("status").out)
+        assert "m2 1 of 2 down" in shown and "/mnt/disk2 m2-2 disk failed" in shown
+        assert all(words in shown for words in words_of(state))
 
 
 async def check_top(app: TopApp, pilot: Pilot[None]) -> None:
@@ -146,7 +154,7 @@ async def check_top(app: TopApp, pilot: Pilot[None]) -> None:
         assert all(words in screen(app) for words in expected), screen(app)
 
 
-def check_page(page: Page) -> None:
+def check_page(page: Page, failed_disk: Any) -> None:
     events = {"views": VIEWS, "repair": REPAIR}
 
     def stream() -> str:
@@ -166,13 +174,27 @@ def check_page(page: Page) -> None:
     shown = until(page, "Waits for the night.")
     assert "dozing" in shown and "42 s" in shown
 
+    events["cluster"] = failed_disk
+    page.evaluate("location.hash = '#/~control'")
+    shown = flat(until(page, "Working, with one disk down"))
+    assert "May a machine fail? Not now" in shown and "For /mnt/disk3 on m2: mend m2-3." in shown
+    assert standings(page) == [("1 of 4 down", "mind"), ("disk failed", "act"), *[("alive", "fine")] * 2]
+    page.get_by_role("link", name="Look at m2").click()
+    until(page, "and may be stopped")
+    page.get_by_role("link", name="/mnt/disk3").click()
+    shown = until(page, "Where it is")
+    assert "mend m2-3" in shown and "atoll peer" not in shown
+
 
 def test_status_top_and_the_page_show_the_same_judgement_of_the_same_states(
     cluster: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     play([Event("views", VIEWS), Event("repair", REPAIR)], check_top, size=(110, 40))
+    world = Machines(4, 4, 4)
+    world.fail("m2-3")
+    failed_disk = world.told()
     with control_room(cluster) as page:
-        check_page(page)
+        check_page(page, failed_disk)
     check_status(Atoll(tmp_path, monkeypatch), monkeypatch)
 
 

@@ -116,8 +116,8 @@ def everything(cluster: Cluster) -> Iterator[str]:
 
 
 def by_machine(cluster: Cluster) -> Iterator[list[str]]:
-    """The cells of a table with TITLES: a row for each machine, and one for each of its disks. The peers of a dead
-    machine are left out."""
+    """The cells of a table with TITLES: a row for each machine, and one for each of its disks, unless it has only
+    one or is dead."""
     for machine in cluster["machines"]["each"]:
         own = [node for node in cluster["nodes"] if node["zone"] == machine["name"]]
         yield from _machine_rows(machine, own)
@@ -126,8 +126,11 @@ def by_machine(cluster: Cluster) -> Iterator[list[str]]:
 def _machine_rows(machine: Machine, own: Sequence[Node]) -> Iterator[list[str]]:
     urls = {node["api_url"] for node in own}
     shared = own[0]["api_url"] if len(urls) == 1 else ""
-    hidden = "" if not machine["down"] else f"all {len(own)}" if own[1:] else own[0]["name"]
-    yield [machine["name"], hidden, machine["word"], *_figures(own), shared]
+    if len(own) + len(machine["other_disks"]) == 1:
+        place = f"{machine['name']} {own[0]['disk']['path']}" if "disk" in own[0] else machine["name"]
+        yield [place, own[0]["name"] + " *" * own[0]["self"], machine["word"], *_figures(own), shared]
+        return
+    yield [machine["name"], f"all {len(own)}" * machine["down"], machine["word"], *_figures(own), shared]
     if machine["down"]:
         return
     rows = [[f"  {disk['path']}", "", disk["word"], "", "", "", ""] for disk in machine["other_disks"]]

@@ -165,8 +165,8 @@ def test_a_dead_machine_is_one_message_with_the_reason_why_it_stays() -> None:
         ["peer_down", "no_failures_tolerated"],
     )
     assert told["reasons"][0]["message"] == f"m3 is dead {world.outlook}"
-    assert (
-        told["summary"]["todo"]["remedy"] == "Start m3 again. If it is lost for good: `atoll node remove m3`."
+    assert told["summary"]["todo"]["remedy"] == (
+        "Start m3 again. If its disks are lost, start it with empty ones. To go on without it: `atoll node remove m3`."
     )
     shown = [*cluster_text.summary(told), *map(" ".join, cluster_text.by_machine(told))]
     assert not [line for line in shown if "m3-" in line]
@@ -192,7 +192,10 @@ def test_a_disk_that_cannot_run_has_its_own_remedy_and_no_other(state: str, noti
     assert (verdict, title, answer) == ("degraded", "Working, with one disk down", "Not now")
     assert codes == [f"disk_{state}", "no_failures_tolerated"]
     assert told["reasons"][0]["message"] == f"/mnt/disk2 on m2: it is {state}"
-    assert told["summary"]["advice"] == ["Mend m2-2.", "Stop nothing else until all copies are there again."]
+    assert told["summary"]["advice"] == [
+        "For /mnt/disk2 on m2: mend m2-2.",
+        "Stop nothing else until all copies are there again.",
+    ]
     assert told["summary"]["answers"][2]["because"].endswith("only m2 may be stopped")
     assert [one["word"] for one in told["machines"]["each"]] == ["alive", "1 of 2 down", "alive"]
 
@@ -202,8 +205,8 @@ def test_each_failed_disk_has_its_line_of_what_to_do() -> None:
     world.fail("m2-1")
     world.fail("m2-2")
     assert [line for line in cluster_text.summary(world.told()) if line.startswith("To do")] == [
-        "To do: Mend m2-1.",
-        "To do: Mend m2-2.",
+        "To do: For /mnt/disk1 on m2: mend m2-1.",
+        "To do: For /mnt/disk2 on m2: mend m2-2.",
     ]
 
 
@@ -213,7 +216,7 @@ def test_a_failed_disk_whose_copies_were_made_anew_is_a_warning() -> None:
     world.epoch, world.dead = removed(world.epoch, world.member("m2-2").id), set()
     told = world.told()
     assert short(told) == ("healthy", "Working, with a disk out of use", "Yes, one", ["disk_failed"])
-    assert told["summary"]["advice"] == ["Mend m2-2."]
+    assert told["summary"]["advice"] == ["For /mnt/disk2 on m2: mend m2-2."]
     assert ["  /mnt/disk2", "", "disk failed", "", "", "", ""] in list(cluster_text.by_machine(told))
 
 
@@ -238,7 +241,10 @@ def test_a_member_that_answers_elsewhere_is_not_down_with_its_former_place() -> 
 
 def test_nobody_is_told_to_start_a_peer_that_serve_starts() -> None:
     world = Machines(2, 2, 2)
+    world.told()
     world.dead = {"m2-2"}
+    world.disk("m2", "/mnt/disk2", "member", world.member("m2-2").id, "its port is busy")
+    assert "it ended with: its port is busy" in world.told()["reasons"][0]["message"]
     assert world.told()["summary"]["todo"]["remedy"].startswith(
         "`atoll serve` on m2 starts m2-2 again by itself"
     )
@@ -264,6 +270,32 @@ def test_after_the_loss_of_one_of_two_disks_the_command_goes_on_with_the_other(
     assert "node remove" not in str(told) and "start the peers" not in str(told).lower()
 
 
+def test_after_the_loss_of_one_of_two_machines_the_command_names_the_machine() -> None:
+    world = Machines(2, 2)
+    world.kill("m2")
+    assert "--data /mnt/disk1 --lost m2 --accept" in world.told()["summary"]["advice"][0]
+    world = Machines(2, replicas=1)
+    world.fail("m1-2")
+    assert "recover" not in str(world.told()), "the other disk does not hold everything"
+
+
+def test_two_small_machines_are_ready_without_a_large_one() -> None:
+    world = Machines(1, 1, 4)
+    world.kill("m3")
+    assert world.view.ready() == (True, []) and world.told()["verdict"] == "degraded"
+    world.kill("m2")
+    assert world.view.ready() == (False, ["no majority of the peers is in reach: 1 of 6"])
+
+
+def test_no_removal_is_advised_that_would_be_refused() -> None:
+    world = Machines(1, 1, 1)
+    world.kill("m3")
+    assert (
+        world.told()["summary"]["todo"]["remedy"]
+        == "Start m3 again. If its disks are lost, start it with empty ones."
+    )
+
+
 def test_full_disks_of_one_machine_do_not_stop_writes() -> None:
     world = Machines(2, 2, 2)
     world.full = {"m2-1", "m2-2"}
@@ -286,6 +318,7 @@ def test_a_name_is_a_peer_before_it_is_a_machine() -> None:
     assert [one.name for one in world.view.find_all("m2-1")] == ["m2-1"]
     assert [one.name for one in world.view.find_all("self")] == ["m1-1", "m1-2"]
     assert [one.name for one in Machines(2, 2, served=False).view.find_all("self")] == ["m1-1"]
+    assert world.view.find_all("machine:m2") == world.view.find_all("m2")
     with pytest.raises(NotFound):
         world.view.find_all("m3")
 

@@ -28,6 +28,8 @@ export const mayAct = () => user.value?.operator === true;
 
 /** @param {Told} peer */
 const path = (peer) => `/v1/cluster/nodes/${encodeURIComponent(peer.id)}`;
+/** @param {Told} peer A peer, or a machine in the shape of one. */
+const called = (peer) => (peer.peers ? `the machine ${peer.name}` : peer.name);
 const nothing = () => ({});
 /** Selects the text of a field when it gets the focus, so that typing replaces it. @param {Event} event */
 const choose = (event) => /** @type {HTMLInputElement} */ (event.target).select();
@@ -35,13 +37,13 @@ const choose = (event) => /** @type {HTMLInputElement} */ (event.target).select(
 /** Moves all data off a peer, which stays a member. @param {Told} peer */
 export function drain(peer) {
   return change({
-    title: `Drain ${peer.name}?`,
+    title: `Drain ${called(peer)}?`,
     says: isDown(peer)
       ? "It does not answer, so the others restore its data from their copies. It stays a member."
       : "Its data moves to the other peers, and can be read meanwhile. It stays a member, without data.",
     path: `${path(peer)}/drain`,
     json: nothing,
-    command: () => `atoll node drain ${quoted(peer.name)}`,
+    command: () => `atoll node drain ${quoted(peer.typed ?? peer.name)}`,
     does: "Drain",
     done: `${peer.name} is being drained`,
     back: () => ask(`${path(peer)}/undrain`, { method: "POST", json: {} }),
@@ -51,11 +53,11 @@ export function drain(peer) {
 /** Gives a peer its share of the data again. @param {Told} peer */
 export function undrain(peer) {
   return change({
-    title: `Take ${peer.name} back?`,
+    title: `Take ${called(peer)} back?`,
     says: "It gets its share of the data again.",
     path: `${path(peer)}/undrain`,
     json: nothing,
-    command: () => `atoll node undrain ${quoted(peer.name)}`,
+    command: () => `atoll node undrain ${quoted(peer.typed ?? peer.name)}`,
     does: "Take back",
     done: `${peer.name} gets its share again`,
   });
@@ -65,13 +67,13 @@ export function undrain(peer) {
 export function remove(peer) {
   const down = isDown(peer);
   return change({
-    title: `Remove ${peer.name}?`,
+    title: `Remove ${called(peer)}?`,
     says: down
       ? "It leaves at once, and the others restore its data from their copies. If it can come back, start it instead."
       : "Its data moves to the other peers. Then it leaves for good.",
     path: `${path(peer)}/remove`,
     json: nothing,
-    command: () => `atoll node remove ${quoted(peer.name)}`,
+    command: () => `atoll node remove ${quoted(peer.typed ?? peer.name)}`,
     does: "Remove",
     danger: true,
     typed: peer.name,
@@ -216,13 +218,14 @@ function planned(one, plan) {
   });
 }
 
-/** What a planned change moves, whether another peer may fail meanwhile, and why it cannot be made.
+/** What a planned change moves, what may fail meanwhile, and why it cannot be made.
  * @param {Change} one @param {{told?: Told, wrong?: string} | null} plan @returns {Child[]} */
 function impact(one, plan) {
   if (!plan) return [h("p", { class: "soft" }, untracked(one.json) ? "Calculating how much data moves…" : "")];
   if (plan.wrong) return [h("p", { class: "wrong" }, plan.wrong)];
   const told = plan.told ?? {};
-  const another = untracked(() => states.value.cluster)?.summary?.answers[2]?.answer ?? "Not known";
+  const { question = "May another peer fail?", answer = "Not known" } =
+    untracked(() => states.value.cluster)?.summary?.answers[2] ?? {};
   const { afterwards, overfull } = told.outlook ??
     {
       afterwards: told.copies
@@ -239,7 +242,7 @@ function impact(one, plan) {
         : ".",
     ),
     ...(told.copies ? [targets(told)] : []),
-    told.copies ? h("p", {}, "May another peer fail meanwhile? ", h("b", {}, another), ".") : "",
+    told.copies ? h("p", {}, question.replace("?", " meanwhile? "), h("b", {}, answer), ".") : "",
     afterwards ? h("p", {}, afterwards) : "",
     overfull ? h("p", { class: "wrong" }, overfull) : "",
   ];

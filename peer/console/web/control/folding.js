@@ -12,11 +12,14 @@ const LEVELS = ["info", "warning", "error"];
 /** Classes of the style sheet by level. @type {Record<string, string>} */
 export const LOOKS = { error: "act", warning: "mind" };
 
-/** The message with a capital letter if it begins with "the", "a", "all", "some" or "no". Any other first word may be
+/** The message with a capital letter if it begins with a common word such as "the". Any other first word may be
  * the name of a peer, and stays as it is.
  * @param {string} message */
 export const sentence = (message) =>
-  message.replace(/^(the|a|all|some|no|only|and) /, (word) => word.charAt(0).toUpperCase() + word.slice(1));
+  message.replace(
+    /^(the|a|all|some|no|only|and|nothing|everything|either|with) /,
+    (word) => word.charAt(0).toUpperCase() + word.slice(1),
+  );
 
 /** Folds what several peers say of one event. `entries` and the result have the newest first. An event has the time of
  * its first entry.
@@ -49,6 +52,38 @@ export function folded(entries) {
       names: [entry.node.name],
     };
     open.set(key, one);
+    found.push(one);
+  }
+  return found.reverse();
+}
+
+/** By code, the words for several peers of one machine. @type {Record<string, string>} */
+const SEVERAL = {
+  peer_suspect: "are suspect",
+  peer_dead: "are dead",
+  peer_left: "have stopped",
+  peer_alive: "are alive again",
+  peer_restarted: "were restarted",
+};
+
+/** The events, with one for what happened to several peers of a machine at about the same time. Both have the newest
+ * first.
+ * @param {Folded[]} events @param {Map<string, string>} machine_of By the name of a peer. @returns {Folded[]} */
+export function byMachine(events, machine_of) {
+  /** @type {Map<string, Folded>} */
+  const open = new Map();
+  const found = [];
+  for (const event of events.toReversed()) {
+    const [peer = ""] = event.about;
+    const machine = SEVERAL[event.code] && machine_of.get(peer);
+    const first = machine ? open.get(`${event.code} ${machine}`) : undefined;
+    if (first && event.at - first.at <= TOGETHER_MS && !first.about.includes(peer)) {
+      first.about.push(peer);
+      first.message = `${first.about.length} peers of ${machine} ${SEVERAL[event.code]}`;
+      continue;
+    }
+    const one = { ...event, about: [...event.about] };
+    open.set(`${event.code} ${machine}`, one);
     found.push(one);
   }
   return found.reverse();

@@ -10,17 +10,20 @@ import { derived, signal, untracked } from "../core/signal.js";
 import { heardAt, journal, paused, states } from "../link/events.js";
 import { fail } from "../ui/toast.js";
 import { mayAct, remove } from "./act.js";
-import { folded, LOOKS, sentence, told } from "./folding.js";
+import { byMachine, folded, LOOKS, sentence, told } from "./folding.js";
 import { addButton, backButtons, dev } from "./lab.js";
+import { whole } from "./machines.js";
 import { peerTable } from "./peers.js";
 import { requests } from "./requests.js";
 import { ring } from "./ring.js";
+import { advice, everybody } from "./standing.js";
 
 /** @typedef {Record<string, any>} Told */
 
 const NEWEST = 8;
+const TODO_MOST = 4;
 const OLD_MS = 8_000;
-const QUESTIONS = ["Can people work?", "Is anything lost?", "May another peer fail?", "When is it whole again?"];
+const QUESTIONS = ["Can people work?", "Is anything lost?", "May a machine fail?", "When is it whole again?"];
 
 /** The state of the cluster in words, as the peers report it; null if it is not known yet. Peers of older versions may
  * report less.
@@ -77,30 +80,32 @@ function besides() {
   return others.join(" ");
 }
 
-/** The most urgent thing to do, with its buttons. */
+/** The most urgent thing to do, and what to do about each disk or machine, with their buttons. */
 function todo() {
-  const what = derived(() => {
-    const one = summary()?.todo;
-    return one ? `${one.code} ${(one.nodes ?? []).join(" ")} ${dev.value}` : "";
-  });
-  const live = (/** @type {string} */ key) => () => summary()?.todo?.[key] ?? "";
-  const build = () => {
-    if (!what.value) return "";
-    return untracked(() =>
-      h(
-        "div",
-        { class: "todo" },
-        h("p", {}, h("b", {}, live("remedy")), " ", h("span", {}, () => `${sentence(live("why")())}.`)),
-        ...buttons(/** @type {Told} */ (summary()?.todo)),
-      )
-    );
+  const things = () => {
+    const { todo, remedies = [] } = summary() ?? {};
+    const more = remedies.slice(1).filter((/** @type {Told} */ one) => one.machine);
+    return todo ? [todo, ...more].slice(0, TODO_MOST) : [];
   };
-  return show(h("div", { class: "next" }), build);
+  const key = (/** @type {Told} */ one) =>
+    [one.code, ...(one.nodes ?? []), one.machine && one.remedy, dev.value].join(" ");
+  const row = (/** @type {{value: Told}} */ one) =>
+    h("div", { class: "todo" }, advice(() => one.value), ...buttons(one.value));
+  return each(h("div", { class: "next" }), things, key, row);
 }
 
 /** @param {Told} one */
-function buttons({ code, nodes = [] }) {
+function buttons({ code, nodes = [], machine: name }) {
   if (code === "too_few_peers" && dev.value) return [addButton()];
+  const machine = states.value.cluster?.machines?.each.find((/** @type {Told} */ one) => one.name === name);
+  const removable = mayAct() && !states.value.cluster?.partitions.unavailable;
+  if (machine) {
+    const away = () => remove(whole(machine, everybody())).catch(fail);
+    return [
+      h("a", { class: "button", href: to("~control", "peers", "machine", name) }, `Look at ${name}`),
+      machine.down && removable ? h("button", { onclick: away }, "Remove it…") : "",
+    ];
+  }
   const peer = states.value.cluster?.nodes.find((/** @type {Told} */ node) => node.name === nodes[0]);
   if (!peer) return [h("a", { class: "button", href: to("~control", "peers") }, "Look at the peers")];
   const down = code === "peer_down" && mayAct();
@@ -117,7 +122,11 @@ function buttons({ code, nodes = [] }) {
 }
 
 function happened() {
-  const events = derived(() => folded(journal.value).slice(0, NEWEST));
+  const events = derived(() => {
+    const { machines, nodes } = states.value.cluster ?? {};
+    const machine_of = new Map(machines ? nodes.map((/** @type {Told} */ one) => [one.name, one.zone]) : []);
+    return byMachine(folded(journal.value), machine_of).slice(0, NEWEST);
+  });
   const row = (/** @type {{value: import("./folding.js").Folded}} */ one) => {
     const { at, level } = one.value;
     return h(
@@ -143,7 +152,13 @@ export function overview() {
   const lit = signal("");
   const drawn = derived(() => {
     const cluster = states.value.cluster;
-    const peers = cluster?.nodes.map((/** @type {Told} */ { id, name, state, share }) => ({ id, name, state, share }));
+    const peers = cluster?.nodes.map((/** @type {Told} */ { id, name, zone, state, share, standing }) => ({
+      id,
+      name,
+      machine: cluster.machines ? zone : "",
+      state: standing?.down && state === "alive" ? "dead" : state,
+      share,
+    }));
     return cluster ? JSON.stringify([peers, cluster.partitions]) : "";
   });
   const map = () => {

@@ -13,7 +13,7 @@ import { drain, mayAct, remove, setCapacity, setZone, undrain } from "./act.js";
 import { folded, LOOKS, sentence } from "./folding.js";
 import { isDown, standingOf, workStanding } from "./judged.js";
 import { backButton, dev } from "./lab.js";
-import { everybody, heardOf, stateWord, usedBar } from "./standing.js";
+import { advice, everybody, heardOf, stateWord, usedBar } from "./standing.js";
 import { WORK } from "./work.js";
 
 /** @typedef {Record<string, any>} Peer */
@@ -105,9 +105,15 @@ function inFull(peer) {
         fact("Peers", copyable("", first.peer_address)),
         fact("IP address", () => told.value?.network?.ip ?? first.host),
         fact("MAC address", () => told.value?.network?.mac ?? "none known"),
-        fact("Zone", () => peer.value.zone),
+        states.value.cluster?.machines
+          ? fact(
+            "Machine",
+            h("a", { href: () => to("~control", "peers", "machine", peer.value.zone) }, () => peer.value.zone),
+          )
+          : fact("Zone", () => peer.value.zone),
       ]),
       group("Disk", [
+        first.disk ? fact("Path", () => peer.value.disk?.path) : "",
         fact("Used", usedBar(() => peer.value)),
         fact(
           "Sync",
@@ -134,18 +140,27 @@ function inFull(peer) {
 
 /** What to do about a peer that does not answer. @param {Peer} peer @param {{value: Peer | null}} told */
 function comeBack(peer, told) {
+  const figures = () => told.value?.told_ms ? `The figures below are from ${time(told.value.told_ms)}. ` : "";
+  const remedy = () =>
+    states.value.cluster?.summary?.remedies.find((/** @type {Peer} */ one) =>
+      one.nodes.includes(peer.name) || (one.machine === peer.zone && one.code === "peer_down")
+    );
+  if (states.value.cluster?.machines) {
+    const silent = { remedy: "", why: `${peer.name} does not answer` };
+    return h(
+      "div",
+      { class: "notice-line" },
+      advice(() => remedy() ?? silent),
+      h("p", { hidden: () => !figures() }, figures),
+    );
+  }
   const where = dev.value ? "Start it again" : "Start it again on its machine";
   return h(
     "div",
     { class: "notice-line" },
     h("p", {}, h("b", {}, `${peer.name} does not answer. ${where}; it then fetches what it missed.`)),
     dev.value ? backButton(peer.name) : copyable("", "atoll peer --data DIR"),
-    h(
-      "p",
-      {},
-      () => told.value?.told_ms ? `The figures below are from ${time(told.value.told_ms)}. ` : "",
-      "If it is lost for good, remove it.",
-    ),
+    h("p", {}, figures, "If it is lost for good, remove it."),
   );
 }
 

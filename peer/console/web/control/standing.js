@@ -1,9 +1,10 @@
 /** The peers in words: their standing, when they were last heard from, and how full they are. */
 
-import { h } from "../core/dom.js";
+import { h, show } from "../core/dom.js";
 import { duration, size, time } from "../core/format.js";
-import { effect } from "../core/signal.js";
+import { derived, effect } from "../core/signal.js";
 import { states } from "../link/events.js";
+import { sentence } from "./folding.js";
 import { standingOf } from "./judged.js";
 
 /** @typedef {Record<string, any>} Peer */
@@ -16,6 +17,22 @@ export function stateWord(peer) {
   const { word, look } = standingOf(peer);
   return h("span", { class: `state ${look}` }, word);
 }
+
+/** A sentence of the peers, with what stands between backticks as code. @param {() => string} words */
+export function withCommands(words) {
+  const text = derived(words);
+  return show(h("span", {}), () => text.value.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part)));
+}
+
+/** What to do, and why. @param {() => Peer | null | undefined} one An entry of the summary's `remedies`. */
+export const advice = (one) =>
+  h(
+    "p",
+    {},
+    h("b", {}, withCommands(() => one()?.remedy ?? "")),
+    " ",
+    withCommands(() => `${sentence(one()?.why ?? "")}.`),
+  );
 
 /** When a peer was last heard from. @param {Peer} peer */
 export function heardOf(peer) {
