@@ -17,6 +17,7 @@ from peer.machine.roster import NOTE_FILE
 from peer.machine.settings import MachineConfig
 from peer.machine.whereabouts import Whereabouts
 from peer.runtime.cluster_file import Known
+from peer.runtime.settings import REMEMBERED
 
 TB = 10**12
 _numbers = itertools.count(1)
@@ -85,7 +86,8 @@ class Box:
         assert disk.peer is not None
         medium = self.mounted[disk.path]
         self.writes += medium.seen.record != disk.record
-        options = {name: value for name, value in disk.peer.to_json().items() if value is not None}
+        written = disk.peer.to_json()
+        options = {name: written[name] for name in REMEMBERED if written.get(name) is not None}
         medium.set(record=disk.record, options=options, approved=False, marked=False)
         self.failed.pop(disk.path, None)
         if disk.state == "new":
