@@ -103,6 +103,15 @@ def removed(base: Epoch, member_id: str, *more: str) -> Epoch:
     return _next(base, members)
 
 
+def retired(base: Epoch, living: Sequence[str], dead: Sequence[str]) -> Epoch:
+    """`drained` with `leave` for the living members, and `removed` for the dead ones, in one change. Those that have
+    left already are skipped."""
+    wanted = _in_state(base, list(filter(base.member, (*living, *dead))), LEAVING)
+    if wanted is base:
+        return removed(base, "", *dead)
+    return replace(wanted, members=tuple(one for one in wanted.members if one.id not in dead))
+
+
 def redone(
     base: Epoch, joint: Epoch, gone: Collection[str] = (), arrivals: Sequence[Arrival] = (), copy_bytes: int = 0
 ) -> Epoch:  # fmt: skip

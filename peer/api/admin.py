@@ -49,21 +49,29 @@ class Replicas(Struct):
     replicas: Annotated[int, about(minimum=1, maximum=MAX_REPLICAS)]
 
 
+NodeOrMachine = Annotated[
+    str,
+    about(
+        "A peer's id or name, or self; else a machine (zone), for all its peers. machine:NAME is always the machine."
+    ),
+]
+
+
 @ring_route("POST /v1/cluster/nodes/{node}/drain", 413)
-async def drain_node(call: Call, node: NodeName, *, plan: Plan = False) -> RingChange:
-    """Move everything off a peer; it stays a member, and may be given its share again."""
+async def drain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
+    """Move everything off a peer or machine; it stays in the ring, and may be given its share again."""
     return await _without_body(call, "drain", call.context.ring.drain, node, plan)
 
 
 @ring_route("POST /v1/cluster/nodes/{node}/undrain", 413)
-async def undrain_node(call: Call, node: NodeName, *, plan: Plan = False) -> RingChange:
-    """Give a draining or leaving peer its share again."""
+async def undrain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
+    """Give a draining or leaving peer or machine its share again."""
     return await _without_body(call, "undrain", call.context.ring.undrain, node, plan)
 
 
 @ring_route("POST /v1/cluster/nodes/{node}/remove", 413)
-async def remove_node(call: Call, node: NodeName, *, plan: Plan = False) -> RingChange:
-    """Have a peer leave the ring: a living one once it has given away what it has, a dead one at once."""
+async def remove_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
+    """Have a peer or machine leave the ring: a living peer once it has given away what it has, a dead one at once."""
     return await _without_body(call, "remove", call.context.ring.remove, node, plan)
 
 

@@ -5,7 +5,7 @@ A plan says how many partitions would get new owners, and how many bytes would m
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from peer.errors import NotFound
@@ -21,6 +21,7 @@ from ring.changes import (
     ChangeRefused,
     aborted,
     drained,
+    retired,
     revised,
     same_owners,
     undrained,
@@ -44,7 +45,7 @@ class RingAdmin:
     """Plans changes of the ring, and makes them.
 
     No method waits until the data has moved. With `plan`, the change is only planned. `name` is a member's name or id, or
-    "self".
+    "self"; to drain, undrain or remove, also a machine's name (`ClusterView.find_all`).
     """
 
     def __init__(self, replica: Replica, view: ClusterView) -> None:
@@ -52,33 +53,43 @@ class RingAdmin:
         self._view = view
 
     async def drain(self, name: str, *, plan: bool) -> RingChange:
-        """Begin to move all data off a peer, which stays a member."""
-        node = self._view.find(name)
+        """Begin to move all data off a peer or machine, whose peers stay members."""
+        nodes = self._view.find_all(name)
+        ids = [node.id for node in nodes]
         return await self._run(
-            f"drain {node.name}", lambda base: drained(base, node.id), plan, leaving=node.id
+            f"drain {self._named(name, nodes)}", lambda base: drained(base, *ids), plan, leaving=ids
         )
 
     async def undrain(self, name: str, *, plan: bool) -> RingChange:
-        """Give a draining or leaving peer its share of the data again."""
-        node = self._view.find(name)
-        return await self._run(f"undrain {node.name}", lambda base: undrained(base, node.id), plan)
+        """Give draining or leaving peers their share of the data again. Of a machine that lives, the dead ones get none:
+        the change would wait for them."""
+        nodes = self._view.find_all(name)
+        nodes = tuple(node for node in nodes if self._view.lives(node.id)) or nodes
+        ids = [node.id for node in nodes]
+        return await self._run(
+            f"undrain {self._named(name, nodes)}", lambda base: undrained(base, *ids), plan
+        )
 
     async def remove(self, name: str, *, plan: bool) -> RingChange:
-        """Remove a peer from the ring.
+        """Remove a peer, or those of a machine, from the ring in one change.
 
         A living peer hands over its data first. A dead one is removed at once, and its data is copied from the other
-        replicas. That is refused if no majority is left to copy from. A change under way that would wait for the dead
-        peer is begun again without it, or given up if too few peers would be left. If the peer is a suspect, this
-        method first waits up to SUSPECT_S for gossip to decide, even with `plan`.
+        replicas. That is refused if no majority is left to copy from. If all are dead, a change under way that would
+        wait for them is begun again without them, or given up if too few peers would be left. If a peer is a suspect,
+        this method first waits up to SUSPECT_S for gossip to decide, even with `plan`.
         """
-        node = self._view.find(name)
-        word = f"remove {node.name}"
-        if await self._lives(node):
-            return await self._run(
-                word, lambda base: drained(base, node.id, leave=True), plan, leaving=node.id
-            )
-        make = partial(self._remove_dead, node)
-        return await self._run(word, lambda base: self._without(base, node), plan, make, leaving=node.id)
+        nodes = self._view.find_all(name)
+        ids, word = [node.id for node in nodes], f"remove {self._named(name, nodes)}"
+        living = await self._living(ids)
+        dead = [node for node in nodes if node.id not in living]
+
+        def change(base: Epoch) -> Epoch:
+            self._refuse_lost_majority(base, dead)
+            return retired(base, living, [node.id for node in dead]) if living else without_dead(base, *ids)
+
+        return await self._run(
+            word, change, plan, None if living else partial(self._remove_dead, dead), leaving=ids
+        )
 
     async def change_member(
         self, name: str, capacity: int | None, zone: str | None, *, plan: bool
@@ -115,7 +126,7 @@ class RingAdmin:
         change: Change,
         plan: bool,
         make: Callable[[Epoch], Awaitable[Epoch]] | None = None,
-        leaving: str = "",
+        leaving: Sequence[str] = (),
     ) -> RingChange:
         """Plan the change from the present epoch to `change(epoch)`, make it unless `plan`, and return the JSON answer.
 
@@ -131,31 +142,42 @@ class RingAdmin:
             if error.code == "NoSuchNode":
                 raise NotFound(str(error), code=error.code) from error
             raise RingRefused(str(error), code=error.code) from error
-        planned = plans.judged(self._plan(word, base, wanted), nodes, wanted.replicas, leaving)
+        afterwards = self._view.afterwards(wanted) if leaving else ""
+        planned = plans.judged(
+            self._plan(word, base, wanted), nodes, wanted.replicas, leaving, afterwards=afterwards
+        )
         if plan:
             return planned
         stands = await (make(base) if make is not None else self._replica.change_ring(change))
         return planned | {"applied": True, "epoch": epoch_of(stands)}
 
-    def _without(self, base: Epoch, node: Member) -> Epoch:
-        """Return the ring without a dead peer. Raises ChangeRefused, also if the change could never end because no
-        majority is left to copy from."""
-        dead = {one.id for one in base.everybody if not self._view.lives(one.id)}
-        if lost := lost_majorities(base, dead, node.id):
-            raise ChangeRefused(
-                "MajorityLost",
-                f"{lost}, from which what {node.name} held would have to be copied; start the peers that are missing, or see"
-                " docs/troubleshoot.md, A lost majority",
-            )
-        return without_dead(base, node.id)
+    def _named(self, name: str, nodes: Sequence[Member]) -> str:
+        """What `name` was taken for, in words."""
+        first = nodes[0]
+        if len(nodes) > 1 or name not in (first.id, first.name, "self"):
+            return f"machine {first.zone} ({', '.join(node.name for node in nodes)})"
+        if any(one.zone == name and one.id != first.id for one in self._replica.epoch.members):
+            return f"peer {name} (not the machine of that name, which is machine:{name})"
+        return first.name
 
-    async def _remove_dead(self, node: Member, base: Epoch) -> Epoch:
-        """Remove a dead peer, and return the epoch without it. Raises RingRefused if another change has overtaken this
+    def _refuse_lost_majority(self, base: Epoch, nodes: Sequence[Member]) -> None:
+        """Raise ChangeRefused if the removal of these dead peers could never end, as no majority is left to copy from."""
+        dead = {one.id for one in base.everybody if not self._view.lives(one.id)}
+        for node in nodes:
+            if lost := lost_majorities(base, dead, node.id):
+                raise ChangeRefused(
+                    "MajorityLost",
+                    f"{lost}, from which what {node.name} held would have to be copied; start the peers that are missing,"
+                    " or see docs/troubleshoot.md, A lost majority",
+                )
+
+    async def _remove_dead(self, nodes: Sequence[Member], base: Epoch) -> Epoch:
+        """Remove dead peers, and return the epoch without them. Raises RingRefused if another change has overtaken this
         one."""
-        stands = await remove_dead(self._replica.change_ring, base, node.id)
-        if stands.member(node.id) is not None:
+        stands = await remove_dead(self._replica.change_ring, base, *(node.id for node in nodes))
+        if still := [node.name for node in nodes if stands.member(node.id) is not None]:
             raise RingRefused(
-                f"the ring was changed meanwhile, and {node.name} is still in it; try again",
+                f"the ring was changed meanwhile, and {still[0]} is still in it; try again",
                 code="ChangeUnderWay",
             )
         return stands
@@ -172,15 +194,15 @@ class RingAdmin:
             )
         return stands
 
-    async def _lives(self, node: Member) -> bool:
-        """Whether a peer is alive. For a suspect, wait up to SUSPECT_S for gossip to decide, so that a peer that was
-        just killed can be removed at once. A peer that is still a suspect then counts as alive. One that gossip does
-        not know counts as dead."""
+    async def _living(self, ids: Sequence[str]) -> list[str]:
+        """Which of these peers are alive. For suspects, wait up to SUSPECT_S for gossip to decide, so that a peer that
+        was just killed can be removed at once. A peer that is still a suspect then counts as alive. One that gossip
+        does not know counts as dead."""
         env = self._replica.env
         until_s = env.now() + SUSPECT_S
-        while self._view.state(node.id) == "suspect" and env.now() < until_s:
+        while "suspect" in map(self._view.state, ids) and env.now() < until_s:
             await env.sleep(LOOK_S)
-        return self._view.lives(node.id)
+        return list(filter(self._view.lives, ids))
 
     def _with_replicas(self, base: Epoch, replicas: int) -> Epoch:
         """Return the ring with another number of replicas. Raises ChangeRefused if the ring does not allow it, or for

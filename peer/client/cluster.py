@@ -142,8 +142,9 @@ class ClusterOperations:
         self, name: str, action: str, body: Mapping[str, Any] | None = None, *, plan: bool = False
     ) -> Call[dict[str, Any]]:
         """Change a peer in the ring. `action` is "drain", "undrain", "remove" or "set"; for "set", `body` has
-        `capacity_bytes`, `zone` or both. Returns before the data has moved. With `plan` nothing changes, and the result
-        has the partitions and bytes that would move. Raises NotFound, Conflict."""
+        `capacity_bytes`, `zone` or both. The others also take a machine's name, for all its peers. Returns before the data
+        has moved. With `plan` nothing changes, and the result has the partitions and bytes that would move. Raises
+        NotFound, Conflict."""
         return _change_ring(f"nodes/{quote(name, safe='')}/{action}", f"{action} {name}", body, plan=plan)
 
     @Operation

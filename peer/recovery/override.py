@@ -42,8 +42,8 @@ class Override:
 
 def plan(disk: Path, lost: Sequence[str]) -> Override:
     """Plan the override: the ring that the survivor with this data directory knows, without the members in `lost`
-    (names or ids). Draining and leaving survivors get no partitions, unless no other survives: then all become active.
-    Changes nothing.
+    (names or ids, or machines). Draining and leaving survivors get no partitions, unless no other survives: then all
+    become active. Replicas that rise by themselves fall to the number of survivors. Changes nothing.
 
     Raises Invalid if `lost` is empty, has a wrong name or names the survivor, NotFound if `disk` is no data directory,
     Conflict (code NotNeeded) if every partition and the voters keep a majority, Corrupt if the survivor does not know
@@ -78,10 +78,11 @@ def plan(disk: Path, lost: Sequence[str]) -> Override:
     if not any(member.state == ACTIVE for member in members):
         members = tuple(replace(member, state=ACTIVE) for member in members)
     active = [member for member in members if member.state == ACTIVE]
-    table = place(epoch.table, active, epoch.replicas, epoch.partition_power)
+    replicas = min(epoch.replicas, len(active)) if epoch.wanted_replicas else epoch.replicas
+    table = place(epoch.table, active, replicas, epoch.partition_power)
     new = replace(
         epoch, generation=epoch.generation + 1, number=epoch.number + 1, kind="final", members=members, table=table,
-        previous=None, previous_members=(),
+        replicas=replicas, previous=None, previous_members=(),
     )  # fmt: skip
     return Override(epoch, new, gone, 1 << epoch.partition_power, in_doubt, without_owner)
 
@@ -101,17 +102,18 @@ def _losses(epoch: Epoch, survivors: set[str]) -> tuple[int, int]:
 
 def _members(epoch: Epoch, names: Sequence[str]) -> tuple[Member, ...]:
     """The members of the ring with these names or ids. A name that none has is looked up among the previous members of
-    a joint epoch. Raises Invalid for an unknown or ambiguous name."""
+    a joint epoch, and then among the zones. Raises Invalid for an unknown or ambiguous name."""
     found = []
     for name in dict.fromkeys(names):
         match = [member for member in epoch.members if name in (member.id, member.name)]
         match = match or [member for member in epoch.previous_members if name in (member.id, member.name)]
-        if len(match) != 1:
+        machine = [one for one in epoch.everybody if not match and one.zone == name.removeprefix("machine:")]
+        if len(match) != 1 and not machine:
             known = ", ".join(member.name for member in epoch.members)
             what = "is no member of this ring" if not match else "names several members: give the id"
             raise Invalid(f"{name[:80]!r} {what}; its members are {known}", code="InvalidArgument")
-        found += match
-    return tuple(found)
+        found += match or machine
+    return tuple(dict.fromkeys(found))
 
 
 def write(disk: Path, override: Override) -> None:

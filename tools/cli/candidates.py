@@ -88,6 +88,19 @@ def peers(context: click.Context, param: click.Parameter, incomplete: str) -> li
     return _starting(_asked(context, lambda client: [node.name for node in client.nodes()]), incomplete)
 
 
+def peers_and_machines(context: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
+    """Names of the cluster's peers, and of the machines that have several."""
+
+    def names(client: Client) -> list[str]:
+        nodes = client.nodes()
+        zones = [str(node.raw.get("zone", "")) for node in nodes]
+        return list(
+            {*(node.name for node in nodes), *(zone for zone in zones if zone and zones.count(zone) > 1)}
+        )
+
+    return _starting(_asked(context, names), incomplete)
+
+
 def _asked(context: click.Context, find: Callable[[Client], list[str]]) -> list[str]:
     """Call `find` with a client for the cluster that the options name. Returns [] if that fails or takes longer than
     `DEADLINE_S`."""

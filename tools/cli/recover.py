@@ -175,7 +175,7 @@ class _Written:
     metavar="PEER",
     multiple=True,
     required=True,
-    help="A peer that is lost for good, by name or id; give this option once for each.",
+    help="A peer that is lost for good, by name or id, or a machine; give this option once for each.",
 )
 @click.option(
     "--accept-data-loss", is_flag=True, help="Do it. Without this, only the consequences are shown."

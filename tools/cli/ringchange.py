@@ -13,7 +13,7 @@ import click
 from peer.client.sync import Client
 from peer.errors import Conflict
 from peer.runtime.settings import parse_size
-from tools.cli.candidates import peers
+from tools.cli.candidates import peers, peers_and_machines
 from tools.cli.common_options import confirms, connects, current, lists
 from tools.cli.exits import UnsafeRefusal
 from tools.cli.output import Column, clean, count_text, emit_one, print_table, size_text
@@ -27,13 +27,15 @@ plan_option = click.option("--plan", is_flag=True, help="Only show what would mo
 
 
 @click.command()
-@click.argument("name", shell_complete=peers)
+@click.argument("name", shell_complete=peers_and_machines)
 @plan_option
 @confirms
 @lists
 @connects
 def drain(name: str, plan: bool) -> None:
-    """Begin to move all data off a peer. It stays a member, and serves its data until that has moved.
+    """Begin to move all data off a peer or a machine. It stays a member, and serves its data until that has moved.
+
+    NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
 
     `atoll node list` shows "drained" when the peer is no longer needed. Then it can be stopped or removed. Draining is
     refused during another change of the ring, or if fewer active peers than replicas would be left. The command shows
@@ -43,30 +45,32 @@ def drain(name: str, plan: bool) -> None:
 
 
 @click.command()
-@click.argument("name", shell_complete=peers)
+@click.argument("name", shell_complete=peers_and_machines)
 @plan_option
 @confirms
 @lists
 @connects
 def undrain(name: str, plan: bool) -> None:
-    """Give a draining or leaving peer its share of the data again."""
+    """Give a draining or leaving peer or machine its share of the data again."""
     _change(lambda client, only: client.change_node(name, "undrain", plan=only), f"Undrain {name}?", plan)
 
 
 @click.command()
-@click.argument("name", shell_complete=peers)
+@click.argument("name", shell_complete=peers_and_machines)
 @click.option(
-    "--confirm", "typed", metavar="NAME", help="The peer's name again, if there is no terminal to type it on."
+    "--confirm", "typed", metavar="NAME", help="The name again, if there is no terminal to type it on."
 )
 @plan_option
 @confirms
 @lists
 @connects
 def remove(name: str, typed: str | None, plan: bool) -> None:
-    """Remove a peer from the ring for good. You must type its name again or give --confirm, even with --yes.
+    """Remove a peer or a machine from the ring for good. You must type its name again or give --confirm, even with --yes.
 
     A living peer first moves its data to others, and is removed when that is done. A dead peer is removed at once, and
     its data is copied from other replicas. That is refused if the data has lost a majority of its replicas.
+
+    NAME is a peer, or else a machine (zone) with all its peers; machine:NAME is always the machine.
     """
     _change(
         lambda client, only: client.change_node(name, "remove", plan=only),
@@ -102,7 +106,10 @@ def set_node(name: str, capacity: str | None, zone: str | None, plan: bool) -> N
 @lists
 @connects
 def set_replicas(replicas: int, plan: bool) -> None:
-    """Change how many copies of everything are kept. An increase beyond the number of living active peers is refused."""
+    """Change how many copies of everything are kept. An increase beyond the number of living active peers is refused.
+
+    Afterwards the number no longer rises by itself when disks are added.
+    """
     ask: Ask = lambda client, only: client.set_replicas(replicas, plan=only)  # noqa: E731
     _change(ask, f"Keep {replicas} copies of everything?", plan)
 
@@ -165,14 +172,18 @@ def _change(ask: Ask, question: str, plan: bool, agree: Callable[[], None] | Non
         planned = ask(client, True)
         if plan:
             _show(planned)
+        else:
+            note(_sentence(planned))
+        for warning in filter(None, map(planned.get("outlook", {}).get, ("overfull", "afterwards"))):
+            note(warning)
+        if plan:
             return
-        note(_sentence(planned))
         agree() if agree is not None else confirm(question)
         _show(ask(client, False))
 
 
 def _type(name: str, typed: str | None) -> None:
-    """Raise UnsafeRefusal unless the user repeats the peer's name; --yes is not enough. `typed`: the value of
+    """Raise UnsafeRefusal unless the user repeats the name; --yes is not enough. `typed`: the value of
     --confirm; None: prompt for the name, or refuse if no prompt is possible."""
     if typed is None:
         if not can_ask():

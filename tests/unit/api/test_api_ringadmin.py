@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Any, cast
 from unittest.mock import Mock
 
@@ -15,7 +16,7 @@ from peer.errors import AtollError, Invalid, NotFound, Unavailable, UnknownOutco
 from peer.replication.agreement.proposals import RingRefused
 from peer.status.cluster import ClusterView
 from ring.changes import aborted, completed, joined, revised
-from ring.members import ACTIVE, LEAVING, Member
+from ring.members import ACTIVE, DRAINING, LEAVING, Member
 from tests.support.replication_healed import Healed
 from tests.support.replication_world import Peer, World, error_of, member, simulate
 from tests.support.waiting import until
@@ -39,6 +40,14 @@ class Gossip:
         if found is None:
             raise NotFound(name)
         return found
+
+    find_all = ClusterView.find_all
+
+    def _own_info(self) -> dict[str, object]:
+        return {}
+
+    def afterwards(self, wanted: object) -> str:
+        return ""
 
     def used_bytes(self, who: str) -> int:
         return 1000
@@ -294,3 +303,61 @@ def test_a_change_that_may_take_effect_is_not_logged_as_refused(kind: type[Atoll
 def test_an_invalid_change_of_a_node_is_refused(body: dict[str, Any], says: str) -> None:
     with pytest.raises(Invalid, match=says):
         decode(body, NodeChange, "the body")
+
+
+# --- machines
+
+
+def test_a_machine_is_drained_and_undrained_in_one_change_each_but_its_dead_disk_gets_nothing() -> None:
+    async def scenario(world: World, one: Peer, two: Peer, a: Peer, *rest: Peer) -> None:
+        await a.put(b"value")
+        healed, (admin, gossip) = Healed(world), admin_of(a)
+        planned = await admin.drain("zone-1", plan=True)
+        assert planned["change"] == "drain machine zone-1 (p1, p2)" and state_of(a, one) == ACTIVE
+        await admin.drain("zone-1", plan=False)
+        assert (a.replica.epoch.number, state_of(a, one), state_of(a, two)) == (2, DRAINING, DRAINING)
+        await until(lambda: all(healed.members(a)))
+        gossip.states[two.id] = "dead"
+        assert (await admin.undrain("zone-1", plan=False))["change"] == "undrain machine zone-1 (p1)"
+        assert (state_of(a, one), state_of(a, two)) == (ACTIVE, DRAINING)
+
+    simulate(scenario, 8, disks=2)
+
+
+@pytest.mark.parametrize("dead", [0, 1, 2])
+def test_a_machine_is_removed_with_its_living_and_its_dead_disks(dead: int) -> None:
+    """Goal: the data moves in one change, and the living hand theirs over before they go."""
+
+    async def scenario(world: World, *peers: Peer) -> None:
+        a = peers[2]
+        await a.put(b"value")
+        healed, (admin, gossip) = Healed(world, 0), admin_of(a)
+        for peer in peers[:dead]:
+            healed.dies(peer)
+            gossip.states[peer.id] = "dead"
+        healed.to_fetch = lambda gone: 1
+        await admin.remove("zone-1", plan=False)
+        assert [state_of(a, peer) for peer in peers[:2]] == [None] * dead + [LEAVING] * (2 - dead)
+        healed.to_fetch = lambda gone: 0
+        await until(lambda: healed.members(a) == [{peer.id for peer in peers[2:]}])
+        assert a.replica.epoch.number == 3 + (dead < 2)
+        assert await peers[-1].get() == b"value"
+
+    simulate(scenario, 8, disks=2)
+
+
+def test_a_name_of_a_peer_and_of_a_machine_means_the_peer_and_the_plan_says_so() -> None:
+    async def scenario(world: World, a: Peer, b: Peer, *rest: Peer) -> None:
+        admin, _ = admin_of(a)
+        for peer in (a, b):
+            await a.replica.change_ring(partial(revised, member_id=peer.id, zone="p1"))
+        said = [(await admin.drain(name, plan=True))["change"] for name in ("p1", "machine:p1", "p2", a.id)]
+        assert said == [
+            "drain peer p1 (not the machine of that name, which is machine:p1)",
+            "drain machine p1 (p1, p2)",
+            "drain p2",
+            "drain p1",
+        ]
+        assert isinstance(await error_of(admin.drain("zone-1", plan=True)), NotFound)
+
+    simulate(scenario, 5)

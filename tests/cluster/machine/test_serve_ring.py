@@ -1,0 +1,145 @@
+"""Changes of the ring for whole machines, and copies that follow the number of disks, with real `atoll serve` processes."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer.storage.datadir import USE_FILE
+from tests.support.cluster_tools import content
+from tests.support.cluster_world import FEW, ClusterWorld
+from tests.support.earlier import BEFORE_SERVE, earlier_code, replace_code
+from tests.support.machine_world import Machine, MachineWorld
+from tests.support.ring_changes import check_old
+from tests.support.waiting import wait_until
+
+SIZES = (500, 100_000)
+
+
+def fill(world: MachineWorld, count: int = 4) -> None:
+    with world.client(0) as client:
+        client.create_bucket("kept")
+        for number in range(count):
+            client.put("kept", str(number), content(number, SIZES[number % 2]))
+
+
+def check(machine: Machine, count: int = 4) -> None:
+    for number in range(count):
+        assert machine.call("GET", f"/v1/buckets/kept/objects/{number}").body == content(
+            number, SIZES[number % 2]
+        )
+
+
+def history(machine: Machine) -> list[tuple[int, int]]:
+    """(members, replicas) of the epochs that a peer of the machine has seen, without repetitions."""
+    epochs = machine.json_of("/v1/cluster/epochs")["epochs"]
+    return list(dict.fromkeys((len(one["members"]), one["replicas"]) for one in epochs))
+
+
+def nodes(machine: Machine) -> dict[str, Any]:
+    return {one["name"]: one for one in (machine.json_of("/v1/cluster/nodes") or {}).get("nodes", ())}
+
+
+def test_one_disk_of_two_goes_on_by_the_command_of_status_and_the_next_disk_is_a_copy_again(
+    tmp_path: Path,
+) -> None:
+    with MachineWorld(tmp_path, disks=2) as world:
+        machine = world.machines[0]
+        fill(world)
+        assert machine.stop() == 0
+        shutil.rmtree(machine.disks[0])
+        machine.start()
+
+        def advice() -> re.Match[str] | None:
+            return re.search(r"`atoll (recover epoch --data [^`]+)`", str(machine.json_of("/v1/cluster")))
+
+        wait_until(advice, "status names the command")
+        found = advice()
+        assert found is not None and "recover epoch" in world.atoll("status").stdout
+        assert machine.stop() == 0
+        done = world.atoll(*shlex.split(found[1]))
+        assert done.returncode == 0, done.stderr
+
+        del machine.disks[0]
+        machine.start()
+        world.wait_healthy()
+        check(machine)
+        assert history(machine)[-1] == (1, 1)
+
+        assert machine.stop() == 0
+        machine.disks.insert(0, machine.new_disk(1))
+        (machine.disks[0] / USE_FILE).touch()  # it shares its file system, so it is not taken unasked
+        machine.start()
+        world.wait_healthy()
+        assert machine.json_of("/v1/cluster/ring")["replicas"] == 2
+        check(machine)
+
+
+@pytest.mark.full
+def test_a_machine_is_drained_and_removed_by_name_and_the_third_one_stays_when_dead(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, machines=4, disks=2, options=[*FEW, "--evict-after", "20s"]) as world:
+        first, _, third, fourth = world.machines
+        fill(world, 20)
+
+        def settled(*states: str) -> bool:
+            found = [one["ring"] for name, one in nodes(first).items() if name.startswith("m4")]
+            return found == list(states) and first.json_of("/v1/cluster/ring")["epoch"]["kind"] == "final"
+
+        drain = world.atoll("node", "drain", "m4", "--yes")
+        assert (
+            drain.returncode == 0 and "drain machine m4 (m4-" in drain.stdout and "Afterwards" in drain.stderr
+        )
+        wait_until(lambda: settled("drained", "drained"), "both disks are drained")
+        assert world.atoll("node", "undrain", "m4", "--yes").returncode == 0
+        world.wait_healthy()
+        assert world.atoll("node", "remove", "m4", "--yes").returncode != 0, "its name must be typed"
+        assert world.atoll("node", "remove", "m4", "--confirm", "m4").returncode == 0
+        wait_until(settled, "both disks have left")
+        fourth.kill()
+        assert history(first) == [(8, 3), (6, 3)]
+
+        third.kill()
+        wait_until(
+            lambda: "2 machines would be left for 3 replicas" in world.atoll("status").stdout,
+            "status says why",
+        )
+        check(first, 20)
+
+
+@pytest.mark.full
+def test_peers_of_an_earlier_version_complete_a_join_of_several_disks(tmp_path: Path) -> None:
+    """Goal: one upgraded seed admits them in one change. It is then replaced by the earlier version again, which
+    reads that ring."""
+    earlier = earlier_code(tmp_path / "earlier", BEFORE_SERVE)
+    with (
+        ClusterWorld(tmp_path / "old", 3, code=earlier) as old,
+        MachineWorld(tmp_path, disks=3, start=False) as world,
+    ):
+        assert old.call("PUT", "/v1/buckets/filled").status == 201
+        with old.client() as client:
+            for number in range(20):
+                client.put("filled", f"old/{number:05d}", content(number, 900 if number % 10 else 120_000))
+        replace_code(old, 2, None)
+        seed, machine = old.place(2), world.machines[0]
+        machine.environment = {
+            name: value for name, value in machine.environment.items() if "ROOT" not in name
+        }
+        machine.start(
+            "--join", f"127.0.0.1:{seed.peer_port}", "--cluster-key-file", str(seed.directory / "cluster.key")
+        )
+
+        def is_done() -> bool:
+            found = old.json_of("/v1/cluster")
+            return len(found["nodes"]) == 6 and found["verdict"] == "healthy"
+
+        wait_until(is_done, "an earlier version finds six peers healthy")
+        sizes = [len(one["members"]) for one in old.json_of("/v1/cluster/epochs")["epochs"]]
+        assert not {4, 5} & set(sizes)
+        replace_code(old, 2, earlier)
+        for peer in (0, 2):
+            check_old(old, peer, 20)
