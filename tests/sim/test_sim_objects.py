@@ -19,6 +19,7 @@ from tools.sim.object_controls import EXPIRING, OBJECT_CONTROLS, hunt
 from tools.sim.object_day import long_options
 from tools.sim.object_end import Ending
 from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
+from tools.sim.ringmachines import MACHINE_FAULTS
 
 SEEDS = few(5, 12)
 FOUND_BUGS = {
@@ -53,6 +54,15 @@ def test_referenced_data_survives_faults_and_all_garbage_is_collected() -> None:
     assert never == []
     assert sum(totals.faults[name] for name in ("peer joins", "peer drains", "peer leaves")) > 0
     assert totals.faults["peer removed"] + totals.faults["peer replaced"] > 0
+
+
+@pytest.mark.full
+def test_referenced_data_survives_while_whole_machines_join_leave_and_die() -> None:
+    totals = object_totals()
+    for result in run_seeds(range(40), run_object_seed, ObjectOptions(disks=2)):
+        totals.add(result)
+    assert not totals.bad, explain(totals)
+    assert all(totals.faults[name] for name in MACHINE_FAULTS)
 
 
 @pytest.mark.parametrize("peers", [1, 2])

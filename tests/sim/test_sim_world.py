@@ -17,6 +17,7 @@ from tools.sim.batch import Totals, run_seeds
 from tools.sim.command import sim, tell
 from tools.sim.controls import CONTROLS, hunt, sound
 from tools.sim.result import Result
+from tools.sim.ringmachines import MACHINE_FAULTS
 from tools.sim.workload import Habits
 from tools.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
 
@@ -58,6 +59,14 @@ def test_promises_hold_in_clusters_of_other_sizes(peers: int) -> None:
     for result in run_seeds(range(OTHER_SIZES[peers]), run_seed, Options(peers=peers, habits=Habits(keys=8))):
         totals.add(result)
     assert not totals.bad, explain(totals)
+
+
+def test_promises_hold_while_whole_machines_join_drain_and_die() -> None:
+    totals = Totals()
+    for seed in range(few(1, 150)):
+        totals.add(run_seed(seed, Options(peers=4 - seed % 3, disks=2 + (seed % 5 == 4))))
+    assert not totals.bad, explain(totals)
+    assert sum(totals.faults[name] > 0 for name in MACHINE_FAULTS) >= few(1, len(MACHINE_FAULTS))
 
 
 @pytest.mark.full
@@ -203,6 +212,7 @@ def test_a_run_limited_to_few_operations_is_short_and_passes() -> None:
         "--peers 5",
         "objects",
         "objects --peers 4",
+        "objects --disks 2",
         "objects --hours 0.5",
     ],
 )

@@ -23,7 +23,8 @@ Clients and faults:
     object_versions  clients of a bucket that keeps versions
     faults           what goes wrong, drawn from the seed
     ringfaults       changes of the ring as faults
-    striking         the base of both: which peer a fault may strike, and for how long
+    ringmachines     faults and directed runs for machines with several peers
+    striking         the base of these: which peer a fault may strike, and for how long
     schedules, ringschedules    directed runs, for violations that random faults seldom cause
     survival         which data may be destroyed without breaking a promise
 

@@ -11,6 +11,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -62,10 +63,10 @@ class Gone(Unavailable):
 class SimPeer:
     """One machine, and the process that runs on it now, if there is one. `name` is for stories, `id` for protocols."""
 
-    def __init__(self, cluster: Cluster, index: int) -> None:
+    def __init__(self, cluster: Cluster, index: int, zone: str) -> None:
         """Make machine number `index`, with an empty disk and a clock that is off by up to 0.1 s. No process runs yet."""
         self.cluster = cluster
-        self.member = member(index)
+        self.member = replace(member(index), zone=zone)
         self.name = self.member.name
         self.rng = random.Random(f"machine {cluster.seed} {index}")
         self.disk = SimDisk(lying="lying_disk" in cluster.unsafe)
@@ -330,9 +331,11 @@ class Cluster:
 
     def __init__(
         self, loop: VirtualLoop, story: Story, seed: int, peers: int, unsafe: frozenset[str],
-        chunk_bytes: int = 4 << 20,
+        chunk_bytes: int = 4 << 20, disks: int = 1,
     ) -> None:  # fmt: skip
-        """Create the network and the machines. `chunk_bytes` is the chunk size of the ring that `found` makes."""
+        """Create the network and the machines. `chunk_bytes` is the chunk size of the ring that `found` makes. With
+        `disks`, each of `peers` is a zone of so many."""
+        self.disks = disks
         self.loop = loop
         self.chunk_bytes = chunk_bytes
         self.story = story
@@ -345,7 +348,7 @@ class Cluster:
         self.sweeping = True
         self.names: dict[str, str] = {}
         self.peers: list[SimPeer] = []
-        for _ in range(peers):
+        for _ in range(peers * disks):
             self.add()
         self.failures: list[str] = []
         self.counts: Counter[str] = Counter()
@@ -356,9 +359,9 @@ class Cluster:
         self.on_serving: Callable[[SimPeer], None] = lambda peer: None
         """Called for each process that begins to serve."""
 
-    def add(self) -> SimPeer:
-        """Add a machine with an empty disk."""
-        peer = SimPeer(self, len(self.names) + 1)
+    def add(self, zone: str = "") -> SimPeer:
+        """Add a machine with an empty disk. By default each `disks` in a row share a zone."""
+        peer = SimPeer(self, len(self.names) + 1, zone or f"zone-{len(self.names) // self.disks + 1}")
         self.names[peer.id] = peer.name
         self.peers.append(peer)
         return peer
@@ -395,7 +398,7 @@ class Cluster:
     def readmit(self, gone: SimPeer) -> SimPeer:
         """Add and return a new machine with a new member id and the chunk bytes of `gone`, but no rows. The caller
         starts it."""
-        peer = self.add()
+        peer = self.add(gone.member.zone if self.disks > 1 else "")
         peer.disk.extents = dict(gone.disk.extents)
         peer.disk.newest_segment = gone.disk.newest_segment
         return peer

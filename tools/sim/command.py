@@ -38,6 +38,7 @@ from tools.sim.object_day import PEERS as LONG_PEERS
 from tools.sim.object_day import long_options
 from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
 from tools.sim.result import Result
+from tools.sim.ringmachines import MACHINE_FAULTS
 from tools.sim.version_controls import VERSION_CONTROLS, VersionControl
 from tools.sim.version_controls import hunt as hunt_versions
 from tools.sim.version_world import (
@@ -88,6 +89,12 @@ def _run(results: Iterable[Outcome], count: int, totals: Totals, stderr: Console
     return totals
 
 
+def _of(totals: Totals, disks: int) -> Totals:
+    return (
+        replace(totals, expected_faults=(*totals.expected_faults, *MACHINE_FAULTS)) if disks > 1 else totals
+    )
+
+
 def _report(totals: Totals, elapsed_s: float, stdout: Console) -> None:
     """Print how often each expected fault and safeguard occurred, the answers, and the speed."""
     table = Table("struck", "times", "held", "times", box=None, pad_edge=False)
@@ -131,6 +138,13 @@ def tell(result: Outcome, stdout: Console, lines: int | None = STORY_LINES) -> N
 
 
 _ONE_STORY = overrides("--story", Case("several --seeds", lambda given: given["seeds"] > 1, "--seeds"))
+_DISKS = click.option(
+    "--disks",
+    default=1,
+    show_default=True,
+    type=click.IntRange(1, 8),
+    help="Peers on each machine; --peers then counts machines, which also join and fail whole.",
+)
 OPTIONS: list[Callable[[Any], Any]] = [
     click.option(
         "--seeds", default=100, type=click.IntRange(min=1), show_default=True, help="How many seeds to run."
@@ -139,6 +153,7 @@ OPTIONS: list[Callable[[Any], Any]] = [
     click.option(
         "--peers", default=3, show_default=True, type=click.IntRange(1, 30), help="Peers in each run."
     ),
+    _DISKS,
     click.option(
         "--operations",
         default=520,
@@ -177,7 +192,7 @@ def sim(ctx: click.Context, /, **options: Any) -> None:
 @sim.command()
 @_ONE_STORY
 @needs("--messages", "--story")
-@overrides("--unsafe", "--peers", "--operations")
+@overrides("--unsafe", "--peers", "--disks", "--operations")
 @with_options
 @click.pass_context
 def registers(
@@ -185,6 +200,7 @@ def registers(
     seeds: int,
     seed: int | None,
     peers: int,
+    disks: int,
     operations: int,
     story: bool,
     messages: bool,
@@ -193,7 +209,7 @@ def registers(
 ) -> None:
     """Simulate registers, scans, epochs and identity under random faults, and check every answer."""
     stdout, stderr = _consoles()
-    options = CONTROLS[unsafe].options(True) if unsafe else Options(peers=peers, operations=operations)
+    options = CONTROLS[unsafe].options(True) if unsafe else Options(peers, operations, disks=disks)
     first = seed or 0
     if story:
         _print_all(run_seed(first, options, story=True, details=messages), stdout)
@@ -204,10 +220,12 @@ def registers(
         seeds = 1
     started = time.monotonic()
     count = jobs or min(os.cpu_count() or 1, seeds)
-    totals = _run(run_seeds(range(first, first + seeds), run_seed, options, count), seeds, Totals(), stderr)
+    totals = _run(
+        run_seeds(range(first, first + seeds), run_seed, options, count), seeds, _of(Totals(), disks), stderr
+    )
     _report(totals, time.monotonic() - started, stdout)
-    enough = totals.seeds >= ENOUGH_SEEDS and options.peers == 3
-    command = _with_given(ctx, "peers", "operations")
+    enough = totals.seeds >= ENOUGH_SEEDS and options.peers == 3 and disks == 1
+    command = _with_given(ctx, "peers", "disks", "operations")
     _end(totals, command, lambda seed: run_seed(seed, options, story=True), enough, stdout)
 
 
@@ -274,6 +292,7 @@ def _control(name: str, first: int, seeds: int, stdout: Console) -> bool:
 @click.option(
     "--peers", type=click.IntRange(1, 30), help="Peers in each run.  [3 to 12, drawn; 12 with --hours]"
 )
+@_DISKS
 @click.option(
     "--hours",
     type=click.FloatRange(0.1, 240),
@@ -283,12 +302,14 @@ def _control(name: str, first: int, seeds: int, stdout: Console) -> bool:
 @click.option("--jobs", default=0, type=click.IntRange(min=0), help="Processes; 0 is one for each core.")
 @click.pass_context
 def objects(
-    ctx: click.Context, seeds: int, seed: int | None, peers: int | None, hours: float | None, story: bool, jobs: int
+    ctx: click.Context, seeds: int, seed: int | None, peers: int | None, disks: int, hours: float | None, story: bool,
+    jobs: int,
 ) -> None:  # fmt: skip
     """Whole objects with shared chunks, under random faults, while the ring changes and garbage is collected; every answer
     is checked."""
     stdout, stderr = _consoles()
     options = ObjectOptions(peers=peers) if hours is None else long_options(hours, peers or LONG_PEERS)
+    options = replace(options, disks=disks)
     first = seed or 0
     if story:
         _print_all(_run_with_progress(first, options, story=True), stdout)
@@ -300,10 +321,10 @@ def objects(
         results = iter([_run_with_progress(first, options)])
     else:
         results = run_seeds(range(first, first + seeds), run_object_seed, options, count)
-    totals = _run(results, seeds, object_totals(), stderr)
+    totals = _run(results, seeds, _of(object_totals(), disks), stderr)
     _report(totals, time.monotonic() - started, stdout)
-    enough = totals.seeds >= ENOUGH_OBJECT_SEEDS and peers is None
-    command = _with_given(ctx, "peers", "hours")
+    enough = totals.seeds >= ENOUGH_OBJECT_SEEDS and peers is None and disks == 1
+    command = _with_given(ctx, "peers", "disks", "hours")
     _end(totals, command, lambda seed: _run_with_progress(seed, options, story=True), enough, stdout)
 
 

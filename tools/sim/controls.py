@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from tools.sim import linear, ringschedules, schedules
+from tools.sim import linear, ringmachines, ringschedules, schedules
 from tools.sim.faults import Climate
 from tools.sim.result import Result
 from tools.sim.workload import Habits
@@ -29,16 +29,22 @@ class Control:
     climate: Climate = field(default_factory=Climate)
     schedule: Schedule | None = None
     evict_after_s: float | None = None
+    peers: int = 3
 
     def options(self, unsafe: bool) -> Options:
         """The options of a run: without the safeguard if `unsafe`, otherwise with it."""
         return Options(
+            peers=self.peers,
             unsafe=frozenset({self.name}) if unsafe else frozenset(),
             habits=self.habits,
             climate=self.climate,
             schedule=self.schedule,
             evict_after_s=self.evict_after_s,
         )
+
+
+def _of_machines(name: str, breaks: str, schedule: Schedule, peers: int = 3) -> Control:
+    return Control(name, breaks, 1, schedule=schedule, evict_after_s=4.0, peers=peers)
 
 
 LISTERS = {linear.GET: 10, linear.PUT: 15, linear.DELETE: 15, linear.PUT_IF_ABSENT: 10, "list": 30}
@@ -111,6 +117,39 @@ CONTROLS = {
             3,
             schedule=ringschedules.back_from_a_cut,
             evict_after_s=3.0,
+        ),
+        _of_machines(
+            "evict_third_machine",
+            "a dead machine is removed although fewer machines than copies are left",
+            ringmachines.one_of_three_dies,
+        ),
+        _of_machines(
+            "evict_one_by_one",
+            "the members of a dead machine are removed one by one",
+            ringmachines.one_of_four_dies,
+        ),
+        _of_machines(
+            "evict_siblings_unasked",
+            "a member is removed while gossip has yet to notice that its whole machine is dead",
+            ringmachines.second_is_noticed_late,
+        ),
+        _of_machines(
+            "evict_without_room",
+            "a member is removed although the others lack the room",
+            ringmachines.disk_of_a_full_machine_dies,
+        ),
+        _of_machines(
+            "majority_of_disks",
+            "peers take themselves for cut off when a machine with most of the disks dies",
+            ringmachines.largest_of_four_dies,
+        ),
+        _of_machines(
+            "one_machine_outvotes",
+            "one machine of three has most of the voters",
+            ringmachines.largest_of_three_dies,
+        ),
+        _of_machines(
+            "joiners_vote", "members that are still joining vote", ringmachines.joiners_die, peers=1
         ),
     )
 }

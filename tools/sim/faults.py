@@ -16,7 +16,7 @@ from typing import Any
 from tools.sim.cluster import Cluster, SimPeer
 from tools.sim.disk import DiskTraits
 from tools.sim.network import Weather
-from tools.sim.ringfaults import RingFaults
+from tools.sim.ringmachines import MACHINE_FAULTS, MachineFaults
 from tools.sim.striking import Striking
 
 FAULTS = {
@@ -70,7 +70,7 @@ class Nemesis(Striking):
         self.climate = climate
         self.running = True
         self.raise_gates: Callable[[], Awaitable[None]] | None = None
-        self.ring = RingFaults(self)
+        self.ring = MachineFaults(self)
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run(self) -> None:
@@ -80,6 +80,7 @@ class Nemesis(Striking):
         alone = len(self.cluster.peers) == 1
         drawn = {k: w for k, w in self.climate.weights.items() if not (alone and k in BETWEEN_PEERS)}
         drawn |= AWAY if self.cluster.evict_after_s and "peer removed" in drawn else {}
+        drawn |= MACHINE_FAULTS if self.cluster.disks > 1 else {}
         kinds, weights = list(drawn), list(drawn.values())
         actions: dict[str, Callable[[], Coroutine[Any, Any, None]]] = {
             "bad weather": self.bad_weather,
@@ -130,7 +131,7 @@ class Nemesis(Striking):
             peer.disk.full = False
             if peer.env is not None and peer.env.paused:
                 peer.env.resume()
-            if not peer.running and peer.name != self.wrong_disk:
+            if not peer.running and not self.holds_back(peer):
                 peer.start()
 
     # --- the network
@@ -223,7 +224,7 @@ class Nemesis(Striking):
         """Start the peer after this delay, unless it runs, was removed, or another fault is swapping its disk or
         removing it (`wrong_disk`)."""
         await asyncio.sleep(delay_s)
-        if not peer.running and self.wrong_disk != peer.name and not peer.removed:
+        if not peer.running and not self.holds_back(peer) and not peer.removed:
             peer.start()
 
     async def pause(self, most_s: float = 6.0) -> None:

@@ -42,6 +42,7 @@ from tools.sim.survival import Survival
 CHUNK_BYTES = 256
 CONTENTS = 8
 PEERS = range(3, 13)
+MACHINES = range(2, 5)
 CALM_S = 600.0
 DAY_S = 5.0
 SERVING_S = 120.0
@@ -75,6 +76,7 @@ class ObjectOptions(StoreOptions):
     versions: float = 0.5
     """The share of operations on a bucket that keeps versions."""
     schedule: Schedule | None = None  # instead of clients and nemesis
+    disks: int = 1  # peers on each machine; `peers` then counts machines
 
 
 class ObjectWorld:
@@ -89,8 +91,10 @@ class ObjectWorld:
         limit_s = options.faulty_s + options.calm_s + 300
         self.loop = VirtualLoop(limit_s, max_turns=20_000_000 + int(2000 * limit_s))
         self.story = Story(self.loop.time, story)
-        peers = options.peers or random.Random(f"size {seed}").choice(PEERS)
-        self.cluster = Cluster(self.loop, self.story, seed, peers, options.unsafe, chunk_bytes=CHUNK_BYTES)
+        peers = options.peers or random.Random(f"size {seed}").choice(
+            PEERS if options.disks == 1 else MACHINES
+        )
+        self.cluster = Cluster(self.loop, self.story, seed, peers, options.unsafe, CHUNK_BYTES, options.disks)
         self.cluster.evict_after_s = _evict_after_s(seed, options)
         self.cluster.on_removed = self._on_removed
         self.cluster.heals = False  # a store brings its own workers

@@ -122,7 +122,7 @@ class RingFaults:
         peer.crash()
         most_s = self._cluster.evict_after_s + AWAY_S
         await self._n.until(lambda: self._is_out(peer), most_s)
-        if not peer.running and self._n.wrong_disk != peer.name and not peer.removed:
+        if not peer.running and not self._n.holds_back(peer) and not peer.removed:
             peer.start()
 
     async def is_held_for_dead(self) -> None:

@@ -19,7 +19,7 @@ class Striking:
         self.rng = rng
         self.scale = scale
         self.wrong_disk: str | None = None
-        """The name of the machine that may lack data that it has acknowledged; None if there is none."""
+        """The name of the machine, or of the zone, that may lack data that it has acknowledged; None if there is none."""
         self.rotten = False
         """Whether the fault "rotten row" has struck, which damages a register at most once in a run."""
         self.survival: Survival | None = None
@@ -34,10 +34,14 @@ class Striking:
         doubtful = any(peer.doubtful for peer in self.cluster.peers)
         return self.spare and not self.rotten and self.wrong_disk is None and not doubtful
 
-    def survives(self, peer: SimPeer) -> bool:
-        """Whether everything would remain readable if this machine were lost for good. Always True in runs without
+    def holds_back(self, peer: SimPeer) -> bool:
+        """Whether the peer must not be started, because a fault is swapping or destroying its disk."""
+        return self.wrong_disk in (peer.name, peer.member.zone)
+
+    def survives(self, *peers: SimPeer) -> bool:
+        """Whether everything would remain readable if these machines were lost for good. Always True in runs without
         chunks, where only `may_lose` decides."""
-        return self.survival is None or self.survival.without(peer)
+        return self.survival is None or all(self.survival.without(peer, peers) for peer in peers)
 
     def peer(self) -> SimPeer:
         """A random machine of the cluster, running or not."""

@@ -8,7 +8,7 @@ is decided by the contents of the disks, whatever the peers believe.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from blake3 import blake3
 
@@ -35,10 +35,11 @@ class Survival:
         """Names of machines on which the row of a chunk was damaged. Only the next start finds the bytes that the row
         named."""
 
-    def without(self, peer: SimPeer) -> bool:
+    def without(self, peer: SimPeer, together: Collection[SimPeer] = ()) -> bool:
         """Whether the cluster would survive the loss of this machine's disk. Each of its references and referenced
-        chunks needs a good copy on another member. No other member may have a damaged register."""
-        others = self._others(peer)
+        chunks needs a good copy on a member that is not lost `together` with it. None of those may have a damaged
+        register."""
+        others = [other for other in self._others(peer) if other not in together]
         if any(damaged_rows(other.disk) for other in others):
             return False
         named = {key[:NAME_END] for one in (peer, *others) for key in one.disk.tables["refs"]}

@@ -46,6 +46,7 @@ class Options:
     climate: Climate = field(default_factory=Climate)
     evict_after_s: float | None = None  # None: random, in half of the seeds
     schedule: Schedule | None = None  # instead of clients and nemesis
+    disks: int = 1  # peers on each machine; `peers` then counts machines
 
 
 class World:
@@ -62,7 +63,7 @@ class World:
         drawn = options.evict_after_s is None and evict_after_s > 0
         # One more, so that a member can be removed.
         peers = options.peers + (drawn and options.peers == REPLICAS)
-        self.cluster = Cluster(self.loop, self.story, seed, peers, options.unsafe)
+        self.cluster = Cluster(self.loop, self.story, seed, peers, options.unsafe, disks=options.disks)
         self.cluster.sweeping = options.schedule is None
         self.cluster.evict_after_s = evict_after_s
         self.workload = Workload(self.cluster, random.Random(f"workload {seed}"), options.habits)
