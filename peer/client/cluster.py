@@ -18,8 +18,9 @@ class ClusterOperations:
 
     @Operation
     def members(self, *, brief: bool = False) -> Steps[Sequence[NodeInfo]]:
-        """Every peer with its address, and whether it is alive; a suspect counts as alive. Open to all users. With
-        `brief`, the request is tried at most once at each known peer, which has two seconds to answer."""
+        """Every peer with its address, and whether it is alive; a suspect counts as alive. The peers of one `atoll
+        serve` appear as one. Open to all users. With `brief`, the request is tried at most once at each known peer,
+        which has two seconds to answer."""
         found: ClusterInfo = yield members(0.0 if brief else None)
         return found.nodes
 

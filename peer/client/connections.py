@@ -192,10 +192,19 @@ class Connections:
             if connection.sock is None:
                 self._connect(url, connection, connect_s)
             response = self._exchange(connection, request, headers, body, waiting)
-        except BaseException:
+        except BaseException as error:
             self._give(url, connection, reusable=False)
+            if isinstance(error, AttemptError) and isinstance(error.cause, TimeoutError):
+                self._close_idle(url)
             raise
         return Answer(response, waiting, lambda reusable: self._give(url, connection, reusable=reusable))
+
+    def _close_idle(self, url: str) -> None:
+        """They may lead to a frozen peer of that machine, while a new connection reaches one that runs."""
+        with self._lock:
+            idle = self._idle.pop(url, ())
+        for connection, _ in idle:
+            connection.close()
 
     def _exchange(
         self,

@@ -20,7 +20,11 @@ log = logging.getLogger(__name__)
 
 STEP_S: Final = 0.001
 PATIENCE_S: Final = 0.25
-JUDGED_EVERY_S: Final = 0.5
+READY_FOR_S: Final = 10.0
+"""How long a peer counts as ready without being judged again, unless it has heard of a change."""
+WAITING_FOR_S: Final = 0.25
+UNFIT_FOR_S: Final = 2.0
+CHANGED_S: Final = 0.05
 SLACK: Final = 16
 """A peer may have one connection in so many more than the sibling with the fewest, which saves steps in a burst."""
 MOST_AT_ONCE: Final = 32
@@ -73,7 +77,7 @@ class Turns:
 
 
 class Seat:
-    """A peer's slot on the board. `judge` tells its fitness, and is asked only when somebody needs it."""
+    """A peer's slot on the board. `judge` tells its fitness; that takes about a millisecond, so it is seldom asked."""
 
     def __init__(self, shared: Shared, member: str, judge: Callable[[], Fitness]) -> None:
         self._member = member
@@ -81,30 +85,47 @@ class Seat:
         self._judge = judge
         self._judged_s = float("-inf")
         self._again: asyncio.TimerHandle | None = None
-        self._left = False
+        self._taken = False
+
+    def take(self) -> None:
+        """Begin to share the connections with the siblings."""
+        self._taken = True
+        self.shared.board.enter(self.shared.slot, self._member)
+        self.fitness()
 
     def fitness(self) -> int:
-        """This peer's Fitness, at most JUDGED_EVERY_S old."""
-        if not self._left and asyncio.get_running_loop().time() - self._judged_s >= JUDGED_EVERY_S:
+        """This peer's Fitness."""
+        if self._taken and asyncio.get_running_loop().time() - self._judged_s >= READY_FOR_S:
             self._publish()
         return self.shared.board.fitness[self.shared.slot]
 
+    def changed(self) -> None:
+        """The ring, a member or this peer's condition has changed: judge it again soon."""
+        if self._taken:
+            self._publish_within(CHANGED_S)
+
     def leave(self) -> None:
         """Stop asking `judge`, and let the siblings take all connections."""
-        self._left = True
+        self._taken = False
         if self._again is not None:
             self._again.cancel()
         self.shared.board.clear(self.shared.slot)
 
     def _publish(self) -> None:
-        loop = asyncio.get_running_loop()
-        self._judged_s = loop.time()
-        self.shared.board.enter(self.shared.slot, self._member)
-        fitness = self.shared.board.fitness[self.shared.slot] = self._judge()
         if self._again is not None:
             self._again.cancel()
-        # Its siblings do not wait for an unfit peer, which may therefore never see a connection.
-        self._again = loop.call_later(JUDGED_EVERY_S, self._publish) if fitness < Fitness.READY else None
+        self._again, self._judged_s = None, asyncio.get_running_loop().time()
+        fitness = self.shared.board.fitness[self.shared.slot] = self._judge()
+        if fitness < Fitness.READY:  # its siblings do not wait for it, so it may never see a connection
+            self._publish_within(WAITING_FOR_S if fitness == Fitness.WAITING else UNFIT_FOR_S)
+
+    def _publish_within(self, delay_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        if self._again is not None:
+            if self._again.when() <= loop.time() + delay_s:
+                return
+            self._again.cancel()
+        self._again = loop.call_later(delay_s, self._publish)
 
 
 class SharedPort:
@@ -121,7 +142,7 @@ class SharedPort:
     def open(self, accepted: Callable[[socket.socket, Any], None], connections: Callable[[], int]) -> None:
         """Call `accepted(socket, address)` for this peer's share. `connections` must count a socket from then on."""
         self._accepted, self._connections = accepted, connections
-        self._seat.fitness()
+        self._seat.take()
         self._turns.looked()
         self._watch()
 

@@ -32,7 +32,7 @@ from peer.base.failures import caught
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Unavailable
 from peer.rpc import frames
-from peer.rpc.bulksocket import LONGEST_S, BulkSocket, limit_io
+from peer.rpc.bulksocket import LEND, LONGEST_S, BulkSocket, limit_io
 from peer.rpc.hello import Hello, dial
 from peer.rpc.resolver import resolve_blocking
 from peer.rpc.sockets import hung_up, run_steps_blocking, tune, unreachable
@@ -497,7 +497,7 @@ class BulkClient:
         left_s = max(1.0, job.until - self._loop.time())
         connection.limit(left_s, left_s)
         connection.send(job.header, job.payload, self.seals, job.request_id)
-        received = connection.receive()
+        received = connection.receive(plain=job.header[:1] == (LEND,))
         if received is None:
             raise EOFError
         reply, size = received

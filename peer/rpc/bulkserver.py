@@ -12,7 +12,7 @@ import logging
 import socket
 import threading
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final
 
 from peer.base.buffers import BufferPool, Lease
@@ -20,11 +20,15 @@ from peer.base.failures import caught
 from peer.base.requestid import CURRENT
 from peer.errors import AtollError, ProtocolError, Refused, Unavailable
 from peer.rpc import frames
-from peer.rpc.bulksocket import LONGEST_S, BulkSocket
+from peer.rpc.bulksocket import LEND, LONGEST_S, BulkSocket
 from peer.rpc.hello import Session
 from peer.rpc.stats import Stats
 
 Answer = tuple[tuple[Any, ...], Lease | None]
+Lender = Callable[
+    [str, list[Any]], AbstractContextManager[tuple[tuple[Any, ...], tuple[int, int, int] | None]]
+]
+"""Gives the reply to a request LEND, and (descriptor, offset, length) of its payload, if any."""
 Handler = Callable[[str, list[Any], Lease | None], Answer]
 
 MAX_CONNECTIONS: Final = 64
@@ -46,12 +50,15 @@ class BulkServer:
     that of the reply, at most a chunk. If the handler raises an AtollError, the calling peer gets that error.
     """
 
-    def __init__(self, handler: Handler, buffers: BufferPool, *, stats: Stats | None = None) -> None:
+    def __init__(
+        self, handler: Handler, buffers: BufferPool, *, stats: Stats | None = None, lend: Lender | None = None
+    ) -> None:
         """`buffers` lends the memory for received payloads. The pools for sealing and decrypting are this server's own."""
         self.stats = stats or Stats()
         self.seals = BufferPool(SEALS, name="seal", chunk_bytes=buffers.chunk_bytes)
         self._opened = BufferPool(OPENED, name="opened", chunk_bytes=buffers.chunk_bytes)
         self._handler = handler
+        self._lend = lend
         self._buffers = buffers
         self._lock = threading.Lock()  # protects `_open` and the counters that threads change
         self._open: dict[BulkSocket, threading.Thread] = {}
@@ -122,6 +129,18 @@ class BulkServer:
             raise ProtocolError("a bulk request is not a list")
         CURRENT.set(connection.request_id)  # only for this thread, until the next transfer
         connection.limit(STALL_S, LONGEST_S)
+        if self._lend is not None and header[:1] == [LEND] and not size and connection.is_local():
+            self._serve_file(connection, self._lend, header)
+        else:
+            self._serve_sealed(connection, header, size)
+        with self._lock:
+            self.stats.bulk_served += 1
+            self.stats.bulk_served_in += connection.received
+            self.stats.bulk_served_out += connection.sent
+        connection.received = connection.sent = 0
+        return not self._closing
+
+    def _serve_sealed(self, connection: BulkSocket, header: list[Any], size: int) -> None:
         with self._buffers.take_blocking(BUFFER_WAIT_S) if size else nullcontext() as lease:
             if lease is not None:
                 connection.receive_payload(lease.buffer, size, self._opened)
@@ -129,12 +148,13 @@ class BulkServer:
             reply, payload = self._answer(connection.peer_id, header, lease)
         with payload or nullcontext():
             connection.send(reply, None if payload is None else payload.data, self.seals)
-        with self._lock:
-            self.stats.bulk_served += 1
-            self.stats.bulk_served_in += connection.received
-            self.stats.bulk_served_out += connection.sent
-        connection.received = connection.sent = 0
-        return not self._closing
+
+    def _serve_file(self, connection: BulkSocket, lend: Lender, header: list[Any]) -> None:
+        with lend(connection.peer_id, header) as (reply, part):
+            if part is None:
+                connection.send((True, reply), None, self.seals)
+            else:
+                connection.send_file((True, reply), *part)
 
     def _answer(self, sender: str, header: list[Any], lease: Lease | None) -> Answer:
         """Call the handler, and return ((True, reply), payload), or ((False, description of its error), None)."""

@@ -3,6 +3,9 @@
     transfer = u32 length | sealed [payload bytes, body] or [payload bytes, body, client's request id]
                and, if there is a payload, the payload, sealed as one message
 
+On a connection that does not leave the machine, a reply's payload may come straight from a file, unsealed (`send_file`).
+Its length is then sent as a negative number, and the receiver must verify it.
+
 A chunk costs a handful of Python calls, and the long ones release the interpreter lock. The sender seals into a pooled
 buffer and calls sendmsg once. The receiver calls recv_into once, with MSG_WAITALL, decrypts into a second pooled
 buffer, and swaps the memory of the two.
@@ -15,6 +18,7 @@ ask the kernel how many bytes have moved (`moved`), because the blocking calls r
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import struct
 import threading
@@ -23,6 +27,7 @@ from typing import Any, Final
 
 import msgpack
 
+from peer.base.addresses import is_loopback
 from peer.base.buffers import Buffer, BufferPool
 from peer.base.requestid import id_in_message
 from peer.errors import Invalid, ProtocolError
@@ -32,6 +37,8 @@ from peer.rpc.noise import TAG_BYTES
 
 LONGEST_S: Final = 300.0
 """The limit for a whole transfer, waiting included, however slow the link. Four transfers of 4 MiB at once need 56 KB/s."""
+LEND: Final = "lend"
+"""The only kind of request whose reply may have an unsealed payload."""
 MAX_HEADER_BYTES: Final = 64 << 10
 SEAL_WAIT_S: Final = 60.0
 OPEN_WAIT_S: Final = 60.0  # far longer than one decryption, for which a buffer is lent
@@ -53,6 +60,7 @@ class BulkSocket:
     close it then."""
 
     __slots__ = (
+        "_is_plain",
         "_limit_s",
         "_lock",
         "_session",
@@ -71,6 +79,7 @@ class BulkSocket:
         self._sock = sock
         self._session = session
         self._limit_s = self._whole_s = 0.0
+        self._is_plain = False  # the payload that comes next
         self._lock = threading.Lock()
         self.peer_id = session.theirs.member_id
         self.where = session.where
@@ -146,6 +155,25 @@ class BulkSocket:
                     self._send_rest(sealed[max(0, gone - len(head)) :], until_s)
             self.sent += n
 
+    def is_local(self) -> bool:
+        """Whether both ends are on this machine."""
+        here, there = self._sock.getsockname()[0], self._sock.getpeername()[0]
+        return bool(here == there or is_loopback(there))
+
+    def send_file(self, body: object, fd: int, offset: int, size: int) -> None:
+        """Send one transfer whose payload is a part of a file, unsealed and without a copy. Only if `is_local`."""
+        head = frames.seal(self._session.send, msgpack.packb((-size, body)))
+        self._sock.sendall(head)
+        until_s, end = time.monotonic() + self._whole_s, offset + size
+        while offset < end:
+            if time.monotonic() > until_s:
+                raise BlockingIOError("too slow")
+            gone = os.sendfile(self._sock.fileno(), fd, offset, end - offset)
+            if not gone:
+                raise EOFError("the file ends too early")
+            offset += gone
+        self.sent += len(head) + size
+
     def _send_rest(self, view: memoryview, until_s: float) -> None:
         """Send all of `view`. Raises BlockingIOError once the monotonic clock has passed `until_s`. A receiver that
         reads a little before each timeout must not keep the seal's buffer for ever."""
@@ -154,10 +182,10 @@ class BulkSocket:
                 raise BlockingIOError("too slow")
             view = view[self._sock.send(view) :]
 
-    def receive(self) -> tuple[Any, int] | None:
+    def receive(self, *, plain: bool = False) -> tuple[Any, int] | None:
         """Wait for a transfer, and return its body and the size of the payload that follows. None if the other side has
         closed the connection between two transfers. Sets `request_id`. If the size is not 0, call `receive_payload`
-        next."""
+        next. `plain`: the caller verifies the payload, so it may come unsealed."""
         prefix = self._sock.recv(frames.LENGTH_BYTES, socket.MSG_WAITALL)
         if not prefix:
             return None
@@ -175,11 +203,12 @@ class BulkSocket:
             type(header) is not list
             or not 2 <= len(header) <= 3
             or type(header[0]) is not int
-            or header[0] < 0
+            or (header[0] < 0 and not plain)
         ):
             raise ProtocolError("a bulk header is not [payload bytes, body]")
         self.request_id = id_in_message(header[2]) if len(header) == 3 else ""
-        return header[1], header[0]
+        self._is_plain = header[0] < 0
+        return header[1], abs(header[0])
 
     def receive_payload(self, into: Buffer, size: int, opened: BufferPool) -> None:
         """Receive the payload of `size` bytes into `into`. This replaces the memory of `into`, so a view of it that was
@@ -191,6 +220,11 @@ class BulkSocket:
         """
         if size > into.capacity:
             raise ProtocolError(f"a payload of {size} bytes; the buffer holds {into.capacity}")
+        if self._is_plain:
+            with into.payload(size) as view:
+                self._fill(view)
+            self.received += size
+            return
         with into.payload(size + TAG_BYTES) as view:
             self._fill(view)
             with opened.take_blocking(OPEN_WAIT_S) as plain:

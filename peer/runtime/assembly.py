@@ -128,6 +128,7 @@ class Assembly:
             self._replication()
             self._peer_port()
             self._status()
+            self._share_ports()
             self._surfaces()
         except BaseException:
             self.rows.close()
@@ -176,8 +177,9 @@ class Assembly:
         self.serve_pool = BufferPool(SERVE_BUFFERS, name="serve", chunk_bytes=size)
         self.bulk = BulkClient(hello, self.key, address_of, chunk_bytes=size, stats=self.stats)
         self.store = ChunkStore(self.env, self.rows, self.disk, self.replica, self.replica_pool, hints)
+        siblings = tuple if self._shared is None else self._shared.board.members
         self.chunks = Chunks(
-            self.env, self.replica, self.store, self.bulk, self.client_pool, self.replica_pool
+            self.env, self.replica, self.store, self.bulk, self.client_pool, self.replica_pool, siblings
         )
         self.census = Census(self.env, self.rows, self.files, self.store, self.replica.identity.boot)
         storage = Storage(
@@ -208,7 +210,7 @@ class Assembly:
     def _peer_port(self) -> None:
         """Build the listener for other peers, and its services. It does not listen yet."""
         service = BulkService(self._loop, self.replica, self.store, self.files, self.serve_pool)
-        self.bulk_server = BulkServer(service.handle, self.replica_pool, stats=self.stats)
+        self.bulk_server = BulkServer(service.handle, self.replica_pool, stats=self.stats, lend=service.lend)
         self.exchange = Exchange(self.network.hello, self.key, self.network.on_exchange, stats=self.stats)
         services: dict[str, Service] = {
             "calls": self.peers,
@@ -247,6 +249,13 @@ class Assembly:
         if SLOW in self.vitals.flags:
             return Fitness.SLOW_DISK
         return Fitness.READY if self.cluster.ready()[0] else Fitness.NOT_READY
+
+    def _share_ports(self) -> None:
+        self.api_port = self.s3_port = None
+        if self._shared is not None:
+            seat = Seat(self._shared, self.me, self._fitness)
+            self.changes.on_any = seat.changed
+            self.api_port, self.s3_port = SharedPort(seat, API), SharedPort(seat, S3)
 
     def _surfaces(self) -> None:
         """Build the S3 and API servers, the objects and accounts behind them, and the workers for expiry and
@@ -291,9 +300,6 @@ class Assembly:
         self.running.notifications = self.sender.info
         note = partial(self.reporter.process, "client_hidden", level=WARNING)
         proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
-        seat = None if self._shared is None else Seat(self._shared, self.me, self._fitness)
-        self.api_port = None if seat is None else SharedPort(seat, API)
-        self.s3_port = None if seat is None else SharedPort(seat, S3)
         context = ApiContext(
             objects=objects,
             accounts=self.accounts,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, Future
 from typing import Any, NamedTuple
 
@@ -21,6 +21,7 @@ from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.messages import ABSTAIN, FAILED, MISSING, OK
 from peer.replication.replica import Replica
 from peer.rpc.bulkserver import Answer
+from peer.rpc.bulksocket import LEND
 from peer.storage.chunkfiles import ChunkFiles
 from peer.storage.records import Extent, payload_name
 
@@ -93,7 +94,7 @@ class BulkService:
         try:
             if kind == "put" and payload is not None:
                 return self._put(sender, _PUT(header), payload), None
-            if kind == "get":
+            if kind in ("get", LEND):
                 return self._get(_GET(header).name)
         except ProtocolError as error:
             FAILURES.refused(sender, error)
@@ -102,6 +103,20 @@ class BulkService:
             (FAILED, "NotImplemented", f"bulk operation {kind!r} is not implemented by this version"),
             None,
         )
+
+    @contextlib.contextmanager
+    def lend(
+        self, sender: str, header: list[Any]
+    ) -> Iterator[tuple[tuple[Any, ...], tuple[int, int, int] | None]]:
+        """Answer a sibling's get with the place of the chunk in its file, unverified. Whatever is amiss, the answer is
+        MISSING: the sibling then sends an ordinary get, which tells the cause."""
+        with contextlib.ExitStack() as held:
+            part = None
+            with contextlib.suppress(AtollError, OSError):
+                if sender in {member.id for member in self._replica.epoch.everybody}:
+                    extent = self._store.find(_GET(header).name)
+                    part = None if extent is None else held.enter_context(self._files.lent(extent))
+            yield (MISSING if part is None else OK,), part
 
     def _put(self, sender: str, put: Put, payload: Lease) -> tuple[Any, ...]:
         """Store a chunk that has arrived, and answer when it is durable. If the sender's epoch is newer, try to learn

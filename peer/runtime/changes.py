@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from peer.membership.addressbook import AddressBook
 from peer.membership.service import MemberView
 from peer.rpc.peers import Peers
@@ -20,6 +22,10 @@ class Changes:
     The parts that report changes and those that react to them depend on each other: the journal reads the vitals, which
     report changes to it. So this object is made before them, and `connect` completes it before the peer runs.
     """
+
+    def __init__(self) -> None:
+        self.on_any: Callable[[], None] = lambda: None
+        """Called after each change of the ring, of a member, or of this peer's flags."""
 
     def connect(
         self, sources: Sources, book: AddressBook, peers: Peers, events: Events, reporter: Reporter
@@ -42,6 +48,7 @@ class Changes:
         self._healing.ring_changed(epoch)
         self._events.epoch(epoch)
         self._reporter.epoch(epoch)
+        self.on_any()
         if self._running.membership is not None:
             self._running.membership.update(epoch=epoch.order)
 
@@ -55,6 +62,7 @@ class Changes:
         self._ask_later(view.id, view.flags)
         self._events.member(view)
         self._reporter.member(view)
+        self.on_any()
         if view.state == "alive":
             self._peers.heard_of(view.id)
         self._healing.heard(view.id, view.state, view.boot)
@@ -70,6 +78,7 @@ class Changes:
             self._events.member(membership.members()[0])
             self._reporter.flags(flags, about(self._sources))
         self._ask_later(self._replica.me, flags)
+        self.on_any()
 
     def writable(self) -> None:
         """Tell healing that the disk accepts writes, or chunks, again."""

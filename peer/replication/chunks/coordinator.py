@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from peer.base.buffers import BufferPool, Lease
 from peer.errors import AtollError, Unavailable
@@ -36,10 +36,12 @@ class Chunks:
     """Stores chunks on their owners and reads them from there. A peer has one."""
 
     def __init__(
-        self, env: Env, ring: ChunkRing, store: ChunkStore, bulk: Bulk, pool: BufferPool, replica_pool: BufferPool
+        self, env: Env, ring: ChunkRing, store: ChunkStore, bulk: Bulk, pool: BufferPool, replica_pool: BufferPool,
+        siblings: Callable[[], Collection[str]] = tuple,
     ) -> None:  # fmt: skip
         """`pool`: the buffers for clients' requests. `replica_pool`: the buffers that receive replicas."""
         self._shared = Shared(env, ring, store, bulk)
+        self._shared.siblings = siblings
         self._env = env
         self._me = ring.me
         self._ring = ring

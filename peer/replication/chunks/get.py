@@ -107,33 +107,38 @@ class Get:
             if member == self._shared.me:
                 self._shared.store.read(self.name, lease, partial(self._got, member))
             else:
-                self._fetch(member, lease)
+                lend = member in self._shared.siblings()
+                self._shared.counts["sibling_gets" if lend else "remote_gets"] += 1
+                self._fetch(member, lease, lend=lend)
         if member in self._pending and self._places and self._hedge_s is not None:  # not after a cached read
             self._timer = self._shared.env.call_later(self._hedge_s, lambda: self._hedge(member))
 
-    def _fetch(self, member: str, lease: Lease) -> None:
-        """Fetch the chunk from another member by bulk transfer, and verify it here."""
+    def _fetch(self, member: str, lease: Lease, *, lend: bool = False) -> None:
+        """Fetch the chunk from another member by bulk transfer, and verify it here. With `lend` the member sends it
+        unverified and unsealed. If that fails it is asked again in the usual way, so that it notices a damaged copy."""
         shared = self._shared
-        shared.counts["remote_gets"] += 1
+
+        def got(lease: Lease, result: int | AtollError) -> None:
+            if lend and isinstance(result, AtollError) and not self._future.done():
+                return self._fetch(member, lease)
+            return self._got(member, lease, result)
 
         def received(lease: Lease, result: Any) -> None:
             if isinstance(result, AtollError):
-                return self._got(member, lease, result)
+                return got(lease, result)
             reply, length = result
             if reply[0] != OK:
-                return self._got(member, lease, error_of(reply) or Refused("refused"))
+                return got(lease, error_of(reply) or Refused("refused"))
 
             def named(lease: Lease, name: bytes) -> None:
                 good = name == self.name
-                if not good:
+                if not good and not lend:
                     shared.counts["corrupt"] += 1
-                self._got(
-                    member, lease, length if good else Corrupt(f"{member} sent bytes that are not the chunk")
-                )
+                got(lease, length if good else Corrupt(f"{member} sent bytes that are not the chunk"))
 
             return shared.store.name_of(lease.buffer, length, lease.until(named))
 
-        header = ("get", shared.ring.tag, self.name)
+        header = ("lend" if lend else "get", shared.ring.tag, self.name)
         self._running.append(
             shared.bulk.call(member, header, None, lease.buffer, READ_S, lease.until(received))
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, Protocol
 
 from peer.base.buffers import Buffer
@@ -68,9 +68,11 @@ class Shared:
         self.stragglers = Lateness(env)
         """Owners that were silent until their put was over. For a while later puts use fallbacks instead, or cut their
         transfers sooner."""
+        self.siblings: Callable[[], Collection[str]] = tuple
+        """The ids of the peers that run under the same `atoll serve`."""
         self.counts = {
             "puts": 0, "gets": 0, "hedges": 0, "corrupt": 0, "missed": 0, "remote_gets": 0, "fallbacks": 0,
-            "read_repairs": 0,
+            "read_repairs": 0, "sibling_gets": 0,
         }  # fmt: skip
 
     def owners_of(self, name: bytes) -> tuple[str, ...]:

@@ -1,0 +1,28 @@
+"""The console in a real browser, on machines whose peers share an address."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until
+from tests.support.console_steps import register, upload
+from tests.support.machine_world import MachineWorld
+
+pytestmark = pytest.mark.skipif(not CHROMIUM, reason=MISSING)
+
+
+@pytest.mark.full
+def test_the_page_goes_on_at_another_machine(tmp_path: Path) -> None:
+    (letter := tmp_path / "letter.txt").write_text("Dear Ann")
+    with (
+        MachineWorld(tmp_path, 3, 2) as world,
+        browsers() as browser,
+        page_of(browser, world.machines[0].url) as page,
+    ):
+        register(page, "ann")
+        world.machines[0].kill()
+        upload(page, letter)
+        until(page, "1 file stored")
+        until(page, "m1 stopped answering", "aside")

@@ -1,0 +1,151 @@
+"""Goal: servers that share a listening socket leave its connections to the fittest of them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import uvloop
+from aiohttp import web
+
+from peer.api import health
+from peer.base.machine import API, Board, Fitness, Notice, Shared, listen
+from peer.errors import AtollError, StartupError
+from peer.http import sharing
+from peer.http.accounting import OTHER, Requests
+from peer.http.limits import HttpLimits
+from peer.http.server import Server
+from peer.http.sharing import Seat, SharedPort
+from tests.support.waiting import until
+
+
+class Sibling(Server[Any]):
+    """Answers with its slot, and with what /ready would say."""
+
+    def __init__(self, shared: Shared) -> None:
+        self.fitness = Fitness.READY
+        self.seat = Seat(shared, f"{shared.slot + 1:016x}", lambda: self.fitness)
+        cluster = SimpleNamespace(ready=self._ready, disk_full=False)
+        context = SimpleNamespace(
+            requests=Requests("api", {OTHER: ""}), limits=HttpLimits(), transfers=SimpleNamespace(cut_idle=lambda: None),
+            cluster=cluster, shared=SharedPort(self.seat, API),
+        )  # fmt: skip
+        super().__init__(context, "s")
+
+    def _ready(self) -> tuple[bool, list[str]]:
+        return (True, []) if self.fitness == Fitness.READY else (False, ["unfit"])
+
+    async def answer(self, call: Any) -> web.StreamResponse:
+        reply = await health.ready(call)
+        return web.json_response([self.seat.shared.slot, reply.status, reply.body.starting])
+
+    def render(self, error: AtollError, request_id: str, method: str = "") -> web.Response:
+        raise error
+
+    async def become(self, fitness: Fitness) -> None:
+        self.fitness = fitness
+        self.seat.changed()
+        await until(lambda: self.seat.shared.board.fitness[self.seat.shared.slot] == fitness)
+
+
+class Port:
+    def __init__(self, held: AsyncExitStack) -> None:
+        self.held, self.board = held, Board()
+        self.socket = held.enter_context(listen("127.0.0.1", 0))
+
+    async def sibling(self, slot: int) -> Sibling:
+        own = self.held.enter_context(self.socket.dup())  # one loop watches a descriptor only once
+        server = Sibling(Shared(own, own, self.board, slot))
+        await server.start("", 0, None, server.context.shared)
+        self.held.push_async_callback(server.stop)
+        return server
+
+    async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        reader, writer = await asyncio.open_connection(*self.socket.getsockname())
+        self.held.callback(writer.close)
+        return reader, writer
+
+    async def takers(self, count: int = 6) -> list[int]:
+        return sorted([(await ask(*await self.connect()))[0] for _ in range(count)])
+
+
+async def ask(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> tuple[int, int, bool, bool]:
+    """The slot that answers, the status of /ready, its `starting`, and whether the connection is closed."""
+    writer.write(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
+    head = await reader.readuntil(b"\r\n\r\n")
+    slot, status, starting = json.loads(await reader.readuntil(b"]"))
+    return slot, status, starting, b"Connection: close" in head
+
+
+@asynccontextmanager
+async def shared_port() -> AsyncIterator[Port]:
+    async with asyncio.timeout(120), AsyncExitStack() as held:
+        yield Port(held)
+
+
+@pytest.fixture(autouse=True)
+def nobody_counts_as_frozen(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sharing, "PATIENCE_S", 1000.0)
+
+
+@pytest.mark.parametrize("unfit", [Fitness.WAITING, Fitness.SLOW_DISK, Fitness.NOT_READY])
+def test_an_unfit_peer_takes_no_connection_while_a_sibling_can_serve(unfit: Fitness) -> None:
+    async def main() -> None:
+        async with shared_port() as port:
+            first, second = await port.sibling(0), await port.sibling(1)
+            await first.become(unfit)
+            assert await port.takers() == [1] * 6
+            await second.stop()
+            assert await ask(*await port.connect()) == (0, 503, False, False)
+            await port.sibling(1)  # as after a return under a new id
+            assert await port.takers() == [1] * 6
+
+    uvloop.run(main())
+
+
+def test_an_unfit_peer_sends_its_clients_to_a_sibling_and_calls_the_machine_ready() -> None:
+    async def main() -> None:
+        async with shared_port() as port:
+            first = await port.sibling(0)
+            connection = await port.connect()
+            assert await ask(*connection) == (0, 200, False, False)
+            await port.sibling(1)
+            await first.become(Fitness.SLOW_DISK)
+            while (answer := await ask(*connection)) == (0, 200, False, False):  # noqa: ASYNC110
+                await asyncio.sleep(0.02)
+            assert answer == (0, 200, False, True)
+            port.board.post(Notice(("applying a file",)))
+            assert await ask(*await port.connect()) == (1, 503, True, False)
+
+    uvloop.run(main())
+
+
+def test_a_burst_of_connections_spreads_evenly() -> None:
+    async def main() -> None:
+        async with shared_port() as port:
+            burst = [await port.connect() for _ in range(100)]  # they wait, as no peer has started
+            for slot in range(3):
+                port.board.fitness[slot] = Fitness.READY
+            for slot in range(3):
+                await port.sibling(slot)
+            shares = Counter([(await ask(*connection))[0] for connection in burst])
+            assert len(shares) == 3 and max(shares.values()) <= 37
+            for _, writer in burst:
+                writer.close()
+            await until(lambda: not any(port.board.connections[API]))
+
+    uvloop.run(main())
+
+
+def test_a_busy_port_is_named() -> None:
+    with (
+        listen("127.0.0.1", 0) as taken,
+        pytest.raises(StartupError, match=r"Address already in use\).*--port"),
+    ):
+        listen(*taken.getsockname())
