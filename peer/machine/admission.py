@@ -14,7 +14,8 @@ from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.members import Member
 
-PAUSE_S = 0.5
+PAUSE_S = 0.3
+PAUSE_MOST_S = 5.0
 _ID_DIGITS = 4
 
 
@@ -26,7 +27,7 @@ async def admitted(
     `Arrival.instead` is the name or id of the member that a disk is to replace, if that is still in the ring. `alone`:
     the machine has no member left. `own_zone`: no other machine is known to have its zone.
     """
-    guess = alone
+    guess, pause_s = alone, PAUSE_S
     while True:
         ring, seeds = await founding.cluster()
         if ring is not None and any(ring.member(disk.member.id) for disk in disks):
@@ -49,7 +50,8 @@ async def admitted(
             elif error.why != "NoSuchNode":  # else it was removed just now, as the next ring will show
                 raise
         founding.wait_for(problems)
-        await env.sleep(PAUSE_S)
+        await env.sleep(pause_s)
+        pause_s = min(1.1 * pause_s, PAUSE_MOST_S)
 
 
 def arrivals(disks: Sequence[Arrival], ring: Epoch, *, guess: bool, own_zone: bool) -> list[Arrival]:

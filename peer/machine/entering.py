@@ -18,13 +18,13 @@ from peer.machine.founding import Candidate, Entry, Founding
 from peer.machine.newcomer import Newcomer
 from peer.machine.roster import NOTE_FILE
 from peer.machine.settings import MachineConfig
-from peer.machine.whereabouts import FIRST_PEER_PORT, Whereabouts, first_port
+from peer.machine.whereabouts import FIRST_PEER_PORT, first_port
 from peer.replication import messages
 from peer.replication.env import Reply
 from peer.rpc.hello import WIRE_LEVEL, Hello
 from peer.rpc.listener import Listener
 from peer.rpc.peers import Peers
-from peer.runtime import join, masterkeys, preflight, tls_options
+from peer.runtime import join, masterkeys
 from peer.runtime.cluster_file import known_cluster
 from peer.runtime.realenv import LoopEnv
 from peer.runtime.settings import PeerConfig
@@ -38,8 +38,8 @@ PORTS_ASKED = 16
 
 
 async def enter(
-    machine: MachineConfig, where: Whereabouts, new: Sequence[PeerConfig], held: Sequence[PeerConfig],
-    may_found: bool, say: Callable[[str], None],
+    machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig], may_found: bool,
+    say: Callable[[str], None],
 ) -> None:  # fmt: skip
     """Found a cluster with the disks `new`, or have them admitted to one. Waits without a limit, and tells `say` for
     what. `held` are the machine's members, whose peers run. It may be repeated after a crash at any point.
@@ -48,14 +48,14 @@ async def enter(
     that were added after a founding was agreed, and all but one if the cluster runs version 0.8.0 or older.
     """
     for config in new:
-        preflight.refuse_options(config)
-        tls_options.check(config)
         masterkeys.check(config)
-    key = _cluster_key(machine, new, held)
+    key = cluster_key(machine, new, held) or os.urandom(32)
     env = LoopEnv(asyncio.get_running_loop())
     async with contextlib.AsyncExitStack() as stack:
         disks = [stack.enter_context(contextlib.closing(Newcomer(env, config))) for config in new]
         stack.push_async_callback(env.close)
+        for disk in disks:
+            disk.refuse_other(key)
         await asyncio.gather(*(disk.keep_id() for disk in disks))
         masters = masterkeys.masters_of(new[0]).fingerprints
         accepted = next((disk.accepted for disk in disks if disk.accepted), None)
@@ -74,8 +74,11 @@ async def enter(
         await _install(disks, key, epoch, encrypts=bool(masters))
 
 
-def _cluster_key(machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig]) -> bytes:
-    """The key of the members, or of `--cluster-key-file`, or in a new directory; a random one for a machine alone."""
+def cluster_key(
+    machine: MachineConfig, new: Sequence[PeerConfig], held: Sequence[PeerConfig]
+) -> bytes | None:
+    """The key of the members, or of `--cluster-key-file`, or in a new directory. Raises StartupError if there is none,
+    unless the machine founds alone. Only reads."""
     file = new[0].cluster_key_file
     for path in (*(one.data / KEY_FILE for one in held), file, *(one.data / KEY_FILE for one in new)):
         if path is not None and (key := read_cluster_key(path)) is not None:
@@ -90,7 +93,7 @@ def _cluster_key(machine: MachineConfig, new: Sequence[PeerConfig], held: Sequen
             f"--join needs the cluster's key: give --cluster-key-file FILE with a copy of DIR/{KEY_FILE} of a running"
             " machine. For a new cluster, make one with `openssl rand -hex 32`, and give it to all machines"
         )
-    return os.urandom(32)
+    return None
 
 
 def _terms(config: PeerConfig, key: bytes, masters: Sequence[bytes]) -> dict[str, str]:

@@ -16,7 +16,7 @@ from peer.runtime import cluster_file, identity_files
 from peer.runtime.join import FOUNDER_KEY, member_of
 from peer.runtime.rejoin import MEMBER_KEY, MERGED_KEY
 from peer.runtime.settings import PeerConfig
-from peer.storage.datadir import DataDir
+from peer.storage.datadir import KEY_FILE, DataDir
 from peer.storage.sqlite import SqliteRows
 from ring.epoch import Epoch
 
@@ -45,6 +45,14 @@ class Newcomer:
         self.member = member_of(config, me, self.directory.total_bytes)
         self.accepted = Epoch.decode(accepted) if accepted else None
 
+    def refuse_other(self, key: bytes) -> None:
+        """Raise StartupError if the directory has a ring, but not this cluster key, as when peer.json was removed."""
+        if self.epoch is not None and self.directory.cluster_key() != key:
+            raise StartupError(
+                f"{self.config.data} has been in cluster {self.epoch.cluster_id}, and its {KEY_FILE} is missing or is not"
+                " this machine's; copy the file from a peer of that cluster, or leave the directory out"
+            )
+
     async def keep_id(self) -> None:
         """Make the member id durable. Call it before another machine can learn the id."""
         await self._commit([meta.write(MEMBER_KEY, self.member.id.encode())])
@@ -57,7 +65,7 @@ class Newcomer:
     async def install(self, key: bytes, epoch: Epoch, *, encrypts: bool) -> None:
         """Make this the directory of a member of `epoch`. With `encrypts`, its peer first turns on encryption for new
         buckets."""
-        if error := incompatibility(self.epoch, epoch):
+        if error := incompatibility(None, epoch):
             raise StartupError(f"{self.config.data} cannot enter the cluster: {error}")
         writes = [meta.write(MERGED_KEY, epoch.generation.to_bytes(8, "big")), meta.remove(ACCEPTED_KEY)]
         writes += [meta.write(FOUNDER_KEY, b"")] if encrypts else []

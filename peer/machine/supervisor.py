@@ -239,10 +239,8 @@ class Machine:
             above.report()
 
         options = [disk.peer for disk in new if disk.peer is not None]
-        held = [disk.peer for disk in self._plan.disks if disk.state == "member" and disk.peer is not None]
-        uvloop.run(
-            entering.enter(self._plan.machine, self._survey.where, options, held, self._plan.may_found, say)
-        )
+        held = _peers_of(self._plan, "member")
+        uvloop.run(entering.enter(self._plan.machine, options, held, self._plan.may_found, say))
 
     # --- what the children do
 
@@ -394,10 +392,16 @@ def _check(plan: Plan) -> None:
     tls_options.check(plan.peer)
     for port in (plan.peer.s3_port, plan.peer.api_port):
         listen(plan.peer.host, port).close()
-    for disk in plan.disks:
-        if disk.state == "new" and disk.peer is not None:
-            masterkeys.check(disk.peer)
-            preflight.try_ports(disk.peer, for_clients=False)
+    new = _peers_of(plan, "new")
+    for peer in new:
+        masterkeys.check(peer)
+        preflight.try_ports(peer, for_clients=False)
+    if new and not _peers_of(plan, "member"):
+        entering.cluster_key(plan.machine, new, ())
+
+
+def _peers_of(plan: Plan, state: str) -> list[PeerConfig]:
+    return [disk.peer for disk in plan.disks if disk.state == state and disk.peer is not None]
 
 
 def _run(disk: Disk, plan: Plan, shared: Shared, link: socket.socket) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import ipaddress
+import logging
 import socket
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +21,8 @@ from peer.errors import Invalid
 from peer.machine.settings import MachineConfig
 from peer.rpc.resolver import LOOKUPS_MOST, resolve_blocking
 from peer.runtime.settings import DEFAULT_PORT, is_wildcard
+
+log = logging.getLogger("atoll.machine")
 
 FIRST_PEER_PORT = DEFAULT_PORT + 2
 NAME_MOST = 48
@@ -67,6 +70,12 @@ def find(machine: MachineConfig) -> Whereabouts:
     addresses = _resolved([*hosts, stated] if hosts and stated else hosts)
     entry = _own_entry(machine, stated, addresses)
     local = all(is_loopback(plain(one)) for one in hosts)
+    if _remote(addresses) and addresses.get(host) and all(map(is_loopback, addresses[host])):
+        log.warning(
+            "--host %s is %s, which the machines of --join cannot reach; leave it out",
+            host,
+            addresses[host][0],
+        )
     if entry is not None:
         host = host or (entry[0] if local else _wildcard(addresses))
         advertise = advertise or ("" if host == stated else entry[0])

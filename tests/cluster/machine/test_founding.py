@@ -66,6 +66,8 @@ def test_machines_say_what_differs_and_then_found_in_one_epoch(tmp_path: Path) -
     with MachineWorld(tmp_path, machines=3, environment=told, start=False) as world:
         one, two, three = world.machines
         three.disks.append(three.new_disk(2))
+        assert three.start("--cluster-key-file", str(tmp_path / "no.key")).exit_code() != 0
+        assert "no.key does not exist" in three.log and not any(three.disks[0].iterdir())
         three.start()
         says(three, f"{one.address}: nothing listens there")
         two.start("--cluster-key-file", str(tmp_path / "other.key"))

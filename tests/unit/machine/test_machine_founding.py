@@ -16,6 +16,7 @@ from peer.machine.founding import Candidate, Cluster, Founding
 from peer.replication import messages
 from peer.replication.messages import FAILED, JOIN, OK
 from peer.rpc.sockets import NotListening
+from peer.runtime.join import request
 from ring.changes import Arrival
 from ring.epoch import Epoch
 from ring.members import Member
@@ -212,3 +213,16 @@ def test_founders_with_one_name_get_different_ones() -> None:
     long = "é" * 32
     same = [replace(member(1), id=digit * 16, name=long) for digit in "123"]
     assert [one.name for one in named_apart(same)] == [long, f"{long[:29]}-2222", f"{long[:29]}-3333"]
+
+
+def test_offers_and_requests_are_sent_as_they_were_released() -> None:
+    """Goal: machines of this version and of later ones found and join together (docs/internals/formats.md)."""
+    one = Member("ab" * 8, "a-1", "a", PORT, 7400, 7401, "a", 1000)
+    fields = ["abababababababab", "a-1", "a", 7402, 7400, 7401, "a", 1000]
+    replies: list[Any] = []
+    Network().add("a", "ba", members=(one,)).on_message(messages.Founding(0, 0, None), replies.append)
+    offer = [[[*fields, "active"]], ["a:7402", "b:7402"], [], [["--replicas", "3"]], None, 0]
+    assert msgpack.unpackb(msgpack.packb(replies)) == [[0, None, offer]]
+    assert messages.decode([17, 0, 0, None, "of a later version"]) == messages.Founding(0, 0, None)
+    assert request([Arrival(one), Arrival(one, "dead")]) == (15, 0, 1, fields, "", False, [[fields, "dead"]])
+    assert request([Arrival(one)]) == (15, 0, 1, fields, "", False)

@@ -60,11 +60,16 @@ def test_an_entry_with_an_address_of_the_machine_is_its_own(
     assert at(listed) == ("0.0.0.0", advertised, name, True)
 
 
-def test_debian_does_not_make_a_machine_listen_on_loopback(at: Find) -> None:
+def test_debian_does_not_make_a_machine_listen_on_loopback(
+    at: Find, caplog: pytest.LogCaptureFixture
+) -> None:
     """Goal: the own host name resolves to 127.0.1.1, which no other machine reaches."""
     assert at("nas-1 nas-2", NAS | {"nas-2": "127.0.1.1"}, "nas-2") == ("0.0.0.0", "nas-2", "nas-2", True)
     six = {"nas-1": "fd00::1", "nas-2": "127.0.1.1"}
     assert at("nas-1 nas-2", six, "nas-2", own="fd00::2") == ("::", "nas-2", "nas-2", True)
+    assert caplog.messages == []
+    at("nas-1 nas-2", six, "nas-2", host="nas-2")
+    assert "--host nas-2 is 127.0.1.1, which the machines of --join cannot reach" in caplog.text
 
 
 @pytest.mark.parametrize("names", [{}, {"atoll-1.atoll": "10.0.0.99"}], ids=["late", "stale"])
