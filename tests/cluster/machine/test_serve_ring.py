@@ -143,3 +143,15 @@ def test_peers_of_an_earlier_version_complete_a_join_of_several_disks(tmp_path: 
         replace_code(old, 2, earlier)
         for peer in (0, 2):
             check_old(old, peer, 20)
+
+
+@pytest.mark.full
+def test_a_dead_machine_of_four_is_removed_in_one_change(tmp_path: Path) -> None:
+    with MachineWorld(tmp_path, machines=4, disks=2, options=[*FEW, "--evict-after", "10s"]) as world:
+        fill(world, 20)
+        world.machines[3].kill()
+        wait_until(lambda: len(nodes(world.machines[0])) == 6, "it is removed", 180)
+        world.wait_healthy()
+        assert history(world.machines[0]) == [(8, 3), (6, 3)]
+        world.machines[2].kill()
+        check(world.machines[0], 20)
