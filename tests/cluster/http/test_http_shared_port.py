@@ -129,13 +129,13 @@ def test_an_unfit_peer_sends_its_clients_to_a_sibling_and_calls_the_machine_read
 def test_a_burst_of_connections_spreads_evenly() -> None:
     async def main() -> None:
         async with shared_port() as port:
-            burst = [await port.connect() for _ in range(100)]  # they wait, as no peer has started
+            burst = [await port.connect() for _ in range(128)]  # they wait, as no peer has started
             for slot in range(3):
                 port.board.fitness[slot] = Fitness.READY
             for slot in range(3):
                 await port.sibling(slot)
             shares = Counter([(await ask(*connection))[0] for connection in burst])
-            assert len(shares) == 3 and max(shares.values()) <= 37
+            assert len(shares) == 3 and max(shares.values()) <= 47
             for _, writer in burst:
                 writer.close()
             await until(lambda: not any(port.board.connections[API]))
