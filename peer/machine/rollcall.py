@@ -55,9 +55,8 @@ class RollCall:
             entry = self.entry(seen)
             came_from[str(path)] = entry.path if entry else ""
             now = _entry_of(path, seen, entry, path in self.running)
-            gone = seen.known.left or (entry is not None and entry.retired and entry.member == seen.member)
-            wanted = path in self.running or (seen.known.left and seen.approved)
-            self.present[path] = replace(now, retired=(gone or now.key in replaced) and not wanted)
+            retired = now.key in replaced or self._is_retired(seen, entry)
+            self.present[path] = replace(now, retired=retired and path not in self.running)
         here = {entry.key for entry in self.present.values()}
         for entry in self.before.disks:
             if entry.key not in here:
@@ -66,6 +65,15 @@ class RollCall:
                     at = moves.pop(at)
                 retired = entry.retired or entry.key in replaced
                 self.absent[entry.key] = replace(entry, path="" if at in came_from else at, retired=retired)
+
+    def _is_retired(self, seen: Seen, entry: Entry | None) -> bool:
+        """A disk that has left may come back, by `atoll peer` or at the operator's word, unless another has its name."""
+        noted = entry is not None and entry.retired
+        if noted and any(one.name == seen.name and not one.retired for one in self.before.disks):
+            return True
+        if seen.known.left:
+            return not seen.approved
+        return noted and entry is not None and entry.member == seen.member
 
     @property
     def living(self) -> list[Entry]:

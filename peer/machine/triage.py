@@ -127,7 +127,7 @@ class Triage:
 
     def _judge_member(self, path: Path, seen: Seen, at_failure: Seen | None) -> None:
         retired = self._roll.present[path].retired
-        if retired and seen.known.left:
+        if retired and seen.known.left and not seen.approved:
             remedy = f"leave it out; or let it join again: {_approval(path)}"
             self._set_aside(path, "left", f"its peer {seen.name} was removed on request", remedy)
         elif retired:

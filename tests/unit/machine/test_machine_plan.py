@@ -158,7 +158,7 @@ def test_an_empty_disk_replaces_the_dead_one_which_stays_out_if_it_comes_back() 
     assert (states(plan), peers(plan)) == (["member", "new", "member"], AS_FOUNDED)
     assert (options(plan, 1).replace, plan.disks[1].member) == ("nas-1-disk2", dead.seen.member)
     box.paths.append(at(4))
-    box.mounted[at(4)] = dead
+    box.mounted[at(4)] = dead.set(member="an id that it took just before its death")
     plan = box.plan()
     assert (states(plan)[3], peers(plan)) == ("left", AS_FOUNDED) and "replaced" in plan.disks[3].problem
 
