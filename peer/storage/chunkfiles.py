@@ -18,7 +18,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from peer.base import system
@@ -511,7 +511,8 @@ class ChunkFiles:
     def stats(self) -> dict[str, int | bool]:
         """Counters since the start, and the fields of `SegmentsStats`. `dying_bytes` includes failed punches."""
         with self._lock:
-            stats = {**self._counts, **asdict(self._machine.stats)}
+            machine = self._machine.stats
+            stats = self._counts | {name: getattr(machine, name) for name in machine.__slots__}
             for _, punch in self._failed_punches:
                 stats["dying_bytes"] += sum(size for _, size in punch.ranges)
             return stats

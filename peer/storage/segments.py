@@ -159,11 +159,6 @@ class Segment:
     punching: int = 0
     not_empty: bool = False  # the file holds bytes that no event reported; scrub will find them
 
-    def count(self, extent: Extent) -> None:
-        """Count an extent that a durable row names."""
-        self.live_count += 1
-        self.live_bytes += extent.record_bytes
-
 
 class InvariantError(AssertionError):
     """A caller or this state machine broke one of SEG-1 to SEG-11. It is a defect; do not handle it."""
@@ -190,6 +185,9 @@ class Segments:
         self._maybe_empty: set[int] = set()  # may have become removable since `operations`
         self._free_bytes = 0
         self._held = 0  # bytes of records that are named, or may be soon
+        # So that `stats` need not look at every segment:
+        self._live_count = self._live_bytes = self._pinned = 0
+        self._unsealed: dict[int, Segment] = {}
         self.counting = False  # rows of earlier starts are still to be reported by `found_named`
         self._uncounted = 0  # an estimate of the bytes that they name
         self._create_failed = False
@@ -211,7 +209,7 @@ class Segments:
         self.newest = max(self.newest, extent.segment)  # SEG-9, even when the file is gone
         why = self.lacks(extent)
         if why is None:
-            self.all[extent.segment].count(extent)
+            self._count(self.all[extent.segment], 1, extent.record_bytes)
             self._held += extent.record_bytes
             self._uncounted = max(0, self._uncounted - extent.record_bytes)
         return why
@@ -238,7 +236,7 @@ class Segments:
         if any(at not in self.all or self.all[at].end < end for at, (_, _, end) in counts.items()):
             return False
         for at, (count, size, _) in counts.items():
-            self.all[at].live_count, self.all[at].live_bytes = count, size
+            self._count(self.all[at], count, size)
             self._held += size
         self.counting, self._uncounted = False, 0
         self._maybe_empty.update(self.all)
@@ -346,7 +344,7 @@ class Segments:
         """Count a synced extent as live. Call it once the row that names it is durable."""
         home = self.all[extent.segment]
         _require(home.stages.pop(extent.offset, None) is Stage.SYNCED, "SEG-4")
-        home.count(extent)
+        self._count(home, 1, extent.record_bytes)
 
     def abandon(self, extent: Extent) -> None:
         """Queue a synced extent to be punched, because no row will name it: its commit failed, or the peer holds the
@@ -359,8 +357,7 @@ class Segments:
         home = self.all[extent.segment]
         _require(extent.offset not in home.stages, "SEG-6: unnamed, but not named")
         _require(home.live_count > 0 and extent.end <= home.end, "SEG-6: unnamed twice")
-        home.live_count -= 1
-        home.live_bytes -= extent.record_bytes
+        self._count(home, -1, -extent.record_bytes)
         home.stages[extent.offset] = Stage.UNNAMED
         self._release(home, extent)
 
@@ -374,6 +371,7 @@ class Segments:
             return False
         if home.stages.get(extent.offset) not in (None, Stage.SYNCED):
             return False  # SEG-7
+        self._pinned += extent.offset not in home.pins
         home.pins[extent.offset] = home.pins.get(extent.offset, 0) + 1
         return True
 
@@ -385,6 +383,7 @@ class Segments:
         if home.pins[extent.offset]:
             return False
         del home.pins[extent.offset]
+        self._pinned -= 1
         self._maybe_empty.add(home.id)
         return extent.offset in home.dying
 
@@ -395,7 +394,7 @@ class Segments:
         once the new row is durable and before `adopted` (SEG-10)."""
         home = self.all[extent.segment]
         _require(home.earlier and not home.adopted and extent.end <= home.end, "SEG-10: adopted out of turn")
-        home.count(extent)
+        self._count(home, 1, extent.record_bytes)
         self._held += extent.record_bytes
 
     def adopted(self, segment: int) -> None:
@@ -454,7 +453,7 @@ class Segments:
         """Forget a segment whose `Create` failed and left no file behind. Its id is not used again, and no segment is
         created before the next call of `space`."""
         _require(self._next is not None and self._next.id == segment, "SEG-2")
-        del self.all[segment]
+        del self.all[segment], self._unsealed[segment]
         self._next = None
         self._create_failed = True
         self.create_failures += 1
@@ -465,6 +464,7 @@ class Segments:
         _require(home.phase is Phase.SEALING, "SEG-5")
         home.phase = Phase.SEALED
         home.size = home.end
+        del self._unsealed[segment]
         self._maybe_empty.add(segment)
 
     def punched(self, punch: Punch) -> None:
@@ -523,20 +523,26 @@ class Segments:
     @property
     def stats(self) -> SegmentsStats:
         """The present counts of segments, extents and bytes, summed over all segments."""
-        homes = list(self.all.values())
+        homes = [self.all[segment] for segment in self._with_dying]
         return SegmentsStats(
-            segments=len(homes),
-            live_count=sum(s.live_count for s in homes),
-            live_bytes=sum(s.live_bytes for s in homes) + self._uncounted,
+            segments=len(self.all),
+            live_count=self._live_count,
+            live_bytes=self._live_bytes + self._uncounted,
             dying_count=sum(len(s.dying) for s in homes),
             dying_bytes=sum(s.dying_bytes for s in homes),
-            pinned=sum(len(s.pins) for s in homes),
-            preallocated_bytes=sum(s.size - s.end for s in homes if s.phase is not Phase.SEALED),
+            pinned=self._pinned,
+            preallocated_bytes=sum(s.size - s.end for s in self._unsealed.values()),
             free_bytes=self._free_bytes,
             below_floor=self._free_bytes < self.limits.floor,
         )
 
     # --- inside ---
+
+    def _count(self, home: Segment, count: int, size: int) -> None:
+        home.live_count += count
+        home.live_bytes += size
+        self._live_count += count
+        self._live_bytes += size
 
     def _create(self, need: int) -> None:
         """Queue the creation of a segment with room for `need` bytes. Raises Full if there is no room for one, or if a
@@ -550,6 +556,7 @@ class Segments:
         self._maybe_empty.add(self.newest)  # it was kept only as the newest (SEG-9)
         self.newest += 1  # SEG-9
         self._next = self.all[self.newest] = Segment(self.newest, size, Phase.CREATING)
+        self._unsealed[self.newest] = self._next
         self._ready.append(Create(self.newest, size))
 
     def _advance(self, extent: Extent, before: Stage, after: Stage, invariant: str) -> Segment:
