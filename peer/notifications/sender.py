@@ -201,6 +201,9 @@ class Sender(Worker):
         """By queue: the first row that a majority may still have. This peer may lack rows for a while."""
         self._counted: dict[bytes, float] = {}
         """By queue: when its events were last counted."""
+        self._sequence = -1
+        self._empty: bool | None = None
+        """Whether no lane has a row as of the commit `_sequence`; None if that was not looked up."""
         self._whole_s = 0.0
         self._tag = -1
         self._first = 0
@@ -243,7 +246,7 @@ class Sender(Worker):
         no event is known to wait or be under way. Does nothing below format level LEVEL. Always returns False: the next
         look is due after the worker's pause."""
         epoch, now_s = self._replica.epoch, self.env.now()
-        if epoch.format_level < LEVEL:
+        if epoch.format_level < LEVEL or self._is_idle():
             return False
         if self._replica.tag != self._tag or now_s >= self._whole_s:
             # Another owner may have served the lanes until now, and rows may have appeared late.
@@ -268,6 +271,15 @@ class Sender(Worker):
         return False
 
     # --- this peer's own copy of the rows
+
+    def _is_idle(self) -> bool:
+        """Whether nothing is under way, nothing was committed since the last step, and no lane has a row."""
+        if self._lines or self._sequence != self._rows.sequence:
+            self._sequence, self._empty = self._rows.sequence, None
+        elif self._empty is None:
+            space = events_space(self._replica.epoch.partition_power)
+            self._empty = not any(any(self._targets_in(space.prefix(lane))) for lane in range(LANES))
+        return bool(self._empty)
 
     async def _waiting_in(self, lane: int) -> list[str]:
         """Return the names of the targets for which this peer's copy has events in a lane; [] if another peer serves

@@ -116,7 +116,8 @@ class Copies:
         """Build the digests of these partitions. On return only the last one is sure to be ready, as the others may
         have been dropped meanwhile."""
         for partition in partitions:
-            await self._ready(dataset, partition)
+            if not dataset.digests.ready(partition):
+                await self._ready(dataset, partition)
 
     # --- this peer answers
 
@@ -202,7 +203,8 @@ class Copies:
             pulled.bytes += 12 * len(some)
             differ = []
             for partition, root in zip(some, roots, strict=True):
-                await self._ready(dataset, partition)
+                if not dataset.digests.ready(partition):
+                    await self._ready(dataset, partition)
                 if dataset.digests.root(partition) != root:
                     differ.append(partition)
             await self._throttle.each(

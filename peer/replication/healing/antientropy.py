@@ -52,6 +52,10 @@ class _Task:
     gained: bool = False  # this peer became an owner in the last change of the ring
 
 
+_Shared = dict[str, tuple[list[int], list[int]]]
+"""Member -> the partitions that it owns with this peer, and those of them whose owners are not changing."""
+
+
 class AntiEntropy(Worker):
     """One peer's comparisons with the other owners.
 
@@ -73,6 +77,7 @@ class AntiEntropy(Worker):
         self._alive = alive
         self._former = former
         self._seen: Epoch | None = None
+        self._shared: tuple[Epoch | None, _Shared] = None, {}
         self._partitions_at_first = 0
         """How many partitions' chunks had to be fetched after the last change of the ring."""
         self._comparisons_at_first = 0
@@ -364,22 +369,27 @@ class AntiEntropy(Worker):
         epoch = self._epoch()
         if epoch is None:
             return []
-        shared = [
-            partition
-            for partition in range(1 << epoch.partition_power)
-            if self._me in (owners := epoch.table.owners(partition)) and member in owners
-        ]
+        if self._shared[0] is not epoch:
+            self._shared = epoch, self._shared_in(epoch)
+        shared, settled = self._shared[1].get(member, ([], []))
         now = self.env.now()
-        settled = [
-            p
-            for p in shared
-            if set(self._old_owners(epoch, p) or epoch.table.owners(p)) == set(epoch.table.owners(p))
-        ]
         tasks = []
         for dataset in self._copies.numbers:
             some = settled if dataset == REGISTERS else shared
             tasks += [_Task(member, dataset, some[at : at + BATCH], now) for at in range(0, len(some), BATCH)]
         return tasks
+
+    def _shared_in(self, epoch: Epoch) -> _Shared:
+        found: _Shared = {}
+        for partition, owners in enumerate(epoch.table.all_owners):
+            if self._me in owners:
+                stays = set(self._old_owners(epoch, partition) or owners) == set(owners)
+                for member in owners:
+                    shared, settled = found.setdefault(member, ([], []))
+                    shared.append(partition)
+                    if stays:
+                        settled.append(partition)
+        return found
 
     def _next(self, now: float) -> _Task | None:
         """Remove and return the first task whose member can be asked; None if there is none. Partitions that this peer
