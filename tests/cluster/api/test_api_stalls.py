@@ -115,7 +115,11 @@ def test_the_sweep_for_idle_transfers_goes_on_after_an_exception(
     monkeypatch.setattr(Transfers, "cut_idle", fail)
 
     async def act(port: int, context: ApiContext) -> None:
+        _, writer = await asyncio.open_connection(
+            "127.0.0.1", port
+        )  # a server without clients does not search
         await until(lambda: len(looks) >= 2)
+        writer.close()
 
     serve(Store(), act)
     assert "the search for stalled clients failed" in caplog.text
