@@ -49,13 +49,14 @@ def settle(world: MachineWorld, peers: int) -> None:
 
 
 def empty(machine: Machine) -> None:
+    """Give the machine empty disks at the same paths. A peer that has just been killed may still write to the old ones."""
     for disk in machine.disks:
-        shutil.rmtree(disk)
+        disk.rename(disk.with_name(f"{disk.name}-lost"))
         disk.mkdir()
 
 
 def test_machines_say_what_differs_and_then_found_in_one_epoch(tmp_path: Path) -> None:
-    """Goal: another key, list or option founds nothing, and is named. A machine may be killed while it waits. Then all
+    """Goal: another key, list or option founds nothing, and is named. A machine may be stopped while it waits. Then all
     disks are in the first epoch, with all that a founder sets up; the very first bucket is encrypted."""
     for name in ("master", "other.key", "password"):
         (tmp_path / name).write_text(secrets.token_hex(32))
@@ -72,7 +73,8 @@ def test_machines_say_what_differs_and_then_found_in_one_epoch(tmp_path: Path) -
         says(three, f"{one.address}: nothing listens there")
         two.start("--cluster-key-file", str(tmp_path / "other.key"))
         says(three, f"{two.address}: it has another cluster key")
-        two.kill()
+        says(two, f"{three.address}: it has another cluster key")
+        assert two.stop() == 0
         two.start("--replicas", "2")
         listed = one.options.index("--join") + 1
         one.options[listed] = f"{one.address},{three.address}"
@@ -80,8 +82,7 @@ def test_machines_say_what_differs_and_then_found_in_one_epoch(tmp_path: Path) -
         says(three, f"{two.address}: --replicas is 2 there and 3 here")
         says(three, f"{one.address}: --join is {one.address},{three.address} there")
         assert not list(tmp_path.glob("m*/disk*/peer.json"))
-        one.kill()
-        two.kill()
+        assert (one.stop(), two.stop()) == (0, 0)
         one.options[listed] = f"{three.address},LOCALHOST:{two.port + 2},{one.address}"
         one.start()
         two.start()
@@ -127,6 +128,27 @@ def test_the_lowest_machine_that_has_lost_all_disks_waits_and_takes_its_places_a
         assert cluster_of(one)["cluster_id"] == before["cluster_id"]
         assert lost.isdisjoint(node["id"] for node in one.json_of("/v1/cluster/nodes")["nodes"])
         assert one.call("GET", KEPT).body == b"kept"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("lost", [False, True])
+def test_a_founding_is_completed_after_all_machines_were_killed_in_it(tmp_path: Path, lost: bool) -> None:
+    """Goal: the lowest machine has stored its first epoch; mostly the others have only accepted it. It stays the one
+    cluster, even if that machine's disks are `lost`."""
+    with MachineWorld(tmp_path, machines=3, disks=2, start=False) as world:
+        one = world.machines[0]
+        for machine in world.machines:
+            machine.start()
+        wait_until((known := one.disks[0] / "cluster.json").exists, "the lowest machine founds")
+        for machine in world.machines:
+            machine.kill()
+        cluster_id = json.loads(known.read_text())["id"]
+        if lost:
+            empty(one)
+        for machine in world.machines:
+            machine.start()
+        settle(world, 6)
+        assert {cluster_of(machine)["cluster_id"] for machine in world.machines} == {cluster_id}
 
 
 @pytest.mark.full
