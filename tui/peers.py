@@ -148,7 +148,7 @@ def machine_columns(peers: Iterable[Peer]) -> list[Column[PeerRow]]:
         width=min(PLACE_MOST, max([4, *(len(_name(row)[0]) for row in rows if row.peer.kind == "peer")])),
         grows=False,
     )
-    sums = [_of_a_peer(column, "machine") for column in (used, share)]
+    sums = [_of_a_peer(column, "machine") for column in (used, replace(share, width=len("100.0 %")))]
     later = [_of_a_peer(replace(column, keep=column.keep + 2)) for column in rest]
     if all(row.peer.kind == "machine" for row in rows):
         return [label, place, state, *sums]

@@ -251,6 +251,9 @@ def _subtitle(cluster: ClusterFacts) -> str:
             others = "the others" if len(_dead_machines(cluster)) == len(down) else "the other disks"
         verb = "is" if len(down) == 1 else "are"
         return f"{names(down)} {verb} {_down_word(cluster)}. Clients go on through {others}."
+    if down and "machines" in cluster:
+        verb = "is" if len(down) == 1 else "are"
+        return f"{names(down)} {verb} {_down_word(cluster)}, and too few copies are left to answer."
     if cluster["reasons"]:
         told = cluster["reasons"][0]["message"]
     elif cluster["warnings"]:
@@ -359,7 +362,7 @@ def _machine(cluster: ClusterFacts, machines: Machines) -> Answer:
         return _answer(question, "No", "some data is out of reach already", ACT)
     if cluster["tolerates"] and all(node["whole"] for node in owners):
         because = "there is only one machine" if len(owning) == 1 else "copies share a machine"
-        because += f"; only {may} may" if may else ""
+        because += f"; only {may} may fail" if may else ""
         return _answer(question, "No" if stuck else "No, but a disk may", because, MIND)
     if min(cluster["replicas"], len(owners)) < 3:
         few = {1: "there is only one disk", 2: "both disks are needed to answer"}

@@ -98,7 +98,7 @@ def verdict(
     "healthy". `not_ready` has the reasons why this peer does not take part in the ring. `spread` is given
     if the cluster is shown by machine."""
     majority = not counts["unavailable"]
-    reasons = _disks(snapshot) + _down(snapshot, majority) + _outdated(snapshot)
+    reasons = _disks(snapshot, majority) + _down(snapshot, majority) + _outdated(snapshot)
     if counts["unavailable"]:
         reasons.append(_no_quorum(snapshot, counts["unavailable"]))
     reasons += failing_requests(snapshot.reports)
@@ -129,21 +129,28 @@ def verdict(
     }
 
 
-def _disks(snapshot: Snapshot) -> list[Reason]:
+def _outlook(snapshot: Snapshot, majority: bool) -> dict[str, str]:
+    """By dead member, whether and when it will be removed. By machine, the lost majority says all there is to say."""
+    return snapshot.healing(snapshot.me).get("outlook", {}) if majority or not snapshot.by_machine else {}
+
+
+def _disks(snapshot: Snapshot, majority: bool) -> list[Reason]:
     """Reasons for the disks of members that cannot run, with whether and when these members will be removed."""
-    outlook = snapshot.healing(snapshot.me).get("outlook", {})
+    outlook = _outlook(snapshot, majority)
     ids = {member.name: member.id for member in snapshot.epoch.members}
     found = snapshot.disks.reasons()
     for reason in found:
         if prospect := outlook.get(ids[reason["node"]]):
             reason["message"] += f"; {reason['node']} is dead {prospect}"
+        if not majority and "remedy" in reason and reason["code"] != "disk_not_mounted":
+            reason["remedy"] += " But an empty disk cannot join without a majority."
     return found
 
 
 def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
     """Reasons for members that are dead, have left, or are unknown to gossip, unless `_disks` says why. One for a
     machine of which no member lives. `majority`: whether every partition has one."""
-    outlook = snapshot.healing(snapshot.me).get("outlook", {})
+    outlook = _outlook(snapshot, majority)
     me = next((member.name for member in snapshot.epoch.members if member.id == snapshot.me), "this peer")
     found: list[Reason] = []
     for member in snapshot.epoch.members:
@@ -170,7 +177,9 @@ def _down(snapshot: Snapshot, majority: bool) -> list[Reason]:
             reason["machine"] = member.zone
         if snapshot.by_machine:
             wait = f"Wait if {member.zone if whole else member.name} is starting. " if unheard else ""
-            reason["remedy"] = wait + machines.revive(snapshot, member, majority)
+            reason["remedy"] = (
+                wait + machines.revive(snapshot, member) if majority else machines.regain(snapshot)
+            )
         found.append(reason)
     return found
 

@@ -25,7 +25,6 @@ OF_A_MACHINE: Final = frozenset(
     {"silent", "catching_up", "old_version", "clock_skew", "tls_certificate", "encryption_key", "disk_full"}
 )
 """Codes that are told once if all peers of a machine have them in the same words."""
-SAME_LINE: Final = "run `atoll serve DIR... --join` there"
 
 
 def listed(snapshot: Snapshot, spread: Spread, nodes: Sequence[Node]) -> list[Machine]:
@@ -84,22 +83,19 @@ def merged(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
 # --- what to do about peers that are down
 
 
-def revive(snapshot: Snapshot, member: Member, majority: bool) -> str:
-    """The remedy for a member that is down, and whose disk is not known to be the cause. `majority`: whether every
-    partition has one; without it nobody can be removed."""
+def revive(snapshot: Snapshot, member: Member) -> str:
+    """The remedy for a member that is down, and whose disk is not known to be the cause, while there is a majority."""
     machine, disks = member.zone, snapshot.disks
     answering = [one for one in snapshot.answering if one.zone == machine]
     if not answering:
-        anew = " If its disks are lost, start it with empty ones." if disks.of_member and majority else ""
-        removal = (
-            _removal(snapshot, snapshot.machines[machine], _typed(snapshot, machine)) if majority else ""
-        )
+        anew = " If its disks are lost, start it with empty ones." if disks.of_member else ""
+        removal = _removal(snapshot, snapshot.machines[machine], _typed(snapshot, machine))
         return f"Start {machine} again.{anew}{removal}"
     if member.id in disks.served:
         return (
             f"`atoll serve` on {machine} starts {member.name} again by itself. If this lasts, read its log."
         )
-    removal = _removal(snapshot, [member], member.name) if majority else ""
+    removal = _removal(snapshot, [member], member.name)
     api = snapshot.addresses(member)["api_url"]
     if any(one.id in disks.served and snapshot.addresses(one)["api_url"] == api for one in answering):
         return f"Give the disk of {member.name} to `atoll serve` on {machine} again.{removal}"
@@ -132,7 +128,8 @@ def regain(snapshot: Snapshot) -> str:
     one_of_two = len(snapshot.epoch.members) == 2 or (
         len(snapshot.machines) == 2 and any(set(own) == set(missing) for own in snapshot.machines.values())
     )
-    if one_of_two and snapshot.epoch.table.width > 1 and (disk := snapshot.disks.of_member.get(left[0].id)):
+    disk = snapshot.disks.of_member.get(left[0].id) if left else None
+    if one_of_two and snapshot.epoch.table.width > 1 and disk:
         lost = quote(_typed(snapshot, missing[0].zone) if missing[1:] else missing[0].name)
         command = f"atoll recover epoch --data {quote(disk['path'])} --lost {lost} --accept-data-loss"
         stop = f"stop `atoll serve` on {left[0].zone}"
@@ -153,7 +150,11 @@ def exposed(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
         return []
     if (sharing := _sharing(spread, epoch.table.width)) and not spread.margin().machines:
         message = f"{sharing}; if that machine fails, some data cannot be reached"
-        remedy = f"Add {'a third' if len(spread.machines) == 2 else 'another'} machine: {SAME_LINE}."
+        seed = min(epoch.members, key=lambda one: (not snapshot.lives(one.id), one.zone, one.name))
+        command = (
+            f"atoll serve DIR... --join {snapshot.addresses(seed)['peer_address']} --cluster-key-file FILE"
+        )
+        remedy = f"Add {'a third' if len(spread.machines) == 2 else 'another'} machine, and run there: `{command}`."
         if idle := [name for name in snapshot.machines if name not in spread.machines]:
             command = f"atoll node undrain {quote(_typed(snapshot, idle[0]))}"
             remedy = f"Give {idle[0]} its share again: `{command}`. Or add a machine."

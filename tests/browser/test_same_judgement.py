@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,8 +21,16 @@ from peer.status import answers, opinions, work
 from tests.support.browser import CHROMIUM, MISSING, browsers, page_of, until
 from tests.support.cli_runner import Atoll
 from tests.support.cluster_world import ClusterWorld
-from tests.support.earlier import BEFORE_RELEASE, RELEASED, WITH_ACCOUNTS, earlier_code, replace_code
+from tests.support.earlier import (
+    BEFORE_RELEASE,
+    BEFORE_SERVE,
+    RELEASED,
+    WITH_ACCOUNTS,
+    earlier_code,
+    replace_code,
+)
 from tests.support.fake_api import fake_cluster
+from tests.support.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.status_machines import Machines
 from tests.support.tmux_screen import Terminal, needs_tmux
 from tests.support.tui_canned import cluster as canned
@@ -228,19 +237,21 @@ def healthy(world: ClusterWorld) -> bool:
 @pytest.mark.full
 @needs_tmux
 @pytest.mark.parametrize(
-    "commit", [BEFORE_RELEASE, RELEASED, WITH_ACCOUNTS], ids=["unreleased", "0.2.0", "0.7.0"]
+    "commit",
+    [BEFORE_RELEASE, RELEASED, WITH_ACCOUNTS, BEFORE_SERVE],
+    ids=["unreleased", "0.2.0", "0.7.0", "0.8.0"],
 )
 def test_status_and_top_of_either_version_work_with_peers_of_the_other(tmp_path: Path, commit: str) -> None:
     earlier = earlier_code(tmp_path / "earlier", commit)
     with ClusterWorld(tmp_path / "peers", code=earlier) as world, ExitStack() as stack:
         replace_code(world, 0, None)
         wait_until(lambda: healthy(world), "all peers call the cluster healthy")
-        assert "standing" not in world.json_of("/v1/cluster", peer=1)["nodes"][0]
+        assert ("standing" in world.json_of("/v1/cluster", peer=1)["nodes"][0]) == (commit == BEFORE_SERVE)
         pairs = [(None, 1)] if commit == BEFORE_RELEASE else [(None, 1), (earlier, 0)]
         tops = [stack.enter_context(Terminal(tmp_path, *command(world, *pair, "top"))) for pair in pairs]
         for pair, top in zip(pairs, tops, strict=True):
             top.wait_for(
-                "HEALTHY", "3 of 3", "1 more failure" if pair[0] else "1 failure"
+                "HEALTHY", "3 of 3", "1 more failure" if pair[0] and commit != BEFORE_SERVE else "1 failure"
             )  # as each words it
             assert "healthy: tolerates 1 failure now" in printed(world, *pair, "status")
 
@@ -278,3 +289,31 @@ def test_the_page_goes_on_at_a_released_peer_and_calls_nothing_fine_by_itself(tm
                 page.evaluate(f"location.hash = '#/~control/{place}'")
                 until(page, words)
             assert page.locator(".page .fine").count() == 0
+
+
+@pytest.mark.full
+@needs_tmux
+def test_status_and_top_of_either_version_agree_on_real_machines(tmp_path: Path) -> None:
+    """Goal: the death and the removal of a machine under `atoll serve` are told truly, also by the clients of 0.8.0."""
+    earlier = earlier_code(tmp_path / "earlier", BEFORE_SERVE)
+    with MachineWorld(tmp_path, machines=3, disks=2) as world:
+        first = world.machines[0]
+        seen: Any = SimpleNamespace(
+            credentials=(ACCESS, SECRET), api_url=lambda _: first.url, layout=SimpleNamespace(data=tmp_path)
+        )
+
+        def shown(title: str, *words: str) -> None:
+            for code in (None, earlier):
+                wait_until(lambda code=code: title in printed(seen, code, 0, "status"), title)
+                with Terminal(tmp_path, *command(seen, code, 0, "top")) as top:
+                    top.wait_for(*words)
+
+        shown("All is well", "May a machine fail? Yes, one")
+        assert str(world.machines[2].disks[1]) in printed(seen, None, 0, "node", "list")
+        assert first.call("GET", "/health/cluster?maintenance=self").status == 200
+        world.machines[2].kill()
+        shown("Working, with one machine down.", "m3 is dead", "Start m3 again")
+        assert first.call("GET", "/health/cluster?maintenance=m2").status == 412
+        removal = world.atoll("node", "remove", "m3", "--confirm", "m3")
+        assert removal.returncode == 0 and "A disk may fail, but no machine." in removal.stderr
+        shown("Working, but no machine may fail.", "No, but a disk may", "Add a third machine")

@@ -123,7 +123,9 @@ def test_after_one_of_three_machines_was_removed_not_all_is_well(served: bool) -
     )
     assert "2 of the 3 copies lie on one machine" in told["summary"]["told"]
     assert told["summary"]["tolerance"] == "tolerates the failure of 1 disk now, but not of a machine"
-    assert told["summary"]["todo"]["remedy"].startswith("Add a third machine")
+    assert told["summary"]["todo"]["remedy"] == (
+        "Add a third machine, and run there: `atoll serve DIR... --join 10.0.0.1:7402 --cluster-key-file FILE`."
+    )
 
 
 def test_a_drained_machine_is_to_be_taken_back() -> None:
@@ -273,7 +275,10 @@ def test_after_the_loss_of_one_of_two_disks_the_command_goes_on_with_the_other(
 def test_after_the_loss_of_one_of_two_machines_the_command_names_the_machine() -> None:
     world = Machines(2, 2)
     world.kill("m2")
-    assert "--data /mnt/disk1 --lost m2 --accept" in world.told()["summary"]["advice"][0]
+    world.outlook = "(0 s), and not removed automatically"
+    told = world.told()
+    (advice,) = told["summary"]["advice"]
+    assert "--data /mnt/disk1 --lost m2 --accept" in advice and "removed automatically" not in str(told)
     world = Machines(2, replicas=1)
     world.fail("m1-2")
     assert "recover" not in str(world.told()), "the other disk does not hold everything"

@@ -17,7 +17,7 @@ export const LOOKS = { error: "act", warning: "mind" };
  * @param {string} message */
 export const sentence = (message) =>
   message.replace(
-    /^(the|a|all|some|no|only|and|nothing|everything|either|with) /,
+    /^(the|a|all|some|no|only|and|nothing|everything|either|with|it|its) /,
     (word) => word.charAt(0).toUpperCase() + word.slice(1),
   );
 

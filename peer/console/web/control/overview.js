@@ -84,13 +84,13 @@ function besides() {
 function todo() {
   const things = () => {
     const { todo, remedies = [] } = summary() ?? {};
-    const more = remedies.slice(1).filter((/** @type {Told} */ one) => one.machine);
+    const more = remedies.slice(1).filter((/** @type {Told} */ one) => one.machine && one.remedy !== todo.remedy);
     return todo ? [todo, ...more].slice(0, TODO_MOST) : [];
   };
   const key = (/** @type {Told} */ one) =>
     [one.code, ...(one.nodes ?? []), one.machine && one.remedy, dev.value].join(" ");
   const row = (/** @type {{value: Told}} */ one) =>
-    h("div", { class: "todo" }, advice(() => one.value), ...buttons(one.value));
+    h("div", { class: "todo" }, advice(() => one.value, toldNow), ...buttons(one.value));
   return each(h("div", { class: "next" }), things, key, row);
 }
 

@@ -39,7 +39,13 @@ function machineNames(peers, whole) {
     if (name.length > Math.min(LETTERS_MOST, part * 80)) return "";
     const upright = middle > 0.25 && middle < 0.75 ? 180 : 0;
     const transform = `translate(${point(middle, (OUTER + INNER) / 2)}) rotate(${(middle * 360 + upright).toFixed(1)})`;
-    return s("text", { transform, class: "label machine" }, name);
+    const width = 9 * name.length + 12;
+    return s(
+      "g",
+      { transform, class: "machine-name" },
+      s("rect", { x: -width / 2, y: -10, width, height: 20, rx: 10 }),
+      s("text", { class: "label" }, name),
+    );
   });
 }
 

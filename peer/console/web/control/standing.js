@@ -24,15 +24,17 @@ export function withCommands(words) {
   return show(h("span", {}), () => text.value.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part)));
 }
 
-/** What to do, and why. @param {() => Peer | null | undefined} one An entry of the summary's `remedies`. */
-export const advice = (one) =>
-  h(
-    "p",
-    {},
-    h("b", {}, withCommands(() => one()?.remedy ?? "")),
-    " ",
-    withCommands(() => `${sentence(one()?.why ?? "")}.`),
-  );
+/** What to do, and why, as far as neither the remedy nor the page's heading says that.
+ * @param {() => Peer | null | undefined} one An entry of the summary's `remedies`. @param {() => string} [heading] */
+export function advice(one, heading = () => "") {
+  const why = () => {
+    const { why = "", remedy = "" } = one() ?? {};
+    const [subject] = why.split(": ");
+    const words = `${sentence(remedy.startsWith(`For ${subject}: `) ? why.slice(subject.length + 2) : why)}.`;
+    return words === heading() ? "" : words;
+  };
+  return h("p", {}, h("b", {}, withCommands(() => one()?.remedy ?? "")), " ", withCommands(why));
+}
 
 /** When a peer was last heard from. @param {Peer} peer */
 export function heardOf(peer) {
