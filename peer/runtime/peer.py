@@ -31,6 +31,7 @@ from peer.runtime.housekeeping import do_housekeeping
 from peer.runtime.identity_files import write_files, write_root_key
 from peer.runtime.segment_check import open_segments
 from peer.runtime.settings import PeerConfig, is_initialised
+from peer.status.about import watched
 from peer.status.journal import ERROR
 from peer.status.members import TLS
 from peer.status.vitals import FULL
@@ -194,7 +195,7 @@ class Peer:
         spawn(housekeeping, "housekeeping")
         spawn(parts.vitals.watch(), "vitals")
         spawn(rejoin.keep_ring(directory, self.me, lambda: self._replica.epoch, parts.book), "ring notes")
-        spawn(parts.reporter.watch(parts.about), "journal")
+        spawn(parts.reporter.watch(partial(watched, parts.sources)), "journal")
         spawn(parts.health_journal.watch(), "health journal")
         spawn(parts.history.watch(), "history")
         spawn(self._watch_address(), "own address")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import time
-from dataclasses import asdict
 from typing import cast
 
 from peer.base.failures import FAILURES
@@ -20,17 +19,47 @@ from peer.status.sources import Sources
 def about(sources: Sources) -> Report:
     """What this peer reports about itself. Raises Unavailable before this peer is in a ring."""
     files, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
-    chunks, healing = sources.chunks, sources.healing
-    pending, doubts = healing.pending, not_alive(sources)
+    pending, doubts = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     disks = sources.board.notice().disks if sources.board is not None else ()
     return {
+        **watched(sources),
         "process": _process(running.started_s),
         "storage": {**files, **rows.stats, "sequence": rows.sequence},
         "requests": requests.summary(),
         "traffic": requests.traffic(),
         "durations": requests.durations(),
-        "buffers": {pool.name: cast(Pool, asdict(pool)) for pool in pools},
+        "buffers": {
+            pool.name: cast(Pool, {name: getattr(pool, name) for name in Pool.__annotations__})
+            for pool in pools
+        },
+        "pending": bytes(bitmap(pending, replica.epoch.partition_power)) if pending else b"",
+        "believes": {
+            member: "unknown" if view is None else cast(Doubt, view.state) for member, view in doubts.items()
+        },
+        "heard_s": {
+            member: round(view.last_heard_s, 1) for member, view in doubts.items() if view is not None
+        },
+        "called_at": {member: sources.address_of(member) for member in doubts},
+        "forgetful": sorted(running.forgetful),
+        "journal": list(sources.journal.newest),
+        "wall_us": replica.env.wall_us(),
+        "network": interface_of(replica.epoch.member(replica.me)),
+        "encryption": running.keys.info() if running.keys is not None else None,
+        "notifications": running.notifications(),
+        "damage": running.damage,
+        "failing": FAILURES.latest(),
+        "used_bytes": files.get("live_bytes", 0),
+        "full": full_disk(sources.files.full, rows.roomy),
+        "disks": [cast(DiskReport, disk._asdict()) for disk in disks],
+    }
+
+
+def watched(sources: Sources) -> Report:
+    """The part of `about` that is looked at every second, for the journal and for series of errors."""
+    replica, running, chunks, healing = sources.replica, sources.running, sources.chunks, sources.healing
+    requests, pools = sources.requests, [pool.stats for pool in sources.pools]
+    return {
         "service": running.service.look(
             time.monotonic(), requests.answered(500), requests.answered(503), pools
         ),
@@ -43,27 +72,8 @@ def about(sources: Sources) -> Report:
             "epoch_tag": tag_of(replica.epoch),
         },
         "healing": healing.info(),
-        "pending": bytes(bitmap(pending, replica.epoch.partition_power)) if pending else b"",
-        "believes": {
-            member: "unknown" if view is None else cast(Doubt, view.state) for member, view in doubts.items()
-        },
-        "heard_s": {
-            member: round(view.last_heard_s, 1) for member, view in doubts.items() if view is not None
-        },
-        "called_at": {member: sources.address_of(member) for member in doubts},
-        "forgetful": sorted(running.forgetful),
-        "journal": list(sources.journal.newest),
-        "wall_us": replica.env.wall_us(),
         "condition": sources.vitals.info(),
-        "network": interface_of(replica.epoch.member(replica.me)),
         "tls": running.certificates.info() if running.certificates is not None else None,
-        "encryption": running.keys.info() if running.keys is not None else None,
-        "notifications": running.notifications(),
-        "damage": running.damage,
-        "failing": FAILURES.latest(),
-        "used_bytes": files.get("live_bytes", 0),
-        "full": full_disk(sources.files.full, rows.roomy),
-        "disks": [cast(DiskReport, disk._asdict()) for disk in disks],
     }
 
 

@@ -57,7 +57,7 @@ class Reporter:
             self._states.clear()
         self._states[view.id] = view.state, view.boot
         if view.state != "alive":
-            code, what = f"peer_{view.state}", f"is {view.state}"
+            code, what = f"peer_{view.state}", "has stopped" if view.state == "left" else f"is {view.state}"
         elif before == "alive":
             code, what = "peer_restarted", "was restarted"
         elif before:
@@ -101,7 +101,7 @@ class Reporter:
 
     async def watch(self, info: Callable[[], Report]) -> NoReturn:
         """Run `check` every LOOK_S, until cancelled. Errors go to `failures.caught`. `info()` returns what this peer
-        reports about itself (`about`)."""
+        reports about itself (`watched`)."""
         while True:
             try:
                 self.check(info())

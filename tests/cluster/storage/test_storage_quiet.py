@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster_steps import storage, told
+from tests.support.cluster_steps import command, storage, told
 from tests.support.cluster_tools import content
 from tests.support.cluster_world import ClusterWorld
 from tests.support.large_disk import CHUNKS_A_SEGMENT, enlarge
@@ -90,6 +90,7 @@ def test_a_large_disk_is_not_read_before_a_start_nor_after_a_clean_stop(tmp_path
 
         world.call("PUT", "/v1/buckets/bucket")
         world.call("PUT", OBJECT + "first", content(1, 30_000))
+        command(world, "scrub/pause")  # the added chunks have no bytes
         world.stop(0)
         enlarge(place.directory, CHUNKS, OBJECTS, 64, 8)
         assert start() and held() == (OBJECTS + 1, CHUNKS + 1)
