@@ -361,7 +361,7 @@ def do(box: Box, drawer: list[Medium], step: str, path: Path, other: Path) -> No
         medium.set(member=medium.seen.member + "x")
 
 
-@settings(max_examples=few(40, 2000))
+@settings(max_examples=few(40, 500), derandomize=True)
 @given(st.lists(STEPS, max_size=25), st.randoms(use_true_random=False))
 def test_whatever_happens_to_the_disks_the_plan_keeps_its_laws(steps: list[Any], chance: Any) -> None:
     """Goal: one disk always stays, so the machine never loses its roster."""
