@@ -38,14 +38,19 @@ _HELP = {
 """Where an option means something else for a machine than for one peer."""
 
 
+class _Disk(Folder):
+    """A directory that is not looked at here: one that hangs or cannot be read must not stop the others."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        return Path(value) if value != "" else super().convert(value, param, ctx)
+
+
 @click.command(cls=Sectioned)
 @excludes("--found", "--join")
-@click.argument("directories", nargs=-1, metavar="DIR...", type=Folder())
-@click.option("--data", multiple=True, metavar="DIR", type=Folder(), help="DIR; in a config file, the list.")
+@click.argument("directories", nargs=-1, metavar="DIR...", type=_Disk())
+@click.option("--data", multiple=True, metavar="DIR", type=_Disk(), help="DIR; in a config file, the list.")
 @click.option("--join", multiple=True, metavar="HOST,...", help="The cluster's machines, or some of them.")
-@click.option(
-    "--rows", metavar="DIR", type=Folder(), help="Keep the databases of new disks on this fast one."
-)
+@click.option("--rows", metavar="DIR", type=_Disk(), help="Keep the databases of new disks on this fast one.")
 @click.option("--trial", is_flag=True, help="Allow several copies on one disk.")
 @click.option(
     "--apply",

@@ -26,6 +26,7 @@ from peer.storage.datadir import DataDir
 from ring.changes import drained, joined, removed
 from tests import ROOT
 from tests.support.disk_model import peers, states
+from tools.cli.serve_command import serve
 
 NOWHERE = Whereabouts("", "", "nas", False)
 JOIN = (("nas-2", 7402),)
@@ -129,6 +130,17 @@ def test_a_damaged_file_concerns_only_its_disk(tmp_path: Path, file: str, state:
     (tmp_path / "b" / file).write_bytes(content)
     plan = planned(tmp_path / "a", tmp_path / "b")
     assert (states(plan), plan.roster) == (["member", state], before.roster)
+
+
+def test_the_command_line_touches_no_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Goal (DISK-5): it runs in the supervisor's own process."""
+    touched: Any = []
+    stat = os.stat
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", lambda path, **more: touched.append(str(path)) or stat(path, **more))
+        told = serve.make_context("serve", [str(tmp_path), "--data", "/a", "--rows", "/b"]).params
+    assert (told["directories"], told["data"], told["rows"]) == ((tmp_path,), (Path("/a"),), Path("/b"))
+    assert not {str(tmp_path), "/a", "/b"} & set(touched)
 
 
 def test_a_disk_that_belongs_to_root_gets_its_command(
