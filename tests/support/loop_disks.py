@@ -7,7 +7,7 @@ import os
 import struct
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -53,6 +53,8 @@ class Shelf:
     def __exit__(self, *_: object) -> None:
         for point in self._mounted:
             subprocess.run(["umount", "-l", str(point)], check=False)
+            with suppress(OSError):
+                point.rmdir()  # as in `unmount`
         for image in self._images:
             image.unlink()
 
