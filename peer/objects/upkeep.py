@@ -29,7 +29,7 @@ from typing import Any, Final, NamedTuple, assert_never
 import msgpack
 from blake3 import blake3
 
-from peer.errors import AtollError, Corrupt
+from peer.errors import AtollError, Corrupt, Unavailable
 from peer.objects.bucketkeys import keys_space, made_us
 from peer.objects.buckets import is_changing
 from peer.objects.completion import is_stale
@@ -86,6 +86,8 @@ from peer.replication.workers import Job, PassWorker
 PASS_EVERY_S: Final = 3600.0
 KEEP_EVERY_S: Final = 5.0
 """How often the position is made durable."""
+STARTING_S: Final = 30.0
+"""For so long after a start it is no failure if the buckets cannot be listed: the other peers may be starting, too."""
 ROWS_A_PAGE: Final = 500
 SHARDS_A_STEP: Final = 256
 BUCKETS_A_PAGE: Final = 100
@@ -150,6 +152,7 @@ class Upkeep(PassWorker):
         self._kept_s, self._kept_rows = self.env.now(), 0
         self._digests = replica.register_dataset.digests
         self._visited: dict[bytes, Visited] = {}  # by the bucket's id (UPKEEP-4)
+        self._patient_until_s: float | None = None
         self._listed: set[bytes] = set()  # the ids of the buckets that this pass has met
         self._mark: bytes | None = None  # of the present visit, unless it has begun in the middle
         self._mine: set[bytes] = set()  # the shards that the mark covers
@@ -179,6 +182,7 @@ class Upkeep(PassWorker):
         """Begin a pass that reads everything."""
         self._visited.clear()
         self._no_strays.clear()
+        self._patient_until_s = self.env.now()
         super().start()
 
     async def step(self) -> bool:
@@ -191,7 +195,14 @@ class Upkeep(PassWorker):
         if self._partition < 1 << epoch.partition_power:
             self._find_strays()
             return True
-        visit = await self._next_visit()
+        if self._patient_until_s is None:
+            self._patient_until_s = self.env.now() + STARTING_S
+        try:
+            visit = await self._next_visit()
+        except Unavailable:
+            if self.env.now() >= self._patient_until_s:
+                raise
+            return False
         if visit is None:
             await self._end()
             return False

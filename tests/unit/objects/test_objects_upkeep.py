@@ -8,12 +8,13 @@ from typing import Any
 
 import pytest
 
-from peer.errors import NotFound
+from peer.errors import NotFound, Unavailable
 from peer.objects import upkeep
 from peer.objects.heads import ENABLED, KEPT, NEVER, SUSPENDED, Bucket, Unsettled
 from peer.objects.history import History
 from peer.objects.lifecycle import SETTING
 from peer.objects.parts import UploadRows
+from peer.objects.upkeep import STARTING_S
 from peer.replication.ballot import NONE
 from peer.replication.keys import HISTORY, PART, UPLOAD, unescaped
 from peer.replication.messages import ACCEPT
@@ -477,3 +478,16 @@ def test_a_pass_ends_and_expires_nothing_if_the_gates_of_the_bucket_are_closed(v
         assert isinstance(await error_of(cluster.a._replica.registers.read(row, gate=gate)), GateRefused)
 
     simulate(scenario, versioning)
+
+
+def test_other_peers_that_are_not_up_yet_are_no_failure_at_first() -> None:
+    async def scenario(cluster: Cluster) -> None:
+        cluster.world.isolate(cluster.stores[0].peer)
+        began_s = cluster.world.now
+        with pytest.raises(Unavailable):
+            for _ in range(1000):
+                await cluster.upkeep[0].step()
+                await asyncio.sleep(0.5)
+        assert cluster.world.now - began_s >= STARTING_S
+
+    simulate(scenario)
