@@ -60,7 +60,7 @@ def copied(epochs: Sequence[Epoch]) -> int:
     return sum(len(list(moves(old.table, new.table))) for old, new in pairwise(epochs))
 
 
-@settings(max_examples=few(15, 300))
+@settings(max_examples=few(15, 300), derandomize=True)
 @given(clusters(least=3, most=10), st.data())
 def test_any_members_come_and_go_in_one_change_within_the_rules(
     cluster: list[Member], data: st.DataObject

@@ -479,8 +479,8 @@ def test_a_removal_keeps_enough_members_and_living_majorities(
 def test_during_a_change_only_a_member_that_it_waits_for_is_removed(
     cluster: list[Member], data: st.DataObject
 ) -> None:
-    """Goal: for any joint epoch, a member is removed only if the change waits for it, and the change can then be made again
-    without it."""
+    """Goal: for any joint epoch, members of a zone are removed only if the change waits for one of them, and it can then
+    be made again without them."""
     base = epoch_of(cluster[:-1])
     change = data.draw(st.sampled_from(("join", "drain", "remove")))
     victim = data.draw(st.sampled_from(cluster[:-1]))
@@ -496,11 +496,10 @@ def test_during_a_change_only_a_member_that_it_waits_for_is_removed(
         return
     joint = joint_of(base, wanted)
     gone = data.draw(st.lists(st.sampled_from(list(joint.everybody)), unique=True, max_size=3))
-    now = to_remove(joint, {one.id: AFTER_S for one in gone}, AFTER_S)
-    if now is not None:
-        assert waits_for(joint, now.member)
-        anew = redone_without(aborted(joint), joint, now.member)
-        assert anew.member(now.member) is None
+    if together := going(joint, {one.id: AFTER_S for one in gone}):
+        assert waits_for(joint, *together)
+        assert len({one.zone for one in joint.members if one.id in together}) == 1
+        assert not any(map(redone(aborted(joint), joint, together).member, together))
 
 
 @settings(deadline=None, max_examples=examples(100))
