@@ -142,7 +142,8 @@ class RingAdmin:
             if error.code == "NoSuchNode":
                 raise NotFound(str(error), code=error.code) from error
             raise RingRefused(str(error), code=error.code) from error
-        afterwards = self._view.afterwards(wanted) if leaving else ""
+        differs = (wanted.members, wanted.replicas) != (base.members, base.replicas)
+        afterwards = self._view.afterwards(wanted) if differs else ""
         planned = plans.judged(
             self._plan(word, base, wanted), nodes, wanted.replicas, leaving, afterwards=afterwards
         )

@@ -14,12 +14,12 @@ from tests.support.sim_repeats import digests_elsewhere
 from tools.sim import linear
 from tools.sim.batch import Totals, run_seeds
 from tools.sim.command import sim
+from tools.sim.machinefaults import MACHINE_FAULTS
 from tools.sim.object_batch import EXPECTED_SAFEGUARDS, object_totals
 from tools.sim.object_controls import EXPIRING, OBJECT_CONTROLS, hunt
 from tools.sim.object_day import long_options
 from tools.sim.object_end import Ending
 from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
-from tools.sim.ringmachines import MACHINE_FAULTS
 
 SEEDS = few(5, 12)
 FOUND_BUGS = {

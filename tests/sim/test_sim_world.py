@@ -16,8 +16,8 @@ from tools.sim import ringschedules
 from tools.sim.batch import Totals, run_seeds
 from tools.sim.command import sim, tell
 from tools.sim.controls import CONTROLS, hunt, sound
+from tools.sim.machinefaults import MACHINE_FAULTS
 from tools.sim.result import Result
-from tools.sim.ringmachines import MACHINE_FAULTS
 from tools.sim.workload import Habits
 from tools.sim.world import LEAST_FAULTS, LEAST_OPERATIONS, Options, Schedule, run_seed
 

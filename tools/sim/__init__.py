@@ -23,9 +23,9 @@ Clients and faults:
     object_versions  clients of a bucket that keeps versions
     faults           what goes wrong, drawn from the seed
     ringfaults       changes of the ring as faults
-    ringmachines     faults and directed runs for machines with several peers
+    machinefaults    faults of whole machines with several peers
     striking         the base of these: which peer a fault may strike, and for how long
-    schedules, ringschedules    directed runs, for violations that random faults seldom cause
+    schedules, ringschedules, ringmachines    directed runs, for violations that random faults seldom cause
     survival         which data may be destroyed without breaking a promise
 
 Judges:

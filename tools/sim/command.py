@@ -31,6 +31,7 @@ from tools.sim.hours import VirtualHours
 from tools.sim.machine_world import CONTROLS as MACHINE_CONTROLS
 from tools.sim.machine_world import ENOUGH_MACHINE_SEEDS, machine_totals, run_machine_seed
 from tools.sim.machine_world import hunt as hunt_machines
+from tools.sim.machinefaults import MACHINE_FAULTS
 from tools.sim.object_batch import ENOUGH_OBJECT_SEEDS, object_totals
 from tools.sim.object_controls import OBJECT_CONTROLS, ObjectControl
 from tools.sim.object_controls import hunt as hunt_objects
@@ -38,7 +39,6 @@ from tools.sim.object_day import PEERS as LONG_PEERS
 from tools.sim.object_day import long_options
 from tools.sim.object_world import ObjectOptions, ObjectWorld, run_object_seed
 from tools.sim.result import Result
-from tools.sim.ringmachines import MACHINE_FAULTS
 from tools.sim.version_controls import VERSION_CONTROLS, VersionControl
 from tools.sim.version_controls import hunt as hunt_versions
 from tools.sim.version_world import (

@@ -15,8 +15,8 @@ from typing import Any
 
 from tools.sim.cluster import Cluster, SimPeer
 from tools.sim.disk import DiskTraits
+from tools.sim.machinefaults import MACHINE_FAULTS, MachineFaults
 from tools.sim.network import Weather
-from tools.sim.ringmachines import MACHINE_FAULTS, MachineFaults
 from tools.sim.striking import Striking
 
 FAULTS = {
