@@ -366,6 +366,7 @@ def test_a_machine_works_as_the_unit_confines_it(tmp_path: Path, cluster: Cluste
         status = Path(f"/proc/{machine.peer_pid(0)}/status").read_text()
         assert re.search(rf"^Uid:\t{USER}\t", status, re.MULTILINE), "it is confined"
         assert re.search(r"^Seccomp_filters:\t2$", status, re.MULTILINE)
+        assert Path(f"/proc/{machine.peer_pid(0)}/root/proc/sys/kernel/random/boot_id").read_text()
         assert machine.call("PUT", "/v1/buckets/confined", b'{"shards": 4}').status == 201
         stored = {f"/v1/buckets/confined/objects/{size}": content(size, size) for size in (3 * MIB, 900)}
         assert {machine.call("PUT", path, body).status for path, body in stored.items()} == {200}
