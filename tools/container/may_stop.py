@@ -1,4 +1,6 @@
-"""Waits until this pod, the machine ATOLL_ZONE, can stop without costing a majority. The pod's grace period ends the wait.
+"""Waits until this pod, the machine ATOLL_ZONE, can stop without costing a majority, but at most SECONDS.
+
+    python -m tools.container.may_stop SECONDS
 
 A StatefulSet with parallel start goes on with a rolling restart although a pod with a lower number is down, and no
 disruption budget binds it.
@@ -7,6 +9,7 @@ disruption budget binds it.
 from __future__ import annotations
 
 import os
+import sys
 import time
 from urllib.parse import quote
 
@@ -24,7 +27,8 @@ def is_needed(machine: str) -> bool:
 
 
 def main() -> None:
-    while is_needed(os.environ["ATOLL_ZONE"]):
+    until_s = time.monotonic() + float(sys.argv[1])
+    while time.monotonic() < until_s and is_needed(os.environ["ATOLL_ZONE"]):
         time.sleep(EVERY_S)
     time.sleep(LINGER_S)
 

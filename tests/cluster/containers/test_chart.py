@@ -87,9 +87,9 @@ class Release:
         assert not [secret for secret in (CLUSTER_KEY, ROOT_SECRET, LOKI_SECRET) if secret in self.nodes.logs]
 
 
-def test_three_pods_found_restart_one_by_one_and_grow(nodes: Nodes) -> None:
+def test_three_pods_found_restart_one_by_one_grow_and_shrink(nodes: Nodes) -> None:
     """Goal: a given key works as soon as a pod is ready. No request fails while the pods restart, even if one is down when
-    that begins. A fourth pod joins without a restart of the others."""
+    that begins. A fourth pod joins without a restart of the others, and leaves as the manual says."""
     keys = {"clusterKey": CLUSTER_KEY, "rootAccessKey": "root-key", "rootSecretKey": ROOT_SECRET}
     release = Release(nodes, "atoll", keys | {
         "insecure": True, "disks": {"count": 2, "size": "1Gi"}, "keys": {"loki": LOKI | {"secret": LOKI_SECRET}},
@@ -132,6 +132,13 @@ def test_three_pods_found_restart_one_by_one_and_grow(nodes: Nodes) -> None:
     nodes.until(
         lambda: "anti-affinity" in str(nodes.pods.get("atoll-4", {}).get("status")), "no node is left"
     )
+
+    release.atoll("node", "remove", "atoll-3", "--confirm", "atoll-3")
+    assert nodes.engine.podman("wait", "atoll-3") == "0"
+    nodes.crash("atoll-3")
+    release.change(pods=3)
+    nodes.until(lambda: release.works() and len(nodes.pods) == 3 and release.has_peers(6), "a pod has left")
+    assert not nodes.stops and all(release.has(key, "atoll-1") for key in release.stored)
     release.remove()
 
 

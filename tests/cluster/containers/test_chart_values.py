@@ -32,6 +32,7 @@ def rendered(home: Path, **values: Any) -> dict[str, Any]:
     [
         ({"image": {"tag": ""}}, "image.repository and image.tag are needed"),
         ({"pods": 2}, "the restart of either stops the cluster"),
+        ({"env": {"ATOLL_REPLICAS": 2}}, "fewer than 3 copies"),
         ({"pods": 0}, "pods"),
         ({"replicas": 3}, "replicas"),
         ({"disks": {"count": 0}}, "count"),

@@ -10,6 +10,9 @@
   {{- if eq (int .pods) 2 }}
     {{- fail "pods: with 2, the restart of either stops the cluster; give 1, or 3 and more" }}
   {{- end }}
+  {{- if and (gt (int .pods) 1) (has (toString .env.ATOLL_REPLICAS) (list "1" "2")) }}
+    {{- fail "env.ATOLL_REPLICAS: with fewer than 3 copies, the restart of any pod costs a majority" }}
+  {{- end }}
   {{- if ne (len (compact (list .tls.auto .tls.secretName .insecure))) 1 }}
     {{- fail "give exactly one of tls.auto=true, tls.secretName=NAME and, for plain HTTP, insecure=true" }}
   {{- end }}

@@ -120,7 +120,7 @@ spec:
           {{- if $several }}
           lifecycle:
             preStop:
-              exec: {command: [python, -m, tools.container.may_stop]}
+              exec: {command: [python, -m, tools.container.may_stop, {{ int .Values.stopWaitSeconds | quote }}]}
           {{- end }}
           resources: {{ toJson .Values.resources }}
           securityContext:
