@@ -74,16 +74,17 @@ clients: .venv-clients/.installed
 	  opentofu terraform-provider-aws s3fs-fuse minio-client minio-server garage; fi
 	@touch $@
 
-# What test-full builds the image with, without a registry, and tries the Helm chart with. The base image is this machine's
-# Debian with its Python.
+# What test-full builds the image with, without a registry, and tries unit and Helm chart with. The base image is this machine's
+# Debian with its Python. Elsewhere, or without root, those tests are skipped.
 containers: .venv-containers/.installed
 .venv-containers/.installed: requirements.txt Makefile | $(DEV)
-	tests/install-deps.sh containers
 	rm -rf .venv-containers && mkdir .venv-containers
-	. /etc/os-release && mmdebstrap --quiet --variant=essential --include=passwd,python3-venv,python-is-python3 \
-	  $$VERSION_CODENAME .venv-containers/base.tar
-	$(BIN)/python -m pip --python /usr/bin/python3 download --quiet --require-hashes --requirement requirements.txt \
-	  --dest .venv-containers/wheels
+	set -e; . /etc/os-release; if [ "$$ID $$(id -u)" = "debian 0" ]; then \
+	  tests/install-deps.sh containers; \
+	  mmdebstrap --quiet --variant=essential --include=passwd,procps,systemd,python3-venv,python-is-python3 \
+	    $$VERSION_CODENAME .venv-containers/base.tar; \
+	  $(BIN)/python -m pip --python /usr/bin/python3 download --quiet --require-hashes --requirement requirements.txt \
+	    --dest .venv-containers/wheels; fi
 	if command -v micromamba >/dev/null; then $(CONDA) .venv-containers/programs \
 	  docker-compose kubernetes-helm kubernetes-server etcd; fi
 	@touch $@

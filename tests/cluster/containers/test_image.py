@@ -170,7 +170,7 @@ def test_the_default_command_founds_and_joins_as_released(engine: Engine, releas
 
 
 class Compose:
-    """Docker Compose, which talks to podman. It builds nothing, and asks for fewer open files than the file does."""
+    """Docker Compose, which talks to podman. It builds nothing, and asks only for limits that any machine grants."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
@@ -178,7 +178,9 @@ class Compose:
 
     def run(self, folder: Path, *words: str, image: str = IMAGE, **variables: str) -> str:
         names = yaml.safe_load((folder / "compose.yaml").read_text())["services"]
-        here = {"services": {name: {"image": image, "ulimits": {"nofile": 4096}} for name in names}}
+        here = {
+            "services": {name: {"image": image, "ulimits": {"nofile": 4096, "nproc": 4096}} for name in names}
+        }
         (more := self.engine.home / "here.yaml").write_text(json.dumps(here))
         files = "--env-file=/dev/null", f"--file={folder / 'compose.yaml'}", f"--file={more}"
         done = subprocess.run(
