@@ -19,6 +19,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from signal import Signals
 from typing import Any
@@ -35,6 +36,17 @@ ACCESS, SECRET = "root-of-the-tests", "secret-of-the-tests-0123456789"
 PORTS_APART = 10
 """Enough for eight disks."""
 END_S = 60.0
+
+
+def _runs_in(session: int) -> bool:
+    """A process that shows as a zombie keeps its files until its last thread has ended."""
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            if os.getsid(int(pid)) == session:
+                fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+                if fields[0] not in "ZX" or int(fields[17]) > 1:
+                    return True
+    return False
 
 
 class Machine:
@@ -111,10 +123,12 @@ class Machine:
         return self.exit_code()
 
     def kill(self) -> None:
-        """SIGKILL for the supervisor; the kernel then kills its peers."""
-        if self.running:
+        """SIGKILL for the supervisor. Waits until the kernel has killed its peers, which hold ports and locks."""
+        if self.process is not None and self.running:
             self.signal(signal.SIGKILL)
             self.exit_code()
+            session = self.process.pid
+            wait_until(lambda: not _runs_in(session), f"the peers of {self.name} have ended")
 
     def call(self, method: str, path: str, body: bytes | None = None, timeout_s: float = 30.0) -> Answer:
         """One request with the root key, on a new connection. Raises OSError if the machine does not answer."""

@@ -49,7 +49,7 @@ def settle(world: MachineWorld, peers: int) -> None:
 
 
 def empty(machine: Machine) -> None:
-    """Give the machine empty disks at the same paths. A peer that has just been killed may still write to the old ones."""
+    """Give the machine empty disks at the same paths."""
     for disk in machine.disks:
         disk.rename(disk.with_name(f"{disk.name}-lost"))
         disk.mkdir()

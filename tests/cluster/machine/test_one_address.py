@@ -11,7 +11,7 @@ import ssl
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, aclosing, closing, contextmanager
+from contextlib import ExitStack, aclosing, closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -171,27 +171,23 @@ def test_a_damaged_chunk_of_a_sibling_is_noticed_there_and_not_served(world: Mac
         client.create_bucket("damage")
         client.put("damage", "one", body)
 
-    found: list[tuple[int, Path, int]] = []
+    damaged: list[int] = []
 
-    def is_written() -> bool:
+    def damage() -> bool:
         for disk, path in enumerate(here.disks):
             for segment in (path / "segments").iterdir():
-                with segment.open("rb") as file:
+                with suppress(FileNotFoundError), segment.open("r+b") as file:  # its seal renames it
                     if (at := file.read(64 << 20).find(body)) >= 0:
-                        found.append((disk, segment, at))
-        return bool(found)
+                        os.pwrite(file.fileno(), b"damage", at + 100)
+                        damaged.append(here.peer_pid(disk))
+        return bool(damaged)
 
-    wait_until(is_written, "this machine has a copy")
-    disk, segment, at = found[0]
-    with segment.open("r+b") as file:
-        os.pwrite(file.fileno(), b"damage", at + 100)
+    wait_until(damage, "this machine has a copy")
 
     def is_noticed() -> bool:
         with one_to_each(here) as connections:
             for connection in connections:
-                if json.loads(body_of(connection, "/v1/cluster/nodes/self"))["process"][
-                    "pid"
-                ] != here.peer_pid(disk):
+                if json.loads(body_of(connection, "/v1/cluster/nodes/self"))["process"]["pid"] not in damaged:
                     assert body_of(connection, "/v1/buckets/damage/objects/one") == body
         return counts(here, "atoll_segments_corrupt_reads_total") > 0
 

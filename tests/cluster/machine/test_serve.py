@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster_world import ClusterWorld
+from tests.support.dev_world import is_gone
 from tests.support.machine_world import SECRET, Machine, MachineWorld
 from tests.support.sd_notify import Listener
 from tests.support.waiting import wait_until
@@ -39,13 +40,6 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MachineWorld]:
 
 def list_disks(machine: Machine) -> None:
     (machine.place / "atoll.toml").write_text(f"[serve]\ndata = {json.dumps([*map(str, machine.disks)])}\n")
-
-
-def is_running(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
 
 
 def files_in(machine: Machine) -> list[Path]:
@@ -75,7 +69,7 @@ def test_a_killed_supervisor_leaves_no_peer_and_loses_nothing(world: MachineWorl
     pids = [machine.peer_pid(disk) for disk in range(3)]
     epoch = machine.json_of("/v1/cluster")["epoch"]
     machine.kill()
-    wait_until(lambda: not any(map(is_running, pids)), "the peers have ended")
+    assert all(map(is_gone, pids))
     machine.start()
     world.wait_healthy()
     assert (machine.call("GET", OBJECT).body, machine.json_of("/v1/cluster")["epoch"]) == (b"kept", epoch)
@@ -116,7 +110,7 @@ def break_disk(machine: Machine, disk: int) -> None:
     def has_ended() -> bool:
         with suppress(OSError, http.client.HTTPException):
             machine.call("PUT", f"/v1/buckets/kept/objects/{time.monotonic_ns()}", b"x")
-        return not is_running(pid)
+        return is_gone(pid)
 
     wait_until(has_ended, "the peer has met the error")
 
@@ -164,7 +158,7 @@ def test_systemd_hears_ready_only_when_every_peer_votes_and_the_buckets_exist(tm
             listed = machine.json_of("/v1/buckets")["buckets"]
             assert [bucket["name"] for bucket in listed] == ["one", "two"]
             pids = [machine.peer_pid(disk) for disk in range(2)]
-            assert machine.stop() == 0 and not any(map(is_running, pids))
+            assert machine.stop() == 0 and all(map(is_gone, pids))
             assert (systemd.values("READY"), systemd.values("STOPPING")) == (["1"], ["1"])
             assert f"serving 2 of 2 disks at 127.0.0.1:{machine.port + 1}" in systemd.values("STATUS")
             assert machine.log.count(": stopping: requests in flight") == 2
