@@ -8,6 +8,7 @@ the port again. No timer runs while the peer is ready and no connection waits.
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import socket
 from collections.abc import Callable
@@ -186,7 +187,8 @@ class SharedPort:
             except (BlockingIOError, ConnectionAbortedError):
                 break
             except OSError as error:
-                log.error("cannot accept on %s: %s", self.socket.getsockname(), error.strerror)
+                if error.errno != errno.EINVAL:  # else the supervisor has shut the port, as it stops
+                    log.error("cannot accept on %s: %s", self.socket.getsockname(), error.strerror)
                 return self._rest(EXHAUSTED_PAUSE_S)  # without a look, so that the siblings take over
             sock.setblocking(False)
             self._accepted(sock, address)

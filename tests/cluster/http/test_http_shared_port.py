@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -141,6 +142,17 @@ def test_a_burst_of_connections_spreads_evenly() -> None:
             await until(lambda: not any(port.board.connections[API]))
 
     uvloop.run(main())
+
+
+def test_a_port_that_the_supervisor_has_shut_is_no_error(caplog: pytest.LogCaptureFixture) -> None:
+    async def main() -> None:
+        async with shared_port() as port:
+            server = await port.sibling(0)
+            port.socket.shutdown(socket.SHUT_RDWR)
+            server.context.shared._look()
+
+    uvloop.run(main())
+    assert "cannot accept" not in caplog.text
 
 
 def test_a_busy_port_is_named() -> None:
