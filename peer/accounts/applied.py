@@ -76,9 +76,8 @@ def _noted(
         noted, by = notes.get(name, _UNKNOWN)
         if noted == content or (done and by <= number):
             notes[name] = content, max(by, number)
-        elif (
-            done
-        ):  # a newer file was applied at the same time, and may have been overwritten: it is due again
+        elif done:
+            # A newer file was applied at the same time, and may have been overwritten: it is due again.
             notes[name] = content, by - 1
     entries = sorted(((name, *note) for name, note in notes.items()), key=lambda one: (one[2], one[0]))
     return now._replace(

@@ -32,7 +32,7 @@ class Ready(Struct):
 class Majority(Struct):
     verdict: Literal["healthy", "degraded", "unavailable"]
     safe: bool | UnsetType = UNSET
-    """With maintenance: whether taking that peer down leaves every partition a majority."""
+    """With maintenance: whether taking that peer or machine down leaves every partition a majority."""
 
 
 class NotSafe(Struct):
@@ -81,7 +81,7 @@ async def cluster_health(
     call: Call,
     *,
     maintenance: Annotated[
-        str | None, about("A peer's id or name, or self: may it be taken down now?")
+        str | None, about("A peer's id or name, a machine's name, or self: may it be taken down now?")
     ] = None,
 ) -> Reply[Majority | NotSafe]:
     """Whether every partition has a majority of its owners."""

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from gossip.record import NAME_BYTES
 from peer.machine.founding import Entry, Founding
+from peer.machine.rollcall import LEAST_SIZE
 from peer.replication.env import Env
 from peer.runtime import join
 from ring.changes import Arrival
@@ -88,4 +89,4 @@ def _named_apart(member: Member, taken: Collection[str]) -> Member:
 def _succeeds(new: Member, old: Member, own_zone: bool) -> bool:
     there = (new.host, new.peer_port) == (old.host, old.peer_port)
     named = own_zone and (new.name, new.zone) == (old.name, old.zone)
-    return (there or named) and 10 * new.weight >= 9 * old.weight
+    return (there or named) and new.weight >= LEAST_SIZE * old.weight

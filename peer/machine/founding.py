@@ -285,9 +285,8 @@ def _answer_in(reply: Sequence[Any], entry: Entry) -> Offer | Cluster | str:
                 raise ProtocolError(f"its ring cannot be read: {error}") from None
         case [status, None, [*fields], *_] if status == OK:
             return _offer((FOUNDING, *fields))
-        case [status, "AccessDenied", *_] if (
-            status == FAILED
-        ):  # version 0.8.0 lets a stranger only ask to join
+        case [status, "AccessDenied", *_] if status == FAILED:
+            # Version 0.8.0 lets a stranger only ask to join.
             return Cluster(None, (entry,))
         case [status, _, str() as text] if status == FAILED:
             return text

@@ -110,9 +110,8 @@ class DataDir:
             raise unusable(path, error) from error
         try:
             concerns = _check(path)
-            with suppress(
-                PermissionError
-            ):  # a volume of Kubernetes is root's; what lies in it is private anyway
+            # A volume of Kubernetes is root's; what lies in it is private anyway.
+            with suppress(PermissionError):
                 os.fchmod(lock, 0o700)
             for name in ("rows", "segments"):
                 (path / name).mkdir(mode=0o700, exist_ok=True)

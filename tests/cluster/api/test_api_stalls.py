@@ -115,9 +115,8 @@ def test_the_sweep_for_idle_transfers_goes_on_after_an_exception(
     monkeypatch.setattr(Transfers, "cut_idle", fail)
 
     async def act(port: int, context: ApiContext) -> None:
-        _, writer = await asyncio.open_connection(
-            "127.0.0.1", port
-        )  # a server without clients does not search
+        # A server without clients does not search.
+        _, writer = await asyncio.open_connection("127.0.0.1", port)
         await until(lambda: len(looks) >= 2)
         writer.close()
 
