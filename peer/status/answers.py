@@ -284,8 +284,7 @@ def _work(cluster: ClusterFacts) -> Answer:
     if out:
         return _answer(question, "Not all", f"{out:,} of {total:,} partitions do not answer", ACT)
     stuck = _stuck(cluster)
-    spare = cluster["machines"].get("tolerates_writing", 0) if "machines" in cluster else _spare(cluster)
-    if stuck and spare < 0:
+    if stuck and (cluster["machines"]["tolerates_writing"] if "machines" in cluster else _spare(cluster)) < 0:
         return _answer(
             question, "Only read", f"{names(stuck)} {'takes' if len(stuck) == 1 else 'take'} no writes", ACT
         )

@@ -116,7 +116,7 @@ class FakeCluster:
 
     def overview_of(self, snapshot: Any) -> dict[str, Any]:
         node = {
-            "id": ID, "name": "p1", "state": "alive", "whole": True, "ring": "active", "flags": [],
+            "id": ID, "name": "p1", "state": "alive", "whole": True, "ring": "active", "flags": [], "zone": "z",
             "used_bytes": self.looks, "last_heard_s": self.last_heard_s, "standing": {"space": self.space},
         }  # fmt: skip
         peer = {"uptime_s": self.looks}
