@@ -142,9 +142,8 @@ class Purge(Worker):
         agree: dict[tuple[tuple[str, ...], bytes], list[int]] = {}
         again: dict[tuple[str, ...], list[tuple[int, bytes]]] = {}
         for partition in some:
-            for _ in self._digests.build(
-                partition
-            ):  # for PURGE-2; without other owners nothing else builds it
+            # PURGE-2 needs the digest; without other owners nothing else builds it.
+            for _ in self._digests.build(partition):
                 await self.env.sleep(0)
             if self._early and not await self._is_crowded(partition):
                 continue
@@ -336,7 +335,7 @@ class Purge(Worker):
 
     async def _remove(self, partition: int, floor: bytes, keys: list[tuple[bytes, bytes]]) -> None:
         """Delete these tombstones, each (row key, ballot), and adopt the floor, in one commit. Tombstones that were
-        replaced meanwhile stay. Raises the error if the commit fails. The digest is dropped in either case."""
+        replaced meanwhile stay. Raises the error if the commit fails. If any was to go, the digest is dropped."""
         done = self.env.future()
         removed = self._acceptor.purge(partition, floor, keys, done.set_result)
         error = await done
