@@ -306,9 +306,7 @@ class Replica:
 
     async def copy_bytes(self) -> int:
         """The size of one copy of everything, as far as living owners tell."""
-        return await copy_size(
-            self.env, self.send, self.epoch, lambda one: one == self.me or self.may_be_alive(one)
-        )
+        return await copy_size(self.env, self.send, self.epoch, self.may_be_alive)
 
     # --- messages
 

@@ -31,6 +31,7 @@ from peer.rpc.peers import Peers
 from peer.runtime.settings import PeerConfig
 from ring.changes import Arrival
 from ring.epoch import Epoch
+from ring.eviction import lost_majorities
 from ring.members import LEAVING, Member
 from ring.placement import place
 
@@ -314,6 +315,7 @@ async def admit(
         for one in arrivals:
             if one.instead:
                 await _refuse_living(one.instead, one.same, replica, peers, gossip)
+        _refuse_lost_majority(ring, arrivals, gossip)
         may_rise = ring.wanted_replicas > ring.replicas
         epoch = await admit_all(decide, ring, arrivals, await replica.copy_bytes() if may_rise else 0)
         reply((OK, epoch.encode()))
@@ -378,6 +380,19 @@ async def _refuse_living(
             raise Unavailable(
                 f"{who} may still be alive at {address_text(host, port)}, which does not answer; wait until the others"
                 " believe it dead"
+            )
+
+
+def _refuse_lost_majority(ring: Epoch, arrivals: Sequence[Arrival], gossip: Membership | None) -> None:
+    """Raise Unavailable if a replacement could not be completed, because no majority is left to copy from. The member
+    to be replaced may then be the one that can be brought back."""
+    dead = {one.id for one in ring.everybody if gossip is not None and not gossip.is_alive(one.id)}
+    dead.update(one.instead for one in arrivals)
+    for one in arrivals:
+        if one.instead and not one.same and (lost := lost_majorities(ring, dead, one.instead)):
+            raise Unavailable(
+                f"{lost}, from which a replacement would have to copy; bring back the peers that are missing, or see"
+                " docs/troubleshoot.md, A lost majority"
             )
 
 

@@ -4,7 +4,7 @@ They run `peer.machine.founding` and `admission`. A member is a model: it tells 
 whose change is decided at once if a majority of the voters run. One machine, the keeper, never loses all that it held.
 
 Judged: no disk ever holds a second cluster; machines whose lists or options differ found none; and after the faults
-every disk becomes a member, unless the ring has lost its majority.
+every disk becomes a member, unless the ring or a partition has lost its majority.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from peer.rpc.peers import Peers
 from peer.runtime.join import admit
 from ring.changes import Arrival, ChangeRefused
 from ring.epoch import Epoch
+from ring.eviction import lost_majorities
 from ring.members import Member
 from ring.placement import place
 from tools.sim.batch import Totals
@@ -179,7 +180,11 @@ class MachineWorld:
                 True  # either epoch may be in force on volumes that are away: the machines say so, and wait
             )
         rings = [*self.rings.values()] or [*accepted.values()] * (len(accepted) == 1)
-        lost = any(not _has_majority(ring, {disk.id for disk in disks}) for ring in rings)
+        ids = {disk.id for disk in disks}
+        lost = any(
+            not _has_majority(ring, ids) or lost_majorities(ring, set(ring.table.member_ids) - ids)
+            for ring in rings
+        )
         return lost or all(disk.epoch for disk in disks)
 
     # --- faults

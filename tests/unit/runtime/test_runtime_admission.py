@@ -8,6 +8,8 @@ from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from peer.replication.messages import FAILED, OK, Join, decode
 from peer.runtime.join import JOIN_LEVEL, admit, request
 from ring.changes import Arrival, aborted, admitted, completed, drained, joined
@@ -22,6 +24,7 @@ class Surroundings:
 
     there: bool | None = False
     believed: bool = False
+    silent: tuple[str, ...] = (member(3).id,)
     seen_at: tuple[str, int] | None = None
     only_at: tuple[str, int] | None = None
     asked: list[tuple[str, int]] = field(default_factory=list)
@@ -34,7 +37,7 @@ class Surroundings:
         return SimpleNamespace(host=self.seen_at[0], peer_port=self.seen_at[1]) if self.seen_at else None
 
     def is_alive(self, member_id: str) -> bool:
-        return self.believed
+        return self.believed or member_id not in self.silent
 
 
 async def ask(
@@ -179,6 +182,25 @@ def test_a_ring_change_waiting_for_a_dead_peer_continues_with_its_replacement() 
         assert new is not None and new.zone == "zone-9"
 
     simulate(scenario, 4, founded=False)
+
+
+@pytest.mark.parametrize("both", [False, True])
+def test_no_member_is_replaced_while_its_partitions_lack_a_majority(both: bool) -> None:
+    """Goal: the change could end only if one of the dead came back, and `atoll serve` starts no disk that was replaced."""
+
+    async def scenario(world: World, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
+        await a.put(b"data")
+        before, answers = a.replica.epoch, list[Any]()
+        message = decode(request([Arrival(member(8), "p4"), Arrival(member(9), "p5" if both else "")]))
+        assert isinstance(message, Join)
+        around: Any = Surroundings(silent=() if both else (e.id,))
+        d.crash()
+        e.crash()
+        await admit(a.replica, before, around, around, message, answers.append)
+        assert answers[0][:2] == (FAILED, "ServiceUnavailable") and "lost their majority" in answers[0][2]
+        assert a.replica.epoch is before
+
+    simulate(scenario, 5)
 
 
 def test_several_disks_join_and_replace_in_one_change() -> None:
