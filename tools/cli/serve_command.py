@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import ssl
 from functools import partial
 from importlib import import_module
@@ -18,6 +19,7 @@ from peer.client.sync import Client
 from peer.errors import Invalid
 from peer.machine.settings import MachineConfig
 from peer.runtime import settings
+from tools.cli import braces
 from tools.cli.apply import apply_at_start, wishes
 from tools.cli.common_options import Folder, current
 from tools.cli.config_file import defaults_for, read_config
@@ -36,6 +38,8 @@ _HELP = {
     "replace": "An empty disk replaces this dead peer (name or id).",
 }
 """Where an option means something else for a machine than for one peer."""
+_ENTRY = r"(?:\{[^{}]*\}|[^,\s])+"
+"""One entry of --join; a comma in braces does not end it."""
 
 
 class _Disk(Folder):
@@ -85,6 +89,8 @@ def serve(
     )
     if not paths:
         raise click.UsageError("give a directory on each disk, as in: atoll serve /mnt/disk1 /mnt/disk2")
+    if rows is not None and braces.paths(rows) != [rows]:
+        raise click.UsageError(f"--rows {rows}: give one directory, which all disks share")
     found = options.pop("found")  # empty directories found by themselves
     given = Given(options).values
     if os.environ.get("ATOLL_IN_CONTAINER") and not (found or join):
@@ -117,7 +123,7 @@ for _option in serve.params:
 
 
 def _absolute(*paths: Path) -> tuple[Path, ...]:
-    return tuple(path.absolute() for path in paths)
+    return tuple(one.absolute() for path in paths for one in braces.paths(path))
 
 
 def _in_container(paths: tuple[Path, ...], given: dict[str, Any]) -> dict[str, Any]:
@@ -141,7 +147,8 @@ def _may_hold_a_peer(path: Path) -> bool:
 
 
 def _machines(join: tuple[str, ...], port: int) -> tuple[tuple[str, int], ...]:
-    names = [name for text in join for name in text.replace(",", " ").split()]
+    expanded = [one for word in re.findall(_ENTRY, " ".join(join)) for one in braces.words(word)]
+    names = [name for name in expanded if name]
     if join and not names:
         raise click.UsageError("--join is empty; name the machines, as in nas-1,nas-2,nas-3")
     return tuple(settings.parse_address(name, port) for name in names)
@@ -153,9 +160,9 @@ def _listed_in(file: Path) -> tuple[Path, ...]:
         listed = defaults_for(read_config(file), ["serve"], serve, None).get("data", ())
         if not listed or "" in listed:
             raise click.UsageError(f"--config {file}: `data` lacks a directory")
+        return _absolute(*map(Path, listed))
     except click.UsageError as problem:
         raise Invalid(problem.message) from None
-    return _absolute(*map(Path, listed))
 
 
 def _apply(file: Path | None, buckets: str, peer: settings.PeerConfig) -> None:
