@@ -35,7 +35,8 @@ from peer.status.about import watched
 from peer.status.journal import ERROR
 from peer.status.members import TLS
 from peer.status.vitals import FULL
-from peer.storage.datadir import ROOT_FILE, DataDir
+from peer.storage.datadir import CLUSTER_FILE, ROOT_FILE, DataDir
+from peer.storage.durable import end_if_unreadable
 from ring.epoch import Epoch
 
 log = logging.getLogger("atoll.peer")
@@ -285,14 +286,15 @@ class Peer:
 
     def _damaged(self, reason: str) -> None:
         """The database is damaged, so this peer does not know any more what it promised and accepted. Schedule
-        `_forget` on the loop. Called in any thread."""
+        `_forget` on the loop. Called in any thread. If the disk itself fails, the process ends instead."""
+        end_if_unreadable(self._directory.path / CLUSTER_FILE)  # SQLite reports EIO of a read as damage
         self._loop.call_soon_threadsafe(self._forget, reason)
 
     def _forget(self, reason: str) -> None:
         """Handle a damaged database: end the peer with Forgot, so that it comes back under a new id. Do so at once if
         the database can no longer commit. Otherwise record the damage for the status, and start `_leave_when_safe`,
         once. Does nothing if the constructor has failed."""
-        if not self._built:
+        if not self._built or isinstance(self.fatal, rejoin.Forgot):
             return
         if self._parts.rows.dead:
             self._end(rejoin.Forgot(reason))

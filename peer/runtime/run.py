@@ -174,7 +174,10 @@ async def _run_until_signal(
             why = error.with_traceback(None)  # the traceback would keep the former peer's buffers in memory
         except Removed:  # an operator asked it to leave; the log has said so
             cluster_file.note_left(directory)
-            log.warning("if `atoll peer` is started again on this directory, it joins again, under a new id")
+            if shared is None:  # `serve` gives its own advice
+                log.warning(
+                    "if `atoll peer` is started again on this directory, it joins again, under a new id"
+                )
             return
         await _pause(returns_s - loop.time(), stop)
         returns_s = loop.time() + RETURNS_EVERY_S

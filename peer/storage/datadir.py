@@ -230,7 +230,13 @@ def read_json(path: Path) -> Any | None:
     except FileNotFoundError:
         return None
     except (OSError, ValueError, RecursionError) as error:
+        _refuse_failing_disk(path, error)
         raise StartupError(f"{path} cannot be read: {error}; restore or remove it") from error
+
+
+def _refuse_failing_disk(path: Path, error: Exception) -> None:
+    if isinstance(error, OSError) and error.errno == errno.EIO:
+        raise StartupError(f"{path} cannot be read: {error.strerror}; {_REMEDIES[errno.EIO]}") from error
 
 
 def read_cluster_key(path: Path) -> bytes | None:
@@ -241,6 +247,7 @@ def read_cluster_key(path: Path) -> bytes | None:
     except FileNotFoundError:
         return None
     except (OSError, ValueError, Invalid) as error:
+        _refuse_failing_disk(path, error)
         why = "it has characters that are not hex digits" if type(error) is ValueError else error
         raise StartupError(
             f"{path} is not a readable cluster key: {why}; copy DIR/cluster.key of a running peer there"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 from pathlib import Path
@@ -23,6 +24,15 @@ def end_process(reason: str) -> NoReturn:
     log.critical("%s; the process ends, because after an I/O error nothing may be acknowledged", reason)
     logging.shutdown()  # flushes the line above, if it can be written
     os._exit(EXIT_IO_ERROR)
+
+
+def end_if_unreadable(file: Path) -> None:
+    """End the process if reading this small file meets an I/O error."""
+    try:
+        file.read_bytes()
+    except OSError as error:
+        if error.errno == errno.EIO:
+            end_process(f"the disk of {file.parent} fails: {error}")
 
 
 def sync_directory(path: Path) -> None:

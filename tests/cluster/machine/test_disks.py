@@ -72,7 +72,7 @@ def test_a_removed_disk_stays_out_until_the_operator_says_otherwise(tmp_path: Pa
         before = members(machine)
         assert world.atoll("node", "remove", "m1-disk1", "--confirm", "m1-disk1").returncode == 0
         wait_until(lambda: "m1-disk1 was removed on request" in machine.log, "it has left", HEALS_S)
-        assert machine.stop() == 0
+        assert machine.stop() == 0 and "`atoll peer`" not in machine.log
         machine.start()
         world.wait_healthy(peers=1)
         assert (

@@ -1,0 +1,37 @@
+"""A disk that answers with I/O errors is named as the cause, not the file that was read."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from peer.errors import StartupError
+from peer.runtime.peer import Peer
+from peer.storage.datadir import read_cluster_key, read_json
+
+FAILS = Mock(side_effect=OSError(errno.EIO, "Input/output error"))
+
+
+@pytest.mark.parametrize("read", [read_cluster_key, read_json])
+def test_nobody_is_told_to_replace_a_file_on_a_failing_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, read: Callable[[Path], object]
+) -> None:
+    monkeypatch.setattr(Path, "read_bytes", FAILS)
+    with pytest.raises(StartupError, match="Input/output error; the disk fails"):
+        read(tmp_path / "file")
+
+
+def test_damage_of_the_database_is_believed_only_if_the_disk_can_be_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    peer = Mock(_directory=Mock(path=tmp_path))
+    monkeypatch.setattr("peer.storage.durable.end_process", Mock(side_effect=SystemExit))
+    Peer._damaged(peer, "malformed")
+    monkeypatch.setattr(Path, "read_bytes", FAILS)
+    with pytest.raises(SystemExit):
+        Peer._damaged(peer, "malformed")
+    peer._loop.call_soon_threadsafe.assert_called_once()
